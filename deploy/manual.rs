@@ -13,7 +13,7 @@ use std::process::ExitCode;
 
 use clap::CommandFactory;
 use clap_complete::Shell;
-use truemirror::cli::Cli;
+use truemirror_cli::CommandLine;
 
 fn main() -> ExitCode {
     let Some(directory) = std::env::args_os().nth(1).map(PathBuf::from) else {
@@ -31,7 +31,7 @@ fn main() -> ExitCode {
 
 fn write(directory: &PathBuf) -> io::Result<()> {
     std::fs::create_dir_all(directory)?;
-    let program = Cli::command().disable_help_subcommand(true);
+    let program = CommandLine::command().disable_help_subcommand(true);
     clap_mangen::generate_to(program.clone(), directory)?;
     for shell in [Shell::Bash, Shell::Fish, Shell::Zsh] {
         clap_complete::generate_to(shell, &mut program.clone(), "truemirror", directory)?;

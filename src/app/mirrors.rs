@@ -11,39 +11,44 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
+use truemirror_config::{self as config, Changes, FullConfig, NameFilter};
+use truemirror_coordinator::{Handle, MirrorWork, Pairing, Upstream};
+use truemirror_domain::address::Address;
+use truemirror_domain::append::DRAIN;
+use truemirror_domain::assign::STATE_TOPIC;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::status::MirrorStatus;
+use truemirror_domain::topics::drill::is_of_drill;
+use truemirror_failover::epochs;
+use truemirror_failover::forecast::Forecaster;
+use truemirror_failover::listing::Lister;
+use truemirror_failover::removals::Previews;
+use truemirror_failover::source_watch;
+use truemirror_failover::switch::Switcher;
+use truemirror_failover::write_fence::WriteFence;
+use truemirror_kafka::cluster::Side;
+use truemirror_kafka::cluster::contact::Contact;
+use truemirror_kafka::membership::GroupHandle;
+use truemirror_kafka::network::dial::Secured;
+use truemirror_metrics::Metrics;
+use truemirror_mirror::status::cluster_status;
+use truemirror_mirror::{self as mirror, MirrorParts};
+use truemirror_removal::Settings;
+use truemirror_server::ConfiguredMirror;
+use truemirror_sync::access::acls;
+use truemirror_sync::access::quotas;
+use truemirror_sync::access::read_only::{self, ReadOnly};
+use truemirror_sync::configs::ConfigSync;
+use truemirror_sync::configs::bulk_fill;
+use truemirror_sync::groups::configs as group_configs;
+use truemirror_sync::groups::{self, LastRound, SwitchRounds};
+use truemirror_sync::jobs::Jobs;
+use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_sync::topics::{self, TopicsOptions};
+use truemirror_takeover::Takeover;
 
 use super::view::MirrorView;
 use super::{AppError, cluster, secured, wall_clock_ms};
-use crate::config::{self, Changes, Config, NameFilter};
-use crate::coordinator::{Handle, MirrorWork, Pairing, Upstream};
-use crate::domain::address::Address;
-use crate::domain::append::DRAIN;
-use crate::domain::assign::STATE_TOPIC;
-use crate::domain::error_chain::chain;
-use crate::domain::status::MirrorStatus;
-use crate::domain::topics::drill::is_of_drill;
-use crate::kafka::cluster::Side;
-use crate::kafka::contact::Contact;
-use crate::kafka::dial::Secured;
-use crate::kafka::group::GroupHandle;
-use crate::metrics::Metrics;
-use crate::mirror::status::cluster_status;
-use crate::mirror::{self, MirrorParts};
-use crate::removal::Settings;
-use crate::server::ConfiguredMirror;
-use crate::sync::configs::ConfigSync;
-use crate::sync::context::MirrorContext;
-use crate::sync::forecast::Forecaster;
-use crate::sync::groups::{self, LastRound, SwitchRounds};
-use crate::sync::jobs::Jobs;
-use crate::sync::listing::Lister;
-use crate::sync::read_only::{self, ReadOnly};
-use crate::sync::removals::Previews;
-use crate::sync::switch::Switcher;
-use crate::sync::topics::{self, TopicsOptions};
-use crate::sync::write_fence::WriteFence;
-use crate::sync::{acls, epochs, fill_configs, group_configs, quotas, source_watch};
-use crate::takeover::Takeover;
 
 /// Shared by all mirrors.
 pub(super) struct Shared {
@@ -58,7 +63,7 @@ pub(super) struct Shared {
 pub(super) struct Mirrors {
     shared: Shared,
     /// The active configuration: the mirrors of the last reload, and all other tables from the start of the process.
-    config: Config,
+    config: FullConfig,
     running: BTreeMap<String, Running>,
     /// Topic filters of earlier configurations of this process. Removing a mirror removes its filters.
     earlier: BTreeMap<String, Vec<NameFilter>>,
@@ -82,7 +87,7 @@ impl Mirrors {
     /// Starts every mirror of `config`. `compared` has a token for each mirror, which is cancelled when source and destination are known
     /// to be different clusters.
     pub(super) fn start(
-        config: Config,
+        config: FullConfig,
         shared: Shared,
         compared: Vec<CancellationToken>,
     ) -> Result<Self, AppError> {
@@ -115,7 +120,10 @@ impl Mirrors {
     }
 
     /// Runs until the stop, and then until every mirror has ended. Applies new configurations from `configs`.
-    pub(super) async fn run(mut self, mut configs: mpsc::Receiver<Config>) -> Result<(), AppError> {
+    pub(super) async fn run(
+        mut self,
+        mut configs: mpsc::Receiver<FullConfig>,
+    ) -> Result<(), AppError> {
         let mut membership = self.shared.group.membership();
         loop {
             self.give_up_orphans();
@@ -155,7 +163,7 @@ impl Mirrors {
     }
 
     /// Applies the mirrors of `new`. Unchanged mirrors go on without a restart.
-    async fn apply(&mut self, new: Config) -> Result<(), AppError> {
+    async fn apply(&mut self, new: FullConfig) -> Result<(), AppError> {
         let changes = self.config.changes_to(&new);
         let Changes {
             added,
@@ -178,7 +186,7 @@ impl Mirrors {
             return Ok(());
         }
         self.remember_filters(&changes);
-        self.config.mirrors = new.mirrors;
+        self.config.take_mirrors(new);
         self.memory_share
             .store(share(&self.config), Ordering::Relaxed);
         for mirror in self.config.mirrors.clone() {
@@ -381,13 +389,16 @@ impl Mirrors {
             destination_contact,
             destination: destination.clone(),
             jobs,
-            forecaster: Forecaster::listing(lister.clone(), copied_groups, mirror.fetch.max_wait),
+            forecaster: Forecaster::listing(
+                lister.clone(),
+                copied_groups.clone(),
+                mirror.fetch.max_wait,
+            ),
             lister,
             configs: configs.clone(),
             write_fence: write_fence.clone(),
         };
-        let groups = mirror.groups.sync.then(LastRound::channel);
-        let (last_round, last_rounds) = groups.unzip();
+        let (last_round, last_rounds) = LastRound::channel();
         let read_only = Arc::new(ReadOnly::new(context.clone(), mirror.read_only));
         let options = TopicsOptions {
             filter: mirror.topics.filter.clone(),
@@ -398,47 +409,51 @@ impl Mirrors {
             rescue: mirror.policy.rescue,
             prefix_limit: mirror.fill.longest_prefix(),
             state_topic: config.state.topic.as_str().into(),
-            fingerprint: mirror.fingerprint(),
+            fingerprint: config.fingerprint_of(mirror),
             compared: compared.clone(),
-            last_round,
+            last_round: mirror.groups.sync.then_some(last_round),
             read_only: Arc::clone(&read_only),
             takeover: takeover.clone(),
         };
-        let mut sync_jobs: Vec<BoxFuture<'static, ()>> = Vec::new();
-        let (filter, interval) = (&mirror.groups.filter, mirror.groups.interval);
-        if let Some(last_rounds) = last_rounds {
-            let requests = (last_rounds, for_switches);
-            let syncing =
-                groups::run_with(context.clone(), Some(filter.clone()), interval, requests);
-            sync_jobs.push(Box::pin(syncing));
-            let copying = group_configs::run(context.clone(), filter.clone(), interval);
-            sync_jobs.push(Box::pin(copying));
-        } else {
-            sync_jobs.push(Box::pin(groups::run_without_copying(
+        let (interval, requests) = (mirror.groups.interval, (last_rounds, for_switches));
+        let mut sync_jobs = vec![groups::run(
+            context.clone(),
+            copied_groups.clone(),
+            interval,
+            requests,
+        )];
+        sync_jobs.extend(
+            copied_groups.map(|filter| groups::configs::run(context.clone(), filter, interval)),
+        );
+        sync_jobs.extend([
+            configs.run(),
+            bulk_fill::run(context.clone()),
+            switcher.run(),
+            epochs::run(context.clone()),
+            // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.
+            read_only::run(read_only),
+            write_fence.run(),
+            source_watch::run(
                 context.clone(),
-                interval,
-            )));
-        }
-        sync_jobs.push(Box::pin(configs.run()));
-        sync_jobs.push(Box::pin(fill_configs::run(context.clone())));
-        sync_jobs.push(Box::pin(switcher.run()));
-        sync_jobs.push(Box::pin(epochs::run(context.clone())));
-        // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.
-        sync_jobs.push(Box::pin(read_only::run(read_only)));
-        sync_jobs.push(Box::pin(write_fence.run()));
-        let selected = mirror.topics.filter.clone();
-        let watching = source_watch::run(context.clone(), selected, upstream.clone());
-        sync_jobs.push(Box::pin(watching));
+                mirror.topics.filter.clone(),
+                upstream.clone(),
+            ),
+        ]);
         if !mirror.acls.is_empty() {
-            let copying = acls::run_with(context.clone(), mirror.acls.clone(), upstream.clone());
-            sync_jobs.push(Box::pin(copying));
+            sync_jobs.push(acls::run(
+                context.clone(),
+                mirror.acls.clone(),
+                upstream.clone(),
+            ));
         }
         if mirror.quotas.sync {
-            let client_id = connection.client_id.as_str().into();
-            sync_jobs.push(Box::pin(quotas::run(context.clone(), client_id)));
+            sync_jobs.push(quotas::run(
+                context.clone(),
+                connection.client_id.as_str().into(),
+            ));
         }
         let more = (upstream.clone(), mirror.topics.on_unselected);
-        let preparing = topics::run_with(context, options, more, sets, hold_wanted);
+        let preparing = topics::run(context, options, more, sets, hold_wanted);
         let parts = MirrorParts {
             config: mirror.clone(),
             memory_bytes: Arc::clone(&self.memory_share),
@@ -458,7 +473,7 @@ impl Mirrors {
             takeover,
             stop: stop.clone(),
         };
-        let copying = mirror::run_with(parts, upstream);
+        let copying = mirror::run(parts, config.added_keys(&mirror.name), upstream);
         let name = mirror.name.clone();
         let ended = stop.clone();
         self.tasks.spawn(async move {
@@ -509,6 +524,6 @@ async fn all(
     outcome
 }
 
-fn share(config: &Config) -> usize {
+fn share(config: &FullConfig) -> usize {
     config.limits.memory_bytes / config.mirrors.len().max(1)
 }

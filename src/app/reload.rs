@@ -11,10 +11,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
+use truemirror_config::{ConfigErrors, FullConfig};
+use truemirror_metrics::Metrics;
 
 use super::wall_clock_ms;
-use crate::config::{Config, ConfigErrors};
-use crate::metrics::Metrics;
 
 /// Interval of checks for a changed file. Polling, because mounted files send no notifications.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ pub(super) struct Reload {
     pub(super) path: PathBuf,
     pub(super) hangup: Signal,
     pub(super) metrics: Metrics,
-    pub(super) configs: mpsc::Sender<Config>,
+    pub(super) configs: mpsc::Sender<FullConfig>,
 }
 
 impl Reload {
@@ -108,9 +108,9 @@ impl Reload {
         })
     }
 
-    async fn load(&self) -> Result<Config, ConfigErrors> {
+    async fn load(&self) -> Result<FullConfig, ConfigErrors> {
         let path = self.path.clone();
-        spawn_blocking(move || Config::load(&path))
+        spawn_blocking(move || FullConfig::load(&path))
             .await
             .unwrap_or_else(|broken| {
                 Err(ConfigErrors::whole_file(

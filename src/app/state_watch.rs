@@ -6,10 +6,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, error, info};
-
-use crate::coordinator::{Handle, Unwritable};
-use crate::kafka::cluster::Cluster;
-use crate::metrics::Metrics;
+use truemirror_coordinator::{Handle, Unwritable};
+use truemirror_kafka::cluster::Cluster;
+use truemirror_metrics::Metrics;
 
 /// The pause between two checks while a fault is in sight, and otherwise.
 const CHECK_PAUSE: Duration = Duration::from_secs(5);

@@ -8,42 +8,42 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-use crate::config::Config;
-use crate::coordinator::{Handle, LastRounds, MirrorWork, ReadModel};
-use crate::domain::address::Address;
-use crate::domain::error_chain::chain;
-use crate::domain::failover::additions::Listing;
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::switch::SwitchOptions;
-use crate::domain::state_topic::values::{LateWrites, TopicValue};
-use crate::domain::status::{
+use truemirror_config::Config;
+use truemirror_config::are_known_to_differ;
+use truemirror_coordinator::{Handle, LastRounds, MirrorWork, ReadModel};
+use truemirror_domain::address::Address;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failover::additions::Listing;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::switch::SwitchOptions;
+use truemirror_domain::state_topic::values::{LateWrites, TopicValue};
+use truemirror_domain::status::{
     GroupStatus, HeldTopic, MemberStatus, MirrorStatus, PartitionStatus, RecordedMirror,
     RecordedPartition, Status,
 };
-use crate::domain::topics::desired::TopicSet;
-use crate::domain::types::BrokerId;
-use crate::http;
-use crate::kafka::cluster::Cluster;
-use crate::kafka::contact::{Contact, ContactView};
-use crate::kafka::dial::Secured;
-use crate::kafka::group::{GroupHandle, Identity, Membership, boot_time};
-use crate::kafka::peer::Peers;
-use crate::metrics::Metrics;
-use crate::mirror::status::cluster_status;
-use crate::server::{ConfiguredMirror, Sources};
-use crate::sync::configs::ConfigSync;
-use crate::sync::epochs;
-use crate::sync::forecast::Forecaster;
-use crate::sync::jobs::Jobs;
-use crate::sync::listing::Lister;
-use crate::sync::removals::Previews;
-use crate::sync::switch::Switcher;
-use crate::sync::write_fence::WriteFence;
-use crate::wire::mirror_rpc::{
+use truemirror_domain::topics::desired::TopicSet;
+use truemirror_domain::types::BrokerId;
+use truemirror_failover::epochs;
+use truemirror_failover::forecast::Forecaster;
+use truemirror_failover::listing::Lister;
+use truemirror_failover::removals::Previews;
+use truemirror_failover::switch::Switcher;
+use truemirror_failover::write_fence::WriteFence;
+use truemirror_http as http;
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::cluster::contact::{Contact, ContactView};
+use truemirror_kafka::membership::{GroupHandle, Identity, Membership, boot_time};
+use truemirror_kafka::network::dial::Secured;
+use truemirror_kafka::network::peer::Peers;
+use truemirror_metrics::Metrics;
+use truemirror_mirror::status::cluster_status;
+use truemirror_server::{ConfiguredMirror, Sources};
+use truemirror_sync::configs::ConfigSync;
+use truemirror_sync::jobs::Jobs;
+use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, EpochForecast, MirrorRemovals, RemovalQuery,
 };
-use crate::wire::switch_record::SwitchResult;
+use truemirror_wire::switch_record::SwitchResult;
 
 /// Time limit for the connection to another process, and for its response. The status page waits meanwhile.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -338,7 +338,9 @@ fn show_group(
     metrics.group_members.set(whole(now.members.len()));
     metrics.group_generation.set(i64::from(now.generation));
     metrics.group_contact_seconds.set(contact.as_secs_f64());
-    let differs = |member: &&Identity| member.config_fingerprint != this.config_fingerprint;
+    let differs = |member: &&Identity| {
+        are_known_to_differ(member.config_fingerprint, this.config_fingerprint)
+    };
     let different = now.members.iter().filter(differs).count();
     metrics.config_differs.set(whole(different));
     let alone = without_sidecar(brokers, &now.members);
@@ -360,7 +362,7 @@ fn group_status(id: &str, now: &Membership, this: &Identity, may_decide: bool) -
         broker_id: one.broker_id,
         address: one.advertised.to_string(),
         version: one.version.to_string(),
-        config_differs: one.config_fingerprint != this.config_fingerprint,
+        config_differs: are_known_to_differ(one.config_fingerprint, this.config_fingerprint),
     });
     GroupStatus {
         id: id.to_owned(),

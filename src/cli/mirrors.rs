@@ -1,9 +1,9 @@
 //! The mirrors and clusters that a command works with. Must not send requests.
 
-use crate::config::{Config, Connection, Mirror, Security};
-use crate::domain::address::Address;
-use crate::kafka::cluster::{ClusterOptions, Side};
-use crate::kafka::dial::Secured;
+use truemirror_config::{Config, Connection, Mirror, Security};
+use truemirror_domain::address::Address;
+use truemirror_kafka::cluster::{ClusterOptions, Side};
+use truemirror_kafka::network::dial::Secured;
 
 /// The configuration does not have the mirror.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

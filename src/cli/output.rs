@@ -2,8 +2,7 @@
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
-
-pub(super) use crate::domain::names::abridged;
+pub(super) use truemirror_domain::names::abridged;
 
 /// A table without borders, at most as wide as the terminal. The columns in `right` are aligned to the right.
 pub(super) fn plain_table(header: &[&str], right: &[usize]) -> Table {

@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 
 use clap::Args;
 use toml::{Table, Value};
+use truemirror_config::{Config, ConfigErrors, HTTP_BIND, LISTENER_BIND};
+use truemirror_domain::fill::Method;
 
 use super::ConfigArgs;
 use super::mirrors::{NotOneMirror, only};
 use super::tables::{Marks, mirror_table, written};
-use crate::config::{Config, ConfigErrors, HTTP_BIND, LISTENER_BIND};
-use crate::domain::fill::Method;
 
 /// Arguments of `reverse`.
 #[derive(Debug, Args)]
@@ -228,7 +228,7 @@ method = "takeover"
         let there: Table = toml::from_str(FORTH).unwrap();
         let text = reversed(&there, "eu-to-us");
         let config = Config::parse("back", &text).unwrap_or_else(|error| panic!("{error}\n{text}"));
-        let servers = |all: &[crate::domain::address::Address]| {
+        let servers = |all: &[truemirror_domain::address::Address]| {
             all.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         let destination = &config.destination;
@@ -256,7 +256,7 @@ method = "takeover"
         );
         assert_eq!(
             mirror.topics.on_unselected,
-            crate::config::OnUnselected::Keep
+            truemirror_config::OnUnselected::Keep
         );
         let source = &mirror.source;
         assert_eq!(

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::config::{NamePatterns, split_list};
-use crate::wire::mirror_rpc::ALL_TOPICS;
+use truemirror_config::{NamePatterns, split_list};
+use truemirror_wire::mirror_rpc::ALL_TOPICS;
 
 /// Checks the value of one `--topics`.
 pub(super) fn topic_list(text: &str) -> Result<String, String> {

@@ -28,8 +28,6 @@ pub enum StdinError {
     NotText,
 }
 
-renamed!(TypedError = StdinError);
-
 /// A login message has room for sixteen times as many bytes.
 const MAX_LINE_BYTES: usize = 1024;
 

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::Args;
+use truemirror_config::{Config, Mirror};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::topics::desired::{Values, Wanted};
+use truemirror_kafka::admin::{describe_configs, topic_configs};
 
 use super::ConfigArgs;
 use super::mirrors::{Endpoint, UnknownMirror, selected};
 use super::survey::{self, Connected, connect};
-use crate::config::{Config, Mirror};
-use crate::domain::error_chain::chain;
-use crate::domain::topics::desired::{Values, Wanted};
-use crate::kafka::admin::{describe_configs, topic_configs};
 
 /// Topics of one DescribeConfigs.
 const DESCRIBED_AT_ONCE: usize = 100;
@@ -146,7 +146,7 @@ fn resource_name(topic: &str) -> String {
     }
     let similar = topic.to_ascii_lowercase().replace(|c| !is_plain(c), "-");
     let similar: String = similar.chars().take(200).collect();
-    let checksum = crate::domain::state_topic::route::of_mirror(topic, i32::MAX);
+    let checksum = truemirror_domain::state_topic::route::of_mirror(topic, i32::MAX);
     let name = format!("{similar}-{checksum:x}");
     name.trim_start_matches('-').to_owned()
 }

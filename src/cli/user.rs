@@ -4,12 +4,12 @@ use std::io::{self, Write};
 
 use clap::Args;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
+use truemirror_security::Role;
+use truemirror_wire::sasl::{CredentialError, Iterations, SALT_BYTES, ScramCredential, ScramHash};
 use zeroize::Zeroizing;
 
 use super::quoting::key;
 use super::stdin::{Input, StdinError, write_prompt};
-use crate::security::Role;
-use crate::wire::sasl::{CredentialError, Iterations, SALT_BYTES, ScramCredential, ScramHash};
 
 /// Arguments of `user`.
 #[derive(Debug, Args)]

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use truemirror_domain::access::acls::{AclRule, Operation, Permission, ResourceType};
+use truemirror_domain::topics::read_only;
+
 use super::{NameFilter, NamePatterns};
-use crate::domain::access::acls::{AclRule, Operation, Permission, ResourceType};
-use crate::domain::topics::read_only;
 
 /// Selects ACLs that match one of its patterns (KIP-1279's `mirror.acls.include`).
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -27,6 +28,10 @@ struct Include {
 }
 
 impl AclFilter {
+    pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
+        self.includes.iter().map(|include| &*include.text)
+    }
+
     /// Adds one pattern.
     ///
     /// # Errors
@@ -57,8 +62,7 @@ impl AclFilter {
 
 impl fmt::Debug for AclFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let texts = self.includes.iter().map(|include| &include.text);
-        f.debug_list().entries(texts).finish()
+        f.debug_list().entries(self.texts()).finish()
     }
 }
 
@@ -137,8 +141,9 @@ fn pattern(field: Option<&str>) -> Result<Option<NamePatterns>, String> {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::access::acls::PatternType;
+
     use super::*;
-    use crate::domain::access::acls::PatternType;
 
     fn filter(texts: &[&str]) -> AclFilter {
         let mut filter = AclFilter::default();

@@ -27,13 +27,20 @@ impl Changes {
 impl Config {
     /// The difference from this configuration to `new`.
     pub fn changes_to(&self, new: &Self) -> Changes {
+        self.changes_with(new, |_| false)
+    }
+
+    /// `has_changed` is true for the name of a mirror whose added keys differ.
+    pub(crate) fn changes_with(&self, new: &Self, has_changed: impl Fn(&str) -> bool) -> Changes {
         let old_mirrors = by_name(self);
         let new_mirrors = by_name(new);
         let mut changes = Changes::default();
         for (name, mirror) in &new_mirrors {
             match old_mirrors.get(name) {
                 None => changes.added.push((*name).to_owned()),
-                Some(old) if old != mirror => changes.changed.push((*name).to_owned()),
+                Some(old) if old != mirror || has_changed(name) => {
+                    changes.changed.push((*name).to_owned())
+                }
                 Some(_) => {}
             }
         }

@@ -12,6 +12,16 @@ pub enum CloudProvider {
     Google,
 }
 
+impl CloudProvider {
+    /// The login at Amazon; `None` for Google. A match in another crate would not notice a new cloud.
+    pub fn aws_login(&self) -> Option<&AwsLogin> {
+        match self {
+            Self::Aws(login) => Some(login),
+            Self::Google => None,
+        }
+    }
+}
+
 /// The settings of a login at Amazon MSK.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -26,7 +36,7 @@ pub struct AwsLogin {
 
 impl AwsLogin {
     /// True if `text` has the form of a region. A region becomes a part of host names.
-    pub(crate) fn is_region(text: &str) -> bool {
+    pub fn is_region(text: &str) -> bool {
         let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
         text.contains('-') && text.bytes().all(is_allowed)
     }
@@ -69,7 +79,7 @@ fn read_aws(section: &Section<'_>) -> AwsLogin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Sasl, Security, TokenOrigin};
+    use crate::{Sasl, Security, TokenOrigin};
 
     fn read(keys: &str) -> Result<CloudProvider, String> {
         let text = format!("protocol = \"SASL_SSL\"\nsasl_mechanism = \"OAUTHBEARER\"\n{keys}");

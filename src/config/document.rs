@@ -56,7 +56,7 @@ impl fmt::Display for ConfigErrors {
 
 impl ConfigErrors {
     /// A single fault of the file as a whole.
-    pub(crate) fn whole_file(file: &str, message: String) -> Self {
+    pub fn whole_file(file: &str, message: String) -> Self {
         Self {
             faults: vec![ConfigError {
                 file: file.to_owned(),

@@ -10,8 +10,6 @@ use regex::Regex;
 pub struct NamePatterns {
     /// Shared, because many tasks of a mirror have a clone.
     compiled: Arc<Compiled>,
-    /// `mirror.topics.join_exclude`, in the `include` of a mirror's topics. The released structs around this one can get no field.
-    join_exclude: Option<Arc<Self>>,
 }
 
 #[derive(Clone, Default)]
@@ -64,7 +62,7 @@ impl NamePatterns {
     }
 
     /// The patterns that match the whole of `name`, as they were written, in any order.
-    pub(crate) fn matching<'p>(&'p self, name: &'p str) -> impl Iterator<Item = &'p str> {
+    pub fn matching<'p>(&'p self, name: &'p str) -> impl Iterator<Item = &'p str> {
         let mut found = Vec::new();
         search(&self.compiled.simple, 0, name, &mut found);
         let regexes = self.compiled.regexes.iter();
@@ -134,16 +132,13 @@ fn search<'p>(patterns: &'p [Simple], at: usize, rest: &str, found: &mut Vec<&'p
 
 impl fmt::Debug for NamePatterns {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list()
-            .entries(self.texts())
-            .entries(&self.join_exclude)
-            .finish()
+        f.debug_list().entries(self.texts()).finish()
     }
 }
 
 impl PartialEq for NamePatterns {
     fn eq(&self, other: &Self) -> bool {
-        self.texts().eq(other.texts()) && self.join_exclude == other.join_exclude
+        self.texts().eq(other.texts())
     }
 }
 
@@ -166,21 +161,8 @@ impl NameFilter {
         self.include.matches(name) && !self.exclude.matches(name)
     }
 
-    pub(super) fn with_join_exclude(mut self, topics: NamePatterns) -> Self {
-        self.include.join_exclude = (topics != NamePatterns::default()).then(|| Arc::new(topics));
-        self
-    }
-
-    /// False if `mirror.topics.join_exclude` names the topic.
-    pub(crate) fn allows_joining(&self, topic: &str) -> bool {
-        self.include
-            .join_exclude
-            .as_ref()
-            .is_none_or(|excluded| !excluded.matches(topic))
-    }
-
     /// True if the filter selects both names with the same pattern.
-    pub(crate) fn selects_together(&self, one: &str, other: &str) -> bool {
+    pub fn selects_together(&self, one: &str, other: &str) -> bool {
         let is_of_other = |text: &str| self.include.matching(other).any(|its| its == text);
         self.matches(one) && self.matches(other) && self.include.matching(one).any(is_of_other)
     }

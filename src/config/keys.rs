@@ -1,9 +1,16 @@
 //! The keys of the file with their defaults and checks, table by table. Must not read the file itself.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use tracing_subscriber::EnvFilter;
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::fill::{Method, THRESHOLD};
+use truemirror_domain::partition::retry::RetryPolicy;
+use truemirror_domain::records::align::OnGap;
+use truemirror_domain::topics::read_only::ReadOnlyPolicy;
+use truemirror_domain::types::LONGEST_NAME;
 
 use super::document::{Section, Text};
 use super::security::{path, read_security, read_server_tls, secret};
@@ -14,12 +21,7 @@ use super::{
     Limits, Listener, Log, LogFormat, Mirror, NameFilter, NamePatterns, OnUnselected, Policy,
     Quotas, Source, State, Topics, Verify, read_advertised,
 };
-use crate::domain::failback::recreate::OnDivergence;
-use crate::domain::fill::{Method, THRESHOLD};
-use crate::domain::partition::retry::RetryPolicy;
-use crate::domain::records::align::OnGap;
-use crate::domain::topics::read_only::ReadOnlyPolicy;
-use crate::domain::types::LONGEST_NAME;
+use super::{AddedMirrorKeys, FullConfig};
 
 const SERVERS: &str = "bootstrap_servers";
 const SERVERS_EXAMPLE: &str = "[\"kafka-1.example.org:9092\"]";
@@ -35,7 +37,7 @@ const CONFIG_EXCLUDE: [&str; 6] = [
 ];
 
 /// Reads every table. If a fault was recorded, the value is meaningless.
-pub(super) fn read(root: &Section<'_>) -> Config {
+pub(super) fn read(root: &Section<'_>) -> FullConfig {
     let destination = root.read("destination", read_destination);
     let listener = root.read("listener", read_listener);
     let http = root.read("http", |http| read_http(http, &listener));
@@ -62,8 +64,11 @@ pub(super) fn read(root: &Section<'_>) -> Config {
         );
     }
     let mut largest_fetch_bytes = 0;
+    let mut added = BTreeMap::new();
     for section in sections {
-        let mirror = read_mirror(&section, &destination, &mirrors);
+        let mut keys = AddedMirrorKeys::default();
+        let mirror = read_mirror(&section, &destination, &mirrors, &mut keys);
+        added.insert(mirror.name.clone(), keys);
         section.finish();
         largest_fetch_bytes =
             largest_fetch_bytes.max(usize::try_from(mirror.fetch.max_bytes).unwrap_or(0));
@@ -77,7 +82,7 @@ pub(super) fn read(root: &Section<'_>) -> Config {
         limits.report_at_value("memory", &message);
     }
     limits.finish();
-    Config {
+    let released = Config {
         destination,
         listener,
         http,
@@ -92,7 +97,8 @@ pub(super) fn read(root: &Section<'_>) -> Config {
         verify,
         log,
         mirrors,
-    }
+    };
+    FullConfig { released, added }
 }
 
 fn read_destination(section: &Section<'_>) -> Destination {
@@ -273,18 +279,23 @@ fn check_level(level: &str) -> Result<(), String> {
 }
 
 /// The default of `listener.bind`.
-pub(crate) const LISTENER_BIND: &str = "127.0.0.1:9494";
+pub const LISTENER_BIND: &str = "127.0.0.1:9494";
 
 /// The default of `http.bind`.
-pub(crate) const HTTP_BIND: &str = "127.0.0.1:9495";
+pub const HTTP_BIND: &str = "127.0.0.1:9495";
 
-fn read_mirror(section: &Section<'_>, destination: &Destination, earlier: &[Mirror]) -> Mirror {
+fn read_mirror(
+    section: &Section<'_>,
+    destination: &Destination,
+    earlier: &[Mirror],
+    added: &mut AddedMirrorKeys,
+) -> Mirror {
     let name = section.required_text("name", "\"eu-to-us\"");
     if let Some(name) = &name {
         check_name(section, name, earlier);
     }
     let pair = read_pair(section, name.as_ref());
-    let mut topics = section.read("topics", read_topics);
+    let mut topics = section.read("topics", |topics| read_topics(topics, added));
     // A stop turns the direction of a pair. A typing error in a pattern must not do that.
     if pair.is_some() {
         topics.on_unselected = OnUnselected::Keep;
@@ -320,7 +331,7 @@ fn read_mirror(section: &Section<'_>, destination: &Destination, earlier: &[Mirr
 }
 
 /// The rule of topic names (Kafka's `Topic.validate`).
-pub(crate) fn is_topic_name(text: &str) -> bool {
+pub fn is_topic_name(text: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     (1..=LONGEST_NAME).contains(&text.len())
         && !matches!(text, "." | "..")
@@ -377,18 +388,14 @@ fn read_source(section: &Section<'_>, destination: &Destination) -> Source {
     }
 }
 
-fn read_topics(section: &Section<'_>) -> Topics {
+fn read_topics(section: &Section<'_>, added: &mut AddedMirrorKeys) -> Topics {
     let include = section.required_texts("include", "[\"orders\", \"payments-.*\"]");
+    added.join_exclude = read_patterns(section, "join_exclude", section.texts("join_exclude", &[]));
     Topics {
         filter: NameFilter {
             include: read_patterns(section, "include", include),
             exclude: read_patterns(section, "exclude", section.texts("exclude", &["__.*"])),
-        }
-        .with_join_exclude(read_patterns(
-            section,
-            "join_exclude",
-            section.texts("join_exclude", &[]),
-        )),
+        },
         config_exclude: read_patterns(
             section,
             "config_exclude",

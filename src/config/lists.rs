@@ -2,7 +2,7 @@
 
 /// The entries between the commas, without the spaces around them. An entry can be empty. A comma belongs to its entry in braces, in
 /// brackets and behind a backslash, because entries can be regular expressions.
-pub(crate) fn split_list(text: &str) -> impl Iterator<Item = &str> {
+pub fn split_list(text: &str) -> impl Iterator<Item = &str> {
     let (mut closer, mut is_escaped) = (None, false);
     let entries = text.split(move |c: char| {
         if std::mem::take(&mut is_escaped) {

@@ -16,7 +16,7 @@ use super::properties::Properties;
 
 /// The place of a certificate, a key or a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Location {
+pub enum Location {
     File(PathBuf),
     /// An environment variable.
     Env(String),
@@ -30,8 +30,8 @@ pub(crate) enum Location {
 
 /// A value in a properties file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Property {
-    pub(crate) file: PathBuf,
+pub struct Property {
+    pub file: PathBuf,
     pub(super) key: String,
     /// An option of the login module, if the key is `sasl.jaas.config`.
     pub(super) option: Option<String>,
@@ -41,7 +41,7 @@ pub(crate) struct Property {
 
 impl Location {
     /// The location that a path of the configuration stands for.
-    pub(crate) fn of(path: &Path) -> Self {
+    pub fn of(path: &Path) -> Self {
         let packed = path.to_str().and_then(|text| text.strip_prefix('\0'));
         let location = packed.and_then(|packed| serde_json::from_str(packed).ok());
         location.unwrap_or_else(|| Self::File(path.to_owned()))
@@ -64,7 +64,7 @@ impl Location {
     }
 
     /// The place of the password of a store.
-    pub(crate) fn password(&self) -> Option<&Self> {
+    pub fn password(&self) -> Option<&Self> {
         match self {
             Self::Store { password, .. } => Some(password.as_ref()),
             _ => None,
@@ -72,7 +72,7 @@ impl Location {
     }
 
     /// The files whose change can change the content.
-    pub(crate) fn files(&self) -> Vec<PathBuf> {
+    pub fn files(&self) -> Vec<PathBuf> {
         match self {
             Self::File(path) => vec![path.clone()],
             Self::Env(_) => Vec::new(),
@@ -102,7 +102,7 @@ impl Property {
     }
 
     /// Reads the value as it is now.
-    pub(crate) fn read(&self) -> Result<Zeroizing<String>, String> {
+    pub fn read(&self) -> Result<Zeroizing<String>, String> {
         let value = Properties::read(&self.file).map_err(|error| error.to_string());
         let value = value.and_then(|properties| self.clone().value_in(&properties));
         match value {

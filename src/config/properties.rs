@@ -19,7 +19,7 @@ const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
 /// The keys and values of a properties file, in the order of the file. Of two equal keys the later value counts.
 #[derive(Clone, Default)]
-pub(crate) struct Properties {
+pub struct Properties {
     entries: IndexMap<String, Zeroizing<String>>,
 }
 
@@ -33,14 +33,14 @@ impl fmt::Debug for Properties {
 /// Why a properties file cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("{} cannot be read: {cause}", path.display())]
-pub(crate) struct PropertiesError {
+pub struct PropertiesError {
     path: PathBuf,
     cause: String,
 }
 
 impl Properties {
     /// Reads the file at `path`.
-    pub(crate) fn read(path: &Path) -> Result<Self, PropertiesError> {
+    pub fn read(path: &Path) -> Result<Self, PropertiesError> {
         let bytes = refuse_pipe(path).and_then(|()| read_limited(path, LARGEST_BYTES));
         let bytes = bytes.map_err(|error| error.to_string());
         let parsed = bytes.and_then(|bytes| Self::parse(&bytes));
@@ -87,19 +87,19 @@ impl Properties {
     }
 
     /// The value of `key`, trimmed as Kafka trims it. Placeholders are not resolved.
-    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+    pub fn get(&self, key: &str) -> Option<&str> {
         self.entries.get(key).map(|value| value.trim_ascii())
     }
 
     /// All keys, with their values as [`Self::get`] returns them.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let entries = self.entries.iter();
         entries.map(|(key, value)| (key.as_str(), value.trim_ascii()))
     }
 }
 
 /// A pipe gives its content once, and opening it can block for ever.
-pub(crate) fn refuse_pipe(path: &Path) -> io::Result<()> {
+pub fn refuse_pipe(path: &Path) -> io::Result<()> {
     if path.metadata()?.file_type().is_fifo() {
         let message = "it is a pipe, and truemirror reads it more than once; use a regular file";
         return Err(io::Error::other(message));
@@ -108,7 +108,7 @@ pub(crate) fn refuse_pipe(path: &Path) -> io::Result<()> {
 }
 
 /// Reads a file that may hold secrets. A file above `largest_bytes`, a whole number of MiB, is an error.
-pub(crate) fn read_limited(path: &Path, largest_bytes: usize) -> io::Result<Zeroizing<Vec<u8>>> {
+pub fn read_limited(path: &Path, largest_bytes: usize) -> io::Result<Zeroizing<Vec<u8>>> {
     let file = File::open(path)?;
     // Reserves all memory first: a buffer that grows would leave a copy of the secrets behind.
     let length = usize::try_from(file.metadata()?.len()).unwrap_or(largest_bytes);

@@ -89,7 +89,7 @@ impl SecretSource {
         }
     }
 
-    pub(crate) fn location(&self) -> Location {
+    pub fn location(&self) -> Location {
         match self {
             Self::File(path) => Location::of(path),
             Self::Env(name) => Location::Env(name.clone()),

@@ -1,22 +1,23 @@
 //! Lists of servers as Kafka users type them: with commas or spaces, and with a protocol in front. Must not resolve names.
 
+use truemirror_domain::address::Address;
+
 use super::document::Section;
 use super::security::Security;
 use super::{HostPortError, read_address};
-use crate::domain::address::Address;
 
 const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
 /// An entry of a list of servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Server {
-    pub(crate) address: Address,
+pub struct Server {
+    pub address: Address,
     /// The security protocol in front of `://`.
-    pub(crate) scheme: Option<&'static str>,
+    pub scheme: Option<&'static str>,
 }
 
 /// The servers in one text. A text without any server is an error.
-pub(crate) fn split_servers(text: &str) -> Vec<Result<Server, HostPortError>> {
+pub fn split_servers(text: &str) -> Vec<Result<Server, HostPortError>> {
     let entries = text.split(|c: char| c == ',' || c.is_whitespace());
     let entries = entries.filter(|entry| !entry.is_empty());
     let mut servers: Vec<_> = entries.map(server).collect();

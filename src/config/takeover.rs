@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 
+use truemirror_domain::address::Address;
+
 use super::document::Section;
 use super::read_advertised;
 use super::security::{Login, Security, ServerTls, read_security, read_server_tls, secret};
 use super::servers::read_servers;
-use crate::domain::address::Address;
 
 /// `[destination.takeover]`
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 /// Decodes the bytes of a file. The error names the encoding fault and the fix.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, &'static str> {
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, &'static str> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, odd) = rest.as_chunks::<2>();
         let decoded = char::decode_utf16(pairs.iter().copied().map(unit));

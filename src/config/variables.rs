@@ -4,13 +4,13 @@ use super::placeholders::resolve;
 use super::properties::Properties;
 
 /// A value of `properties` that is no secret, with its placeholders resolved. The value stays as it is if that fails.
-pub(crate) fn resolved(value: &str, properties: &Properties) -> String {
+pub fn resolved(value: &str, properties: &Properties) -> String {
     let found = resolve(value, properties);
     found.map_or_else(|_| value.to_owned(), |found| found.text.trim().to_owned())
 }
 
 /// The key to use instead, if the value of `key` has `${NAME}`. `key` is the name without its tables.
-pub(crate) fn variable_remedy(key: &str, value: &str) -> Option<String> {
+pub fn variable_remedy(key: &str, value: &str) -> Option<String> {
     let (_, rest) = value.split_once("${")?;
     rest.contains('}').then_some(())?;
     let stem = key.trim_end_matches("_file").trim_end_matches("_env");

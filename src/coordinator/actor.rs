@@ -7,14 +7,14 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::shard::{Draft, Shard};
+use truemirror_domain::state_topic::values::{CoordinatorValue, StateKey, StateRecord, StateValue};
+use truemirror_host::random::random;
+use truemirror_kafka::network::backoff::Backoff;
 
 use super::log::{LogError, StateLog};
 use super::model::ReadModel;
-use crate::domain::error_chain::chain;
-use crate::domain::shard::{Draft, Shard};
-use crate::domain::state_topic::values::{CoordinatorValue, StateKey, StateRecord, StateValue};
-use crate::host::random::random;
-use crate::kafka::backoff::Backoff;
 
 /// Interval of the coordinator record. It keeps the producer known to the broker, which forgets a producer one day after its last
 /// record by default.

@@ -1,15 +1,16 @@
-//! Reads the [history](crate::domain::failback::history) of a topic from the state topics of both clusters. Must not compare logs.
+//! Reads the [history](truemirror_domain::failback::history) of a topic from the state topics of both clusters. Must not compare logs.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use truemirror_domain::failback::history::{Author, Fact, History};
+use truemirror_domain::records::align::Shared;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::types::{TopicId, TopicPartition};
+
 use super::ReadModel;
-use crate::domain::failback::history::{Author, Fact, History};
-use crate::domain::records::align::Shared;
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::MirrorPartition;
-use crate::domain::types::{TopicId, TopicPartition};
 
 /// The state topics of both clusters.
 #[derive(Clone, Copy, Debug)]
@@ -158,10 +159,11 @@ impl Found {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::shard::{Draft, PartitionWrite, Shard, TopicChange};
+    use truemirror_domain::state_topic::values::TopicValue;
+    use truemirror_domain::types::LeaderEpoch;
+
     use super::*;
-    use crate::domain::shard::{Draft, PartitionWrite, Shard, TopicChange};
-    use crate::domain::state_topic::values::TopicValue;
-    use crate::domain::types::LeaderEpoch;
 
     const A: TopicId = TopicId([1; 16]);
     const B: TopicId = TopicId([2; 16]);

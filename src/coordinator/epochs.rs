@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::shard::EpochChange;
+
 use super::handle::{Handle, Unavailable};
-use crate::domain::shard::EpochChange;
 
 impl Handle {
     /// Changes the records of many topics with one append.
-    pub(crate) async fn change_epochs(
+    pub async fn change_epochs(
         &self,
         mirror: &Arc<str>,
         changes: Vec<(Arc<str>, EpochChange)>,

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::topics::desired::{Values, Wanted};
+use truemirror_domain::types::TopicId;
+
 use super::handle::{Handle, Unavailable};
-use crate::domain::topics::desired::{Values, Wanted};
-use crate::domain::types::TopicId;
 
 impl Handle {
     /// Takes topics with their ids at the destination and their own values. Returns the topics whose configs may change now, with these
     /// values and the values to restore.
-    pub(crate) async fn record_fill_configs(
+    pub async fn record_fill_configs(
         &self,
         mirror: &Arc<str>,
         topics: Vec<(Arc<str>, TopicId, Values)>,
@@ -25,7 +26,7 @@ impl Handle {
     }
 
     /// Records that these topics have their usual configs again.
-    pub(crate) async fn forget_fill_configs(
+    pub async fn forget_fill_configs(
         &self,
         mirror: &Arc<str>,
         topics: Vec<Arc<str>>,

@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::Raise;
+use truemirror_domain::types::TopicId;
+
 use super::handle::{Handle, Unavailable};
 use super::model::ReadModel;
-use crate::domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::Raise;
-use crate::domain::types::TopicId;
 
 /// The stopped topics of a mirror whose groups wait for their last offsets, each with the partitions that are not recorded as STOPPED.
 #[derive(Debug)]
-pub(crate) struct LastRounds {
+pub struct LastRounds {
     open: BTreeMap<Arc<str>, BTreeSet<i32>>,
     /// The topics whose leader epochs rise first.
     raising: BTreeSet<Arc<str>>,
@@ -20,7 +21,7 @@ pub(crate) struct LastRounds {
 
 impl LastRounds {
     /// The reason of a partition that [waits](Self::delays).
-    pub(crate) fn reason(&self, topic: &str) -> &'static str {
+    pub fn reason(&self, topic: &str) -> &'static str {
         match self.raising.contains(topic) {
             true => "waits for the elections that raise the leader epochs",
             false => "waits for the last copy of group offsets",
@@ -29,14 +30,14 @@ impl LastRounds {
 
     /// True if a partition in this state is shown as STOPPING. Consumers start when a whole topic is STOPPED, so a topic never looks
     /// like that before their offsets are there.
-    pub(crate) fn delays(&self, topic: &str, partition: i32, state: PartitionState) -> bool {
+    pub fn delays(&self, topic: &str, partition: i32, state: PartitionState) -> bool {
         let is_last = |open: &BTreeSet<i32>| open.is_empty() || open.contains(&partition);
         state == PartitionState::Stopped && self.open.get(topic).is_some_and(is_last)
     }
 }
 
 impl ReadModel {
-    pub(crate) fn last_rounds(&self, mirror: &Arc<str>) -> LastRounds {
+    pub fn last_rounds(&self, mirror: &Arc<str>) -> LastRounds {
         let topics = self.topics(mirror);
         let raising = topics
             .iter()
@@ -64,7 +65,7 @@ impl ReadModel {
     }
 
     /// True if a mirror has copied into the topic with this id. Groups have moved to this cluster then, or can have.
-    pub(crate) fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
+    pub fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
         let records = self
             .mirrors()
             .into_keys()
@@ -78,16 +79,13 @@ impl ReadModel {
 
 impl Handle {
     /// All records of the mirror about groups. The response gives the right to decide by them.
-    pub(crate) async fn group_records(
-        &self,
-        mirror: &Arc<str>,
-    ) -> Result<GroupRecords, Unavailable> {
+    pub async fn group_records(&self, mirror: &Arc<str>) -> Result<GroupRecords, Unavailable> {
         self.decide(mirror, |draft, mirror| draft.group_records(mirror))
             .await
     }
 
     /// See `Draft::write_groups`.
-    pub(crate) async fn write_groups(
+    pub async fn write_groups(
         &self,
         mirror: &Arc<str>,
         inherited: BTreeMap<Arc<str>, Ends>,
@@ -100,7 +98,7 @@ impl Handle {
     }
 
     /// See `Draft::inherit_commits`.
-    pub(crate) async fn inherit_commits(
+    pub async fn inherit_commits(
         &self,
         mirror: &Arc<str>,
         topic: Arc<str>,

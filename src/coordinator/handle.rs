@@ -8,26 +8,26 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, info};
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::shard::{Draft, Refusal, StopOptions, TopicChange};
+use truemirror_domain::state_topic::route;
+#[cfg(any(test, feature = "testing"))]
+use truemirror_domain::state_topic::values::StateRecord;
+use truemirror_domain::state_topic::values::{
+    Addition, LastMirrorEpochsValue, PartitionValue, TopicValue,
+};
+use truemirror_domain::topics::desired::Wanted;
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::membership::Membership;
+use truemirror_kafka::network::connect::Address;
+use truemirror_kafka::network::peer::Peers;
+use truemirror_metrics::Metrics;
+use truemirror_wire::schema::Request;
 
 use super::actor::Job;
 use super::model::ReadModel;
 use super::pairing::Pairings;
-use crate::domain::access::acls::AclRule;
-use crate::domain::error_chain::chain;
-use crate::domain::shard::{Draft, Refusal, StopOptions, TopicChange};
-use crate::domain::state_topic::route;
-#[cfg(test)]
-use crate::domain::state_topic::values::StateRecord;
-use crate::domain::state_topic::values::{
-    Addition, LastMirrorEpochsValue, PartitionValue, TopicValue,
-};
-use crate::domain::topics::desired::Wanted;
-use crate::domain::types::TopicId;
-use crate::kafka::connect::Address;
-use crate::kafka::group::Membership;
-use crate::kafka::peer::Peers;
-use crate::metrics::Metrics;
-use crate::wire::schema::Request;
 
 /// Time limit of a call to another process. The caller retries later.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,7 +60,7 @@ pub type ReadResponse =
 #[derive(Clone, Debug)]
 pub(super) struct ShardHandle {
     pub(super) jobs: mpsc::Sender<Job>,
-    /// Its actor's [`Membership::gaps`](crate::kafka::group::Membership::gaps).
+    /// Its actor's [`Membership::gaps`](truemirror_kafka::membership::Membership::gaps).
     pub(super) gaps: u64,
 }
 
@@ -232,7 +232,7 @@ impl Handle {
 
     /// Like [`Handle::change_topics`], for `topics` that the caller has selected from the read model. The model lags behind the log, so
     /// this changes nothing and fails as loading if the log has a stopped topic that `is_missed`.
-    pub(crate) async fn change_all_topics(
+    pub async fn change_all_topics(
         &self,
         mirror: Arc<str>,
         topics: Vec<Arc<str>>,
@@ -433,11 +433,7 @@ impl Handle {
     }
 
     /// See [`Draft::close_rescue`].
-    pub(crate) async fn close_rescue(
-        &self,
-        mirror: Arc<str>,
-        topic: Arc<str>,
-    ) -> Result<(), Unavailable> {
+    pub async fn close_rescue(&self, mirror: Arc<str>, topic: Arc<str>) -> Result<(), Unavailable> {
         self.decide(&mirror, move |draft, mirror| {
             draft.close_rescue(mirror, &topic)
         })
@@ -459,7 +455,7 @@ impl Handle {
     }
 
     /// Stops topics, each independently. See `Draft::stop_topic`.
-    pub(crate) async fn stop_topics(
+    pub async fn stop_topics(
         &self,
         mirror: Arc<str>,
         topics: Vec<(Arc<str>, Option<Addition>)>,
@@ -475,7 +471,7 @@ impl Handle {
     }
 
     /// Records an unknown topic as stopped. See `Draft::leave_topic`.
-    pub(crate) async fn leave_topic(
+    pub async fn leave_topic(
         &self,
         mirror: Arc<str>,
         topic: Arc<str>,
@@ -487,7 +483,7 @@ impl Handle {
     }
 
     /// Ends the wait of stops for new partitions. See `Draft::end_additions`.
-    pub(crate) async fn end_additions(
+    pub async fn end_additions(
         &self,
         mirror: Arc<str>,
         topics: Vec<(Arc<str>, bool)>,
@@ -501,10 +497,10 @@ impl Handle {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Handle {
     /// Where nobody coordinates anything.
-    pub(crate) fn of_nobody(metrics: Metrics) -> Self {
+    pub fn of_nobody(metrics: Metrics) -> Self {
         Self {
             shards: watch::Sender::default().subscribe(),
             loaded: watch::Sender::default().subscribe(),
@@ -518,7 +514,7 @@ impl Handle {
     }
 
     /// Of a process that has read this in a state topic of one partition, and coordinates nothing.
-    pub(crate) fn of_reader(records: Vec<StateRecord>) -> Self {
+    pub fn of_reader(records: Vec<StateRecord>) -> Self {
         let handle = Self::of_nobody(Metrics::new("0").unwrap());
         handle.model.begin(1);
         handle.read_on(records);
@@ -526,7 +522,7 @@ impl Handle {
     }
 
     /// The process reads on.
-    pub(crate) fn read_on(&self, records: Vec<StateRecord>) {
+    pub fn read_on(&self, records: Vec<StateRecord>) {
         let records: Vec<_> = (self.model.end(0)..).zip(records).collect();
         let end = records.last().map_or(0, |(offset, _)| offset + 1);
         self.model.take(0, records, end, true);

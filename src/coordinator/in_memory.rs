@@ -7,14 +7,14 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
+use truemirror_domain::shard::{Draft, Shard};
+use truemirror_domain::state_topic::values::StateRecord;
+use truemirror_kafka::membership::Membership;
+use truemirror_metrics::Metrics;
 
 use super::actor::Job;
 use super::handle::{Handle, ShardHandle};
 use super::model::ReadModel;
-use crate::domain::shard::{Draft, Shard};
-use crate::domain::state_topic::values::StateRecord;
-use crate::kafka::group::Membership;
-use crate::metrics::Metrics;
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -28,12 +28,12 @@ struct Inner {
 
 /// The state topic.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct InMemory(Arc<Mutex<Inner>>);
+pub struct InMemory(Arc<Mutex<Inner>>);
 
 impl InMemory {
     /// The handle of one more process. `fate` says of each request how long it takes, whether it is carried
     /// out, and whether that is answered.
-    pub(crate) fn handle(
+    pub fn handle(
         &self,
         metrics: Metrics,
         mut fate: impl FnMut() -> (Duration, bool, bool) + Send + 'static,
@@ -69,14 +69,14 @@ impl InMemory {
     }
 
     /// The group begins its next generation.
-    pub(crate) fn rebalance(&self) {
+    pub fn rebalance(&self) {
         let inner = self.0.lock().unwrap();
         inner
             .membership
             .send_modify(|now| Arc::make_mut(now).generation += 1);
     }
 
-    pub(crate) fn generation(&self) -> i32 {
+    pub fn generation(&self) -> i32 {
         self.0.lock().unwrap().membership.borrow().generation
     }
 

@@ -5,19 +5,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tracing::warn;
-
-use crate::domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
-use crate::domain::shard::Shard;
-use crate::domain::state_topic::values::StateRecord;
-use crate::domain::types::{TopicId, TopicPartition};
-use crate::kafka::append::{Appended, LogAppender, Standing};
-use crate::kafka::cluster::{Cluster, ClusterError, Lane, Topics};
-use crate::kafka::offsets::{OffsetKind, list_offset};
-use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
-use crate::metrics::Metrics;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::records::Record;
-use crate::wire::state_record::{self, StateRecordError};
+use truemirror_domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
+use truemirror_domain::shard::Shard;
+use truemirror_domain::state_topic::values::StateRecord;
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Topics};
+use truemirror_kafka::offsets::{OffsetKind, list_offset};
+use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
+use truemirror_kafka::records::reader::{ReadError, ReadOptions, VisibleReader};
+use truemirror_metrics::Metrics;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::records::Record;
+use truemirror_wire::state_record::{self, StateRecordError};
 
 /// Bytes of one read while a partition loads (KIP-1279: `mirror.coordinator.load.buffer.size`). A larger batch still fits.
 const LOAD_BYTES: i32 = 5 * 1024 * 1024;
@@ -59,7 +58,7 @@ pub(super) enum LogError {
         code: ErrorCode,
     },
     #[error("a record is too long for the protocol")]
-    Encode(#[from] crate::wire::bounded::EncodeError),
+    Encode(#[from] truemirror_wire::bounded::EncodeError),
     #[error("the topic of state partition {partition} was deleted and created again")]
     AnotherTopic { partition: TopicPartition },
     #[error("cannot read the metadata of state partition {partition}")]

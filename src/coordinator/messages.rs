@@ -3,20 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{ReadResponse, Unavailable, WriteResponse};
-use crate::domain::fill::FillStage;
-use crate::domain::shard::{PartitionWrite, Refusal, last_mirror};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};
-use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition, by_topic};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::mirror_rpc::{
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::shard::{PartitionWrite, Refusal, last_mirror};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};
+use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition, by_topic};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{
     ReadMirrorStatesPartition, ReadMirrorStatesPartitionResult, ReadMirrorStatesRequest,
     ReadMirrorStatesResponse, ReadMirrorStatesTopic, WriteMirrorStatesPartition,
     WriteMirrorStatesPartitionResult, WriteMirrorStatesRequest, WriteMirrorStatesResponse,
     WriteMirrorStatesTopic,
 };
-use crate::wire::state_record::{divergence, doubts};
+use truemirror_wire::state_record::{divergence, doubts};
+
+use super::{ReadResponse, Unavailable, WriteResponse};
 
 /// The code and message of a temporary error.
 pub fn unavailable(reason: Unavailable) -> (ErrorCode, Option<Arc<str>>) {
@@ -77,7 +78,7 @@ pub(super) fn writer(incarnation: &Arc<str>, generation: Option<i32>) -> Arc<str
 }
 
 /// The generation in the name of a writer. Commands and older processes name none.
-pub(crate) fn generation_of(writer: &str) -> Option<i32> {
+pub fn generation_of(writer: &str) -> Option<i32> {
     writer.rsplit_once('@')?.1.parse().ok()
 }
 
@@ -289,8 +290,9 @@ pub fn write_of(partition: &WriteMirrorStatesPartition) -> Option<PartitionWrite
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::failback::history::History;
+
     use super::*;
-    use crate::domain::failback::history::History;
 
     fn key(index: i32) -> MirrorPartition {
         MirrorPartition {
@@ -342,7 +344,7 @@ mod tests {
             (Err(Unavailable::Busy), Err(Unavailable::Busy)),
         ] {
             let response = WriteMirrorStatesResponse {
-                topics: vec![crate::wire::mirror_rpc::WriteMirrorStatesTopicResult {
+                topics: vec![truemirror_wire::mirror_rpc::WriteMirrorStatesTopicResult {
                     name: "t".into(),
                     partitions: vec![write_result(4, given)],
                 }],

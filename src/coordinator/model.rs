@@ -5,22 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use tokio::sync::watch;
-
-use crate::domain::access::acls::AclRule;
-use crate::domain::failback::history::History;
-use crate::domain::failback::recreate::OnDivergence;
-use crate::domain::fill::FillStage;
-use crate::domain::shard::Shard;
-use crate::domain::state_topic::group_records::{GroupKey, GroupRecords};
-use crate::domain::state_topic::route;
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::{
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::failback::history::History;
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::shard::Shard;
+use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords};
+use truemirror_domain::state_topic::route;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{
     CoordinatorValue, LastMirrorEpochsValue, MirrorPartition, MirrorValue, PartitionValue,
     StateKey, StateRecord, StateValue, StoppedTopicValue, TopicValue,
 };
-use crate::domain::topics::cleaning::{is_recorded, topic_stage};
-use crate::domain::types::TopicId;
-use crate::kafka::cluster::Cluster;
+use truemirror_domain::topics::cleaning::{is_recorded, topic_stage};
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::cluster::Cluster;
 
 /// One state partition as it was read.
 #[derive(Debug, Default)]
@@ -159,7 +158,7 @@ impl ReadModel {
     }
 
     /// Returns when the model [is loaded](Self::is_loaded). Cancel safe.
-    pub(crate) async fn until_loaded(&self) {
+    pub async fn until_loaded(&self) {
         let mut changes = self.watch();
         while !self.is_loaded() && changes.changed().await.is_ok() {}
     }
@@ -238,7 +237,7 @@ impl ReadModel {
     }
 
     /// The topics that a mirror of this name had stopped before it was deleted.
-    pub(crate) fn left_topics(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
+    pub fn left_topics(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
         let shards = self.read();
         let all = shards.iter().flat_map(|followed| followed.shown().iter());
         all.filter_map(|record| match record {
@@ -329,7 +328,7 @@ impl ReadModel {
     }
 
     /// True if the mirror has topics, and all of them are stopped.
-    pub(crate) fn are_all_stopped(&self, mirror: &Arc<str>) -> bool {
+    pub fn are_all_stopped(&self, mirror: &Arc<str>) -> bool {
         let shards = self.read();
         let all = shards.iter();
         let all = all.flat_map(|followed| followed.shown().topics_of(mirror));
@@ -339,7 +338,7 @@ impl ReadModel {
 
     /// True if the mirror does not begin with this new topic: `stop --all` has stopped its topics, and the pattern of such a topic selects
     /// the new topic too. A topic with a pattern of its own is the next part of a migration.
-    pub(crate) fn holds_back(
+    pub fn holds_back(
         &self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
@@ -434,7 +433,7 @@ impl ReadModel {
     }
 
     /// The records of a mirror about groups, while their keys fit.
-    pub(crate) fn group_records(
+    pub fn group_records(
         &self,
         of: &Arc<str>,
         // No closure: it runs under the read lock, and a second read would deadlock with a waiting writer.
@@ -450,7 +449,7 @@ impl ReadModel {
     }
 
     /// The topics of a mirror that need the configs of a fill stage, or must get their usual configs back. A stop does the latter itself.
-    pub(crate) fn filled_topics(
+    pub fn filled_topics(
         &self,
         of: &Arc<str>,
         (source, destination): (&Cluster, &Cluster),
@@ -640,7 +639,7 @@ mod tests {
 
     #[test]
     fn a_topic_is_the_mirrors_that_was_first_or_whose_name_is() {
-        use crate::domain::state_topic::state::DesiredState::{Mirroring, Stopped};
+        use truemirror_domain::state_topic::state::DesiredState::{Mirroring, Stopped};
         let record = |key, value| StateRecord {
             key,
             value: Some(value),

@@ -7,26 +7,26 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::failback::pair_words::Names;
+use truemirror_domain::failback::turns::{Link, Records, Turn, copies_cluster_settings};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
+use truemirror_domain::status::PairStatus;
+use truemirror_domain::topics::read_only::is_probe;
+use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
+use truemirror_wire::error_code::ErrorCode;
 
 use super::model::ReadModel;
 use super::upstream::Upstream;
-use crate::domain::access::acls::AclRule;
-use crate::domain::failback::pair_words::Names;
-use crate::domain::failback::turns::{Link, Records, Turn, copies_cluster_settings};
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::{MirrorPartition, TopicValue};
-use crate::domain::status::PairStatus;
-use crate::domain::topics::read_only::is_probe;
-use crate::kafka::cluster::{Cluster, Metadata, Topics};
-use crate::wire::error_code::ErrorCode;
 
 /// The time limit for a fact about the source. A command waits for it.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A mirror that has a pair.
 #[derive(Debug)]
-pub(crate) struct Pairing {
-    pub(crate) names: Names,
+pub struct Pairing {
+    pub names: Names,
     here: ReadModel,
     upstream: Upstream,
     source: Cluster,
@@ -41,7 +41,7 @@ pub(crate) struct Pairing {
 
 impl Pairing {
     /// `here` is the state topic of the destination, and `upstream` that of the source.
-    pub(crate) fn new(
+    pub fn new(
         (mirror, pair, state_topic): (&str, &str, &str),
         (source, destination): (&Cluster, &Cluster),
         here: &ReadModel,
@@ -65,7 +65,7 @@ impl Pairing {
         }
     }
 
-    pub(crate) fn link(&self) -> Link {
+    pub fn link(&self) -> Link {
         match self.upstream.model() {
             Some(there) if there.is_loaded() => {
                 let (id, pair) = (
@@ -86,7 +86,7 @@ impl Pairing {
     }
 
     /// The records of a topic, as far as both state topics are read.
-    pub(crate) fn records(&self, topic: &Arc<str>) -> Records {
+    pub fn records(&self, topic: &Arc<str>) -> Records {
         let (mirror, pair, link) = (&self.names.mirror, &self.names.pair, self.link());
         let there = self.there(link);
         let left = |model: &ReadModel, mirror: &Arc<str>| {
@@ -121,14 +121,14 @@ impl Pairing {
     }
 
     /// The recorded topics of the pair.
-    pub(crate) fn their_topics(&self) -> BTreeMap<Arc<str>, TopicValue> {
+    pub fn their_topics(&self) -> BTreeMap<Arc<str>, TopicValue> {
         let there = self.there(self.link());
         there.map_or_else(BTreeMap::new, |there| there.topics(&self.names.pair))
     }
 
     /// The ACLs of our destination that the pair has copied and that `is_meant`. Such an original goes with its copy: otherwise the
     /// pair's next turn would grant it again.
-    pub(crate) fn originals(
+    pub fn originals(
         &self,
         destination: &BTreeSet<AclRule>,
         is_meant: impl Fn(&AclRule) -> bool,
@@ -142,7 +142,7 @@ impl Pairing {
     }
 
     /// See [`copies_cluster_settings`]. `planned` is the number of our topics if it is not that of our records.
-    pub(crate) fn copies_cluster_settings(&self, planned: Option<usize>) -> bool {
+    pub fn copies_cluster_settings(&self, planned: Option<usize>) -> bool {
         let copied = |topics: BTreeMap<Arc<str>, TopicValue>| {
             let topics = topics.values();
             topics
@@ -156,12 +156,12 @@ impl Pairing {
     }
 
     /// True if the mirror begins with new topics after a stop of all its topics: its source may be the active cluster again.
-    pub(crate) fn outlasts_failover(&self) -> bool {
+    pub fn outlasts_failover(&self) -> bool {
         matches!(self.link(), Link::Mutual | Link::Unreadable)
     }
 
     /// True if a stop may add this topic of the source, which the mirror has not recorded.
-    pub(crate) fn is_new(&self, topic: &Arc<str>) -> bool {
+    pub fn is_new(&self, topic: &Arc<str>) -> bool {
         let records = self.records(topic);
         records.link != Link::Unreadable
             && records.theirs.is_none()
@@ -169,11 +169,11 @@ impl Pairing {
     }
 
     /// The topics that wait for an operator, by the last listings.
-    pub(crate) fn waiting(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Turn>> {
+    pub fn waiting(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Turn>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn status(&self) -> PairStatus {
+    pub fn status(&self) -> PairStatus {
         let mut names: BTreeSet<Arc<str>> = self.their_topics().into_keys().collect();
         names.extend(self.here.topics(&self.names.mirror).into_keys());
         let topics = names.into_iter().map(|name| {
@@ -185,7 +185,7 @@ impl Pairing {
     }
 
     /// Those of `topics` that the source has now; `None` if it does not say.
-    pub(crate) async fn at_source(&self, topics: Vec<Arc<str>>) -> Option<BTreeSet<Arc<str>>> {
+    pub async fn at_source(&self, topics: Vec<Arc<str>>) -> Option<BTreeSet<Arc<str>>> {
         let found = timeout(TIMEOUT, self.source.refresh(Topics::Named(topics.clone()))).await;
         let found = found.ok()?.ok()?;
         let exists = |name: &Arc<str>| {
@@ -198,14 +198,14 @@ impl Pairing {
     }
 
     /// Those of `topics` that the pair neither has nor claims now; `None` if its state topic cannot be read.
-    pub(crate) async fn free_topics(&self, mut topics: Vec<Arc<str>>) -> Option<Vec<Arc<str>>> {
+    pub async fn free_topics(&self, mut topics: Vec<Arc<str>>) -> Option<Vec<Arc<str>>> {
         let is_read = self.read_to_end().await;
         topics.retain(|topic| !self.records(topic).is_theirs());
         is_read.then_some(topics)
     }
 
     /// Finds out if the source has no state topic. A `listing` also leaves out a topic that truemirror may not see.
-    pub(crate) async fn look(&self, listing: &Metadata) {
+    pub async fn look(&self, listing: &Metadata) {
         let is_absent = match listing.topics.contains_key(&self.names.state_topic) {
             true => Some(false),
             false => self.is_absent_now().await,
@@ -224,7 +224,8 @@ impl Pairing {
     }
 
     /// Waits until [`Self::records`] has all that the source's state topic has now. False if that is not certain in time.
-    pub(crate) async fn read_to_end(&self) -> bool {
+    #[truemirror_host::boxed]
+    pub async fn read_to_end(&self) -> bool {
         if self.upstream.model().is_none() {
             return self.is_absent_now().await == Some(true) && self.link() == Link::NeverRan;
         }

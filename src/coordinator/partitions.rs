@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use tracing::debug;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::shard::{Draft, PartitionWrite};
+use truemirror_domain::state_topic::route;
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::network::connect::Address;
+use truemirror_metrics::StateWrite;
+use truemirror_wire::schema::Request;
 
 use super::handle::{Handle, PEER_TIMEOUT, ReadResponse, Unavailable, WriteResponse};
 use super::messages::{read_request, read_results, write_request, write_results, writer};
-use crate::domain::error_chain::chain;
-use crate::domain::shard::{Draft, PartitionWrite};
-use crate::domain::state_topic::route;
-use crate::domain::state_topic::values::MirrorPartition;
-use crate::domain::types::TopicPartition;
-use crate::kafka::connect::Address;
-use crate::metrics::StateWrite;
-use crate::wire::schema::Request;
 
 impl Handle {
     /// Calls `act` for each partition at the coordinator of its state, with one request per coordinator. The responses keep the order.
@@ -65,7 +65,7 @@ impl Handle {
 
     /// The same for an owner that had the partitions in this `generation` of the group. A partition gets another owner only in a later
     /// generation, so no write of a former owner follows a write of the next one.
-    pub(crate) async fn write_here_as(
+    pub async fn write_here_as(
         &self,
         generation: Option<i32>,
         writes: Vec<(MirrorPartition, PartitionWrite)>,
@@ -99,7 +99,8 @@ impl Handle {
     }
 
     /// The same for an owner: see [`Handle::write_here_as`].
-    pub(crate) async fn write_as(
+    #[truemirror_host::boxed]
+    pub async fn write_as(
         &self,
         generation: Option<i32>,
         mirror: &Arc<str>,
@@ -122,6 +123,7 @@ impl Handle {
     }
 
     /// Reads states of a mirror's partitions from their coordinators.
+    #[truemirror_host::boxed]
     pub async fn read(&self, mirror: &Arc<str>, keys: Vec<MirrorPartition>) -> Vec<ReadResponse> {
         let here = |keys| self.read_here(keys);
         let request = |keys: &[_]| read_request(mirror, keys);
@@ -201,12 +203,13 @@ fn in_order<T: Clone>(
 mod tests {
     use std::time::Duration;
 
+    use truemirror_domain::state_topic::state::PartitionState;
+    use truemirror_metrics::Metrics;
+    use truemirror_wire::error_code::ErrorCode;
+
     use super::*;
-    use crate::coordinator::InMemory;
-    use crate::coordinator::messages::{generation_of, write_result};
-    use crate::domain::state_topic::state::PartitionState;
-    use crate::metrics::Metrics;
-    use crate::wire::error_code::ErrorCode;
+    use crate::InMemory;
+    use crate::messages::{generation_of, write_result};
 
     #[tokio::test]
     async fn a_write_without_a_coordinator_is_counted_as_unavailable() {

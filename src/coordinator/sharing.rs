@@ -11,14 +11,14 @@ use futures::future::select_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+use truemirror_domain::assign::offers::{Offer, OfferedTopic};
+use truemirror_domain::assign::{STATE_TOPIC, Work};
+use truemirror_domain::topics::desired::{TopicGate, TopicSet};
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::membership::{GroupHandle, Wanted};
 
 use super::{ReadModel, StateTopic};
-use crate::domain::assign::offers::{Offer, OfferedTopic};
-use crate::domain::assign::{STATE_TOPIC, Work};
-use crate::domain::topics::desired::{TopicGate, TopicSet};
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::Cluster;
-use crate::kafka::group::{GroupHandle, Wanted};
 
 /// The limits of the wait for further changes: new topics and leader elections come in bursts. Between them, the wait is ten times as long
 /// as the listing of the work.
@@ -55,6 +55,7 @@ pub struct Sharing {
 
 impl Sharing {
     /// Runs until `stop`.
+    #[truemirror_host::boxed]
     pub async fn run(mut self, stop: CancellationToken) {
         tokio::select! {
             () = stop.cancelled() => {}

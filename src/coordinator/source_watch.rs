@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::state_topic::source_watch::SourceWatch;
+
 use super::handle::{Handle, Unavailable};
-use crate::domain::state_topic::source_watch::SourceWatch;
 
 impl Handle {
     /// Records watches, each with its topic and the state epoch that it is based on. See `Draft::record_watch`.
-    pub(crate) async fn record_watches(
+    pub async fn record_watches(
         &self,
         mirror: &Arc<str>,
         watches: Vec<(Arc<str>, i32, SourceWatch)>,
@@ -21,7 +22,7 @@ impl Handle {
     }
 
     /// See `Draft::acknowledge_late_writes`.
-    pub(crate) async fn acknowledge_late_writes(
+    pub async fn acknowledge_late_writes(
         &self,
         mirror: &Arc<str>,
         topics: Vec<Arc<str>>,

@@ -3,22 +3,22 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use truemirror_domain::shard::{Selected, StopOptions};
+use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 
 use super::handle::{Handle, Unavailable};
 use super::model::ReadModel;
-use crate::domain::shard::{Selected, StopOptions};
-use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 
 impl ReadModel {
     /// The running or the last switch of a mirror.
-    pub(crate) fn switch(&self, mirror: &Arc<str>) -> Option<Arc<SwitchValue>> {
+    pub fn switch(&self, mirror: &Arc<str>) -> Option<Arc<SwitchValue>> {
         self.mirror(mirror)?.switch
     }
 }
 
 impl Handle {
     /// Names a member of the group whose version does not end its appends at a stop without a control record.
-    pub(crate) fn late_appender(&self) -> Option<String> {
+    pub fn late_appender(&self) -> Option<String> {
         let membership = self.membership.borrow();
         let old = membership
             .members
@@ -31,16 +31,13 @@ impl Handle {
     }
 
     /// The current record. The response gives the right to decide by it.
-    pub(crate) async fn switch_here(
-        &self,
-        mirror: &Arc<str>,
-    ) -> Result<Option<SwitchValue>, Unavailable> {
+    pub async fn switch_here(&self, mirror: &Arc<str>) -> Result<Option<SwitchValue>, Unavailable> {
         self.decide(mirror, |draft, mirror| draft.switch(mirror).cloned())
             .await
     }
 
     /// See `Draft::begin_switch`.
-    pub(crate) async fn begin_switch(
+    pub async fn begin_switch(
         &self,
         mirror: &Arc<str>,
         options: SwitchOptions,
@@ -54,7 +51,7 @@ impl Handle {
     }
 
     /// See `Draft::advance_switch`.
-    pub(crate) async fn advance_switch(
+    pub async fn advance_switch(
         &self,
         mirror: &Arc<str>,
         from: SwitchStep,
@@ -67,7 +64,7 @@ impl Handle {
     }
 
     /// See `Draft::stop_switch`. Also false after `until`: a process that was frozen must compare the logs again.
-    pub(crate) async fn stop_switch(
+    pub async fn stop_switch(
         &self,
         mirror: &Arc<str>,
         (from, value): (SwitchStep, SwitchValue),

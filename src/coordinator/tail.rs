@@ -11,18 +11,18 @@ use futures::{FutureExt, StreamExt};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::records::aborted::Aborted;
+use truemirror_domain::types::{BatchHeader, BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::network::backoff::Backoff;
+use truemirror_kafka::records::fetch_session::{FetchLimits, Wanted};
+use truemirror_kafka::records::fetcher::{FetchError, FetchOutcome, Fetched, Fetcher};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::records::{Records, is_abort_marker};
 
 use super::log::{decoded, log_start};
 use super::model::ReadModel;
-use crate::domain::error_chain::chain;
-use crate::domain::records::aborted::Aborted;
-use crate::domain::types::{BatchHeader, BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use crate::kafka::backoff::Backoff;
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::fetch_session::{FetchLimits, Wanted};
-use crate::kafka::fetcher::{FetchError, FetchOutcome, Fetched, Fetcher};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::records::{Records, is_abort_marker};
 
 /// Maximum bytes of one response.
 const RESPONSE_BYTES: i32 = 5 * 1024 * 1024;

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-
-use crate::domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
-use crate::domain::types::TopicId;
-use crate::kafka::admin::{AdminError, NewTopic, create_topic, describe_configs};
-use crate::kafka::cluster::{Cluster, ClusterError, TopicMetadata, Topics};
-use crate::kafka::connect::ConnectError;
-use crate::kafka::connection::RequestError;
-use crate::wire::error_code::ErrorCode;
+use truemirror_domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::admin::{AdminError, NewTopic, create_topic, describe_configs};
+use truemirror_kafka::cluster::{Cluster, ClusterError, TopicMetadata, Topics};
+use truemirror_kafka::network::connect::ConnectError;
+use truemirror_kafka::network::connection::RequestError;
+use truemirror_wire::error_code::ErrorCode;
 
 /// Pause before the second check of a missing topic. A broker that has just started knows all topics by then.
 const CHECK_PAUSE: Duration = Duration::from_secs(1);

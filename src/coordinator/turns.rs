@@ -4,15 +4,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use truemirror_domain::failback::turns::Records;
+use truemirror_domain::shard::Refusal;
+use truemirror_domain::state_topic::values::TopicValue;
+
 use super::handle::{Handle, Unavailable};
 use super::pairing::Pairing;
-use crate::domain::failback::turns::Records;
-use crate::domain::shard::Refusal;
-use crate::domain::state_topic::values::TopicValue;
 
 /// Why no turn was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum TurnError {
+pub enum TurnError {
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
     #[error(
@@ -24,18 +25,18 @@ pub(crate) enum TurnError {
 
 impl Handle {
     /// Sets or removes the pair of a mirror of this process.
-    pub(crate) fn set_pairing(&self, mirror: &str, pairing: Option<Pairing>) {
+    pub fn set_pairing(&self, mirror: &str, pairing: Option<Pairing>) {
         let mut all = self.pairings.all();
         all.remove(mirror);
         all.extend(pairing.map(|pairing| (Arc::from(mirror), Arc::new(pairing))));
     }
 
-    pub(crate) fn pairing(&self, mirror: &str) -> Option<Arc<Pairing>> {
+    pub fn pairing(&self, mirror: &str) -> Option<Arc<Pairing>> {
         self.pairings.all().get(mirror).cloned()
     }
 
     /// Like [`Handle::remember_mirror`], with the mirror's pair.
-    pub(crate) async fn remember_with_pair(
+    pub async fn remember_with_pair(
         &self,
         mirror: Arc<str>,
         (source_cluster_id, confirmed): (Arc<str>, bool),
@@ -50,7 +51,7 @@ impl Handle {
     }
 
     /// See `Draft::remember_within_turn`.
-    pub(crate) async fn remember_within_turn(
+    pub async fn remember_within_turn(
         &self,
         mirror: Arc<str>,
         topic: Arc<str>,
@@ -63,7 +64,7 @@ impl Handle {
     }
 
     /// See `Draft::start_within_turn`.
-    pub(crate) async fn start_within_turn(
+    pub async fn start_within_turn(
         &self,
         mirror: &Arc<str>,
         topics: Vec<Arc<str>>,
@@ -80,7 +81,7 @@ impl Handle {
 
     /// Claims topics, and starts each that the pair leaves free and that `is_due` by the records after the claim. Returns the topics that
     /// the mirror has started. A claim that stays after an error is settled by the next call for its topic.
-    pub(crate) async fn take_turns(
+    pub async fn take_turns(
         &self,
         pairing: &Pairing,
         topics: Vec<Arc<str>>,

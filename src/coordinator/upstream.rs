@@ -4,17 +4,17 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
+use truemirror_domain::failover::forgotten_producers::Successor;
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::topics::desired::{TopicIdentity, Wanted, sight};
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::consumer_groups::offsets::logs;
 
 use super::ReadModel;
 use super::earlier::Earlier;
-use crate::domain::failover::forgotten_producers::Successor;
-use crate::domain::fill::FillStage;
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::MirrorPartition;
-use crate::domain::topics::desired::{TopicIdentity, Wanted, sight};
-use crate::domain::types::{TopicId, TopicPartition};
-use crate::kafka::cluster::Cluster;
-use crate::kafka::group_offsets::logs;
 
 /// How long a reader of configs waits for the newest records of the source's state topic.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,7 +24,7 @@ const READ_PAUSE: Duration = Duration::from_millis(10);
 
 /// The state topic of a mirror's source, once the source is known to have one. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Upstream(Arc<OnceLock<SourceStateTopic>>);
+pub struct Upstream(Arc<OnceLock<SourceStateTopic>>);
 
 #[derive(Debug)]
 struct SourceStateTopic {
@@ -33,18 +33,19 @@ struct SourceStateTopic {
 }
 
 impl Upstream {
-    pub(crate) fn set(&self, name: &str, model: &ReadModel) {
+    pub fn set(&self, name: &str, model: &ReadModel) {
         let (name, model) = (name.into(), model.clone());
         self.0.get_or_init(|| SourceStateTopic { name, model });
     }
 
-    pub(crate) fn model(&self) -> Option<&ReadModel> {
+    pub fn model(&self) -> Option<&ReadModel> {
         self.0.get().map(|topic| &topic.model)
     }
 
     /// Waits until the model has the records that the state topic has now, at most for [`CATCH_UP_TIMEOUT`]. A source that dies meanwhile
     /// ends the wait too, so the caller must reach the source again before it records a config.
-    pub(crate) async fn catch_up(&self, source: &Cluster) {
+    #[truemirror_host::boxed]
+    pub async fn catch_up(&self, source: &Cluster) {
         if self.model().is_some_and(ReadModel::is_loaded) {
             self.read_to_end(source, CATCH_UP_TIMEOUT).await;
         }
@@ -79,7 +80,7 @@ impl Upstream {
 
     /// By partition: what later mirrors do with a topic that `mirror` has stopped. `here` is the state topic of its destination, the
     /// cluster with `cluster_id`. `ids` are those of its source topic and its destination topic.
-    pub(crate) fn successors(
+    pub fn successors(
         &self,
         (mirror, here, cluster_id): (&Arc<str>, &ReadModel, Option<&Arc<str>>),
         topic: &Arc<str>,
@@ -111,13 +112,13 @@ impl Upstream {
     }
 
     /// See [`ReadModel::has_copied_into`].
-    pub(crate) fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
+    pub fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
         self.model()
             .is_some_and(|model| model.has_copied_into(topic, topic_id))
     }
 
     /// The mirror into the source that fills this partition, or may be about to.
-    pub(crate) fn filling(&self, name: &TopicPartition, topic_id: TopicId) -> Option<Arc<str>> {
+    pub fn filling(&self, name: &TopicPartition, topic_id: TopicId) -> Option<Arc<str>> {
         let model = self.model()?;
         model.mirrors().into_keys().find(|mirror| {
             let Some(topic) = model.topic(mirror, &name.topic) else {
@@ -141,7 +142,7 @@ impl Upstream {
     }
 
     /// A number that changes with the content.
-    pub(crate) fn version(&self) -> Option<u64> {
+    pub fn version(&self) -> Option<u64> {
         self.model().map(|model| *model.watch().borrow())
     }
 
@@ -149,7 +150,7 @@ impl Upstream {
     ///
     /// A mirror records these values before it holds a topic, and removes them after it has restored the topic. So call this before
     /// reading the topic's configs, and again after that and [`Self::catch_up`]. Use both results.
-    pub(crate) fn restored(&self, topic: &Arc<str>, topic_id: TopicId) -> Vec<Wanted> {
+    pub fn restored(&self, topic: &Arc<str>, topic_id: TopicId) -> Vec<Wanted> {
         let Some(model) = self.model() else {
             return Vec::new();
         };

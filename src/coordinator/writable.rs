@@ -4,20 +4,20 @@ use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::error_chain::chain;
-use crate::domain::topics::desired::Values;
-use crate::kafka::admin::{describe_configs, effective};
-use crate::kafka::cluster::{Cluster, Lane, TopicMetadata, Topics};
-use crate::kafka::permissions::{WRITE, allowed, lacks};
-use crate::wire::api::fetch::FetchRequest;
-use crate::wire::error_code::ErrorCode;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::topics::desired::Values;
+use truemirror_kafka::admin::permissions::{WRITE, allowed, lacks};
+use truemirror_kafka::admin::{describe_configs, effective};
+use truemirror_kafka::cluster::{Cluster, Lane, TopicMetadata, Topics};
+use truemirror_wire::api::fetch::FetchRequest;
+use truemirror_wire::error_code::ErrorCode;
 
 /// A smaller `max.message.bytes` does not take the states of a few topics.
 const SMALLEST_BATCH_BYTES: usize = 16 * 1024;
 
 /// Why the destination refuses writes to the state topic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Unwritable {
+pub enum Unwritable {
     #[error("the brokers reserve the name for an internal topic")]
     Internal,
     #[error("truemirror lacks the right Write")]
@@ -63,7 +63,7 @@ impl Unwritable {
     }
 
     /// Reads the metadata, the rights and the configs of the topic. The error is a message: the destination has not responded.
-    pub(crate) async fn find(
+    pub async fn find(
         cluster: &Cluster,
         name: &Arc<str>,
         timeout: Duration,
@@ -98,13 +98,13 @@ impl Unwritable {
         }))
     }
 
-    pub(crate) fn words(&self, name: &str) -> String {
+    pub fn words(&self, name: &str) -> String {
         format!(
             "truemirror cannot write to the state topic {name}, so a stop or a switch would fail: {self}"
         )
     }
 
-    pub(crate) fn remedy(&self, cluster: &Cluster, name: &str) -> String {
+    pub fn remedy(&self, cluster: &Cluster, name: &str) -> String {
         let tools = cluster.tools();
         match self {
             Self::Internal => "choose another state.topic, and take the states along with truemirror move-states: \
@@ -125,9 +125,10 @@ impl Unwritable {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId};
+    use truemirror_kafka::cluster::PartitionMetadata;
+
     use super::*;
-    use crate::domain::types::{BrokerId, LeaderEpoch, TopicId};
-    use crate::kafka::cluster::PartitionMetadata;
 
     #[test]
     fn each_cause_of_a_refused_write_is_found() {

@@ -11,23 +11,23 @@
 use std::time::Duration;
 
 /// The append machine gets at most this many offsets of a hole at once. Then the way is chosen again.
-pub(crate) const CONTROL_STEP: i64 = 250_000;
+pub const CONTROL_STEP: i64 = 250_000;
 
 /// So many records behind a gap can reach into a further segment. Control records have the time of the copy and stay in the first segment,
 /// so a broker would find no offset for the times of the further segments.
 const BACKLOG: i64 = 1_000;
 
 /// The default of `mirror.fill.threshold`.
-pub(crate) const THRESHOLD: Duration = Duration::from_secs(10);
+pub const THRESHOLD: Duration = Duration::from_secs(10);
 
 /// Control records wait for the batch in front of them, and the next batch waits for them.
 const HOLE_TIME: Duration = Duration::from_millis(1);
 
 /// The registration as a broker, the elections and the hand-back of a turn.
-pub(crate) const TURN_TIME: Duration = Duration::from_secs(2);
+pub const TURN_TIME: Duration = Duration::from_secs(2);
 
 /// The time that each partition adds to its turn.
-pub(crate) const LED_PARTITION_TIME: Duration = Duration::from_millis(40);
+pub const LED_PARTITION_TIME: Duration = Duration::from_millis(40);
 
 /// The speed and the size of a kind of filler, for each host of brokers.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +66,7 @@ pub enum Method {
 
 impl Method {
     /// The value in the configuration.
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Append => "append",
             Self::Takeover => "takeover",
@@ -93,12 +93,12 @@ pub enum FillStage {
 
 impl FillStage {
     /// True if only the destination's cleaner can remove the fillers.
-    pub(crate) const fn needs_cleaner(self) -> bool {
+    pub const fn needs_cleaner(self) -> bool {
         matches!(self, Self::Filling | Self::Closing | Self::Cleaning)
     }
 
     /// The number in the state topic and in mirror calls.
-    pub(crate) const fn number(self) -> i8 {
+    pub const fn number(self) -> i8 {
         match self {
             Self::None => 0,
             Self::Prefix => 1,
@@ -109,7 +109,7 @@ impl FillStage {
     }
 
     /// The stage of a later version reads as `Cleaning`, which ends only when no replica has a filler.
-    pub(crate) const fn from_number(number: i8) -> Self {
+    pub const fn from_number(number: i8) -> Self {
         match number {
             0 => Self::None,
             1 => Self::Prefix,
@@ -122,7 +122,7 @@ impl FillStage {
 
 /// The place of offsets without records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// In front of the source's log, in a first copy.
     Prefix,
     /// Between the end of a copy and the start of the source's log.
@@ -133,7 +133,7 @@ pub(crate) enum Kind {
 
 /// How the copy passes offsets without records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub enum Way {
     /// truemirror leads the partition, and writes no filler.
     Leave,
     /// Large batches of empty records, which a trim or the cleaner removes.
@@ -144,17 +144,17 @@ pub(crate) enum Way {
 
 /// The offsets without records that lie ahead of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stretch {
-    pub(crate) kind: Kind,
+pub struct Stretch {
+    pub kind: Kind,
     /// The number of offsets without a record.
-    pub(crate) missing: u64,
+    pub missing: u64,
     /// The number of holes that these offsets form.
-    pub(crate) holes: u64,
+    pub holes: u64,
 }
 
 impl Stretch {
     /// One hole from `first_offset` up to `end_offset`.
-    pub(crate) fn between(kind: Kind, first_offset: i64, end_offset: i64) -> Self {
+    pub fn between(kind: Kind, first_offset: i64, end_offset: i64) -> Self {
         let missing = count(end_offset.saturating_sub(first_offset));
         Self {
             kind,
@@ -166,19 +166,19 @@ impl Stretch {
 
 /// The records and holes of a part of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sample {
+pub struct Sample {
     /// All offsets, with and without records.
-    pub(crate) offsets: u64,
-    pub(crate) missing: u64,
-    pub(crate) holes: u64,
+    pub offsets: u64,
+    pub missing: u64,
+    pub holes: u64,
 }
 
 impl Sample {
-    pub(crate) fn add_records(&mut self, offsets: i64) {
+    pub fn add_records(&mut self, offsets: i64) {
         self.offsets = self.offsets.saturating_add(count(offsets));
     }
 
-    pub(crate) fn add_hole(&mut self, offsets: i64) {
+    pub fn add_hole(&mut self, offsets: i64) {
         let offsets = count(offsets);
         self.offsets = self.offsets.saturating_add(offsets);
         self.missing = self.missing.saturating_add(offsets);
@@ -186,7 +186,7 @@ impl Sample {
     }
 
     /// The holes in `remaining` offsets that look like the sample.
-    pub(crate) fn stretch(self, remaining: i64) -> Stretch {
+    pub fn stretch(self, remaining: i64) -> Stretch {
         let remaining = count(remaining);
         Stretch {
             kind: Kind::Holes,
@@ -198,27 +198,27 @@ impl Sample {
 
 /// The ways that are open to a partition now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Means {
-    pub(crate) method: Method,
+pub struct Means {
+    pub method: Method,
     /// `mirror.fill.threshold`
-    pub(crate) threshold: Duration,
+    pub threshold: Duration,
     /// The number of partitions of the topic. They tend to be alike, and they share the brokers.
-    pub(crate) partitions: u32,
+    pub partitions: u32,
     /// The destination has not refused a turn lately.
-    pub(crate) may_lead: bool,
+    pub may_lead: bool,
     /// No consumer will see a bulk filler.
-    pub(crate) may_bulk: bool,
+    pub may_bulk: bool,
     /// The number of offsets in the source's log.
-    pub(crate) source_offsets: i64,
+    pub source_offsets: i64,
 }
 
 /// True if control records for this stretch could make look-ups by time fail.
-pub(crate) fn spoils_times(stretch: Stretch, means: Means) -> bool {
+pub fn spoils_times(stretch: Stretch, means: Means) -> bool {
     stretch.kind == Kind::Gap && means.source_offsets >= BACKLOG
 }
 
 /// The one decision for a stretch.
-pub(crate) fn choose(stretch: Stretch, means: Means) -> Way {
+pub fn choose(stretch: Stretch, means: Means) -> Way {
     if !is_slow(stretch, means) && !spoils_times(stretch, means) {
         return plain_way(stretch.kind);
     }
@@ -231,7 +231,7 @@ pub(crate) fn choose(stretch: Stretch, means: Means) -> Way {
 
 /// True if plain appends would take the whole topic longer than the threshold. A partition with a tenth of the threshold or less is never
 /// slow, so that a short backlog of a wide topic starts no turn.
-pub(crate) fn is_slow(stretch: Stretch, means: Means) -> bool {
+pub fn is_slow(stretch: Stretch, means: Means) -> bool {
     let time = cost(stretch, plain_way(stretch.kind)).time;
     time.saturating_mul(means.partitions.max(1)) > means.threshold && time > means.threshold / 10
 }
@@ -246,16 +246,16 @@ const fn plain_way(kind: Kind) -> Way {
 
 /// The cost of a stretch for one partition on one replica, without the records themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Cost {
-    pub(crate) time: Duration,
+pub struct Cost {
+    pub time: Duration,
     /// The size of the fillers at the peak.
-    pub(crate) disk_bytes: u64,
+    pub disk_bytes: u64,
     /// The size of the fillers that stay in the log.
-    pub(crate) kept_bytes: u64,
+    pub kept_bytes: u64,
 }
 
 /// For [`Way::Leave`], the time is that of a turn with this partition alone.
-pub(crate) fn cost(stretch: Stretch, way: Way) -> Cost {
+pub fn cost(stretch: Stretch, way: Way) -> Cost {
     let (rate, holes) = match (way, stretch.kind) {
         (Way::Leave, _) => {
             return Cost {
@@ -280,7 +280,7 @@ pub(crate) fn cost(stretch: Stretch, way: Way) -> Cost {
 }
 
 /// The progress of work on the offsets from `first` up to `end`, with the time that the rest takes at the speed so far.
-pub(crate) fn progress(what: &str, first: i64, reached: i64, end: i64, spent: Duration) -> String {
+pub fn progress(what: &str, first: i64, reached: i64, end: i64, spent: Duration) -> String {
     let done = count(reached.saturating_sub(first));
     let (left, last) = (count(end.saturating_sub(reached)), end.saturating_sub(1));
     let text = format!("{what}, {first} to {last}: {left} left");
@@ -294,7 +294,7 @@ pub(crate) fn progress(what: &str, first: i64, reached: i64, end: i64, spent: Du
 }
 
 /// An estimate in its two largest units, rounded up to a second first: "13m 20s", "2days 5h".
-pub(crate) fn rough_time(time: Duration) -> String {
+pub fn rough_time(time: Duration) -> String {
     let seconds = time
         .as_secs()
         .saturating_add(u64::from(time.subsec_nanos() > 0));

@@ -8,36 +8,36 @@ const PARTITION_BYTES: usize = 12 << 10;
 
 /// The memory to give to the container of a process, for `limits.memory` and the partitions of all mirrors. The limit counts twice: the
 /// allocator keeps freed responses for a moment, and a batch that is encoded again is decompressed beside the limit.
-pub(crate) fn container_bytes(limit_bytes: usize, partitions: usize) -> usize {
+pub fn container_bytes(limit_bytes: usize, partitions: usize) -> usize {
     PROCESS_BYTES
         .saturating_add(limit_bytes.saturating_mul(2))
         .saturating_add(partitions.saturating_mul(PARTITION_BYTES))
 }
 
 /// Backlogs get this many sixteenths of a mirror's memory.
-pub(crate) const BACKLOG_SIXTEENTHS: usize = 13;
+pub const BACKLOG_SIXTEENTHS: usize = 13;
 
 /// The memory that a partition with records needs in a turn as a broker.
 const SERVED_PARTITION_BYTES: usize = 2 << 20;
 
 /// The part of a mirror's memory for a turn as a broker.
-pub(crate) fn turn_bytes(mirror_bytes: usize) -> usize {
+pub fn turn_bytes(mirror_bytes: usize) -> usize {
     mirror_bytes / 4
 }
 
 /// The number of partitions that get records in a turn with this memory.
-pub(crate) fn served_partitions(turn_bytes: usize) -> usize {
+pub fn served_partitions(turn_bytes: usize) -> usize {
     (turn_bytes / SERVED_PARTITION_BYTES).max(1)
 }
 
 /// The memory of queue entries, in proportion to the bytes of their batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Overhead {
+pub struct Overhead {
     percent: usize,
 }
 
 impl Overhead {
-    pub(crate) fn of(entry_bytes: usize, record_bytes: usize) -> Self {
+    pub fn of(entry_bytes: usize, record_bytes: usize) -> Self {
         let percent = entry_bytes.saturating_mul(100).checked_div(record_bytes);
         Self {
             percent: percent.unwrap_or(0),
@@ -45,12 +45,12 @@ impl Overhead {
     }
 
     /// The memory of batches of this size, with their entries.
-    pub(crate) fn memory_for(self, record_bytes: usize) -> usize {
+    pub fn memory_for(self, record_bytes: usize) -> usize {
         record_bytes.saturating_add(record_bytes.saturating_mul(self.percent) / 100)
     }
 
     /// The size of the batches that fit into this memory, with their entries.
-    pub(crate) fn records_in(self, memory_bytes: usize) -> usize {
+    pub fn records_in(self, memory_bytes: usize) -> usize {
         memory_bytes.saturating_mul(100) / self.percent.saturating_add(100)
     }
 }
@@ -68,7 +68,9 @@ mod tests {
             (container_bytes(0, 1) - PROCESS_BYTES) >> 10
         );
         assert!(
-            include_str!("../../docs/install.md").contains(&rule),
+            std::fs::read_to_string("../../docs/install.md")
+                .unwrap()
+                .contains(&rule),
             "{rule}"
         );
     }

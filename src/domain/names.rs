@@ -1,7 +1,7 @@
 //! Lists of names in messages. Must not quote a name.
 
 /// The first `most` names, and the number of the other names.
-pub(crate) fn abridged(names: &[impl AsRef<str>], most: usize) -> String {
+pub fn abridged(names: &[impl AsRef<str>], most: usize) -> String {
     let first: Vec<&str> = names.iter().take(most).map(AsRef::as_ref).collect();
     match names.len().saturating_sub(most) {
         0 => first.join(", "),

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::domain::state_topic::source_watch::LateWrites;
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::types::{BrokerId, ProducerId};
+use crate::state_topic::source_watch::LateWrites;
+use crate::state_topic::state::{DesiredState, PartitionState};
+use crate::types::{BrokerId, ProducerId};
 
 /// A snapshot of the whole process.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// The most characters of a topic's name (`Topic.MAX_NAME_LENGTH`).
-pub(crate) const LONGEST_NAME: usize = 249;
+pub const LONGEST_NAME: usize = 249;
 
 /// A broker's `node.id` within one cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -139,14 +139,14 @@ impl TopicPartition {
     }
 
     /// Like [`TopicPartition::new`], without a copy of the name.
-    pub(crate) fn of(topic: &Arc<str>, partition: i32) -> Self {
+    pub fn of(topic: &Arc<str>, partition: i32) -> Self {
         let topic = Arc::clone(topic);
         Self { topic, partition }
     }
 }
 
 /// Groups the partitions of a request by topic, in the order of the names.
-pub(crate) fn by_topic<'a, P, T>(
+pub fn by_topic<'a, P, T>(
     partitions: impl Iterator<Item = (&'a TopicPartition, P)>,
     topic: impl Fn(Arc<str>, Vec<P>) -> T,
 ) -> Vec<T> {
@@ -237,13 +237,13 @@ impl BatchHeader {
     }
 
     /// True if each offset has a data record with its own time. Only such records can move into another batch.
-    pub(crate) fn is_joinable(&self) -> bool {
+    pub fn is_joinable(&self) -> bool {
         i64::from(self.record_count) == i64::from(self.last_offset_delta) + 1
             && !self.has(Self::LOG_APPEND_TIME | Self::CONTROL)
     }
 
     /// The number of the codec.
-    pub(crate) fn codec_number(&self) -> i16 {
+    pub fn codec_number(&self) -> i16 {
         self.attributes & Self::CODEC_MASK
     }
 

@@ -1,6 +1,6 @@
 //! A machine in memory for one thread: pipes instead of sockets, tokio's clock instead of the system's, and captured output.
 
-#![cfg(test)]
+#![allow(clippy::unwrap_used, reason = "only simulations call this code")]
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ thread_local! {
 }
 
 /// Gives this thread a new machine. Needs a runtime with a paused clock.
-pub(crate) fn start() {
+pub fn start() {
     MACHINE.set(Some(Machine {
         started: Instant::now(),
         ports: BTreeMap::new(),
@@ -36,7 +36,7 @@ pub(crate) fn start() {
     }));
 }
 
-pub(crate) fn is_active() -> bool {
+pub fn is_active() -> bool {
     MACHINE.with_borrow(Option::is_some)
 }
 
@@ -50,7 +50,7 @@ fn with_machine<T>(work: impl FnOnce(&mut Machine) -> T) -> T {
 }
 
 /// All hosts share the ports.
-pub(crate) fn connect(port: u16) -> io::Result<DuplexStream> {
+pub fn connect(port: u16) -> io::Result<DuplexStream> {
     let (ours, theirs) = tokio::io::duplex(1 << 20);
     let listener = with_machine(|machine| machine.ports.get(&port).cloned());
     match listener.map(|listener| listener.try_send(theirs)) {
@@ -60,13 +60,13 @@ pub(crate) fn connect(port: u16) -> io::Result<DuplexStream> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Listener {
+pub struct Listener {
     address: SocketAddr,
     connections: mpsc::Receiver<DuplexStream>,
 }
 
 impl Listener {
-    pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
+    pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let (sender, connections) = mpsc::channel(128);
         with_machine(|machine| {
             let known = machine.ports.get(&address.port());
@@ -81,17 +81,17 @@ impl Listener {
         })
     }
 
-    pub(crate) fn address(&self) -> SocketAddr {
+    pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    pub(crate) async fn accept(&mut self) -> DuplexStream {
+    pub async fn accept(&mut self) -> DuplexStream {
         self.connections.recv().await.unwrap()
     }
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Output {
+pub enum Output {
     Stdout,
     Stderr,
 }
@@ -105,7 +105,7 @@ impl Output {
     }
 
     /// The text that was written since the last call.
-    pub(crate) fn take(self) -> String {
+    pub fn take(self) -> String {
         String::from_utf8(with_machine(|machine| std::mem::take(self.buffer(machine)))).unwrap()
     }
 }

@@ -6,11 +6,12 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
 /// Each pool has [`count`] workers, so a short job never waits for the end of a long job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pool {
+pub enum Pool {
     /// For partitions that keep up.
     Current,
     /// For partitions that are behind.
@@ -18,21 +19,20 @@ pub(crate) enum Pool {
 }
 
 /// The number of workers in a pool: the cores that the process may use. A seed must give the same simulation on every machine.
-pub(crate) fn count() -> usize {
+pub fn count() -> usize {
     static CORES: LazyLock<usize> =
         LazyLock::new(|| std::thread::available_parallelism().map_or(1, NonZero::get));
-    if cfg!(test) { 2 } else { *CORES }
+    if is_simulated() { 2 } else { *CORES }
 }
 
 /// Runs `job` on the next free worker. Returns its result and its CPU time, or `None` if it panicked. A job that has begun runs to its end.
-pub(crate) async fn run<T: Send + 'static>(
+pub async fn run<T: Send + 'static>(
     pool: Pool,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Option<(T, Duration)> {
     static CURRENT: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(count()));
     static BACKLOG: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(count()));
     // Another thread would change the order of a simulation's events.
-    #[cfg(test)]
     if is_simulated() {
         return Some((job(), Duration::ZERO));
     }
@@ -55,10 +55,10 @@ fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
-#[cfg(test)]
+/// The program's runtime has several threads, and the runtime of a simulation has one.
 fn is_simulated() -> bool {
-    use tokio::runtime::{Handle, RuntimeFlavor};
-    Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread
+    let has_one_thread = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::CurrentThread;
+    cfg!(feature = "testing") && Handle::try_current().is_ok_and(has_one_thread)
 }
 
 #[cfg(test)]

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use hyper::header::{AUTHORIZATION, HeaderMap};
 use ring::hmac;
 use tracing::warn;
-
-use crate::config::SecretSource;
-use crate::security::{FileError, TlsServer, Watched, read_secret};
+use truemirror_config::SecretSource;
+use truemirror_security::{FileError, TlsServer, Watched, read_secret};
 
 /// How the endpoint is secured; by default not at all.
 #[derive(Clone, Debug, Default)]

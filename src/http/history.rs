@@ -7,11 +7,11 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::warn;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::status::{MirrorStatus, Status};
 
 use super::StatusSource;
 use super::departed_members::{DepartedMembers, MissingJson};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::status::{MirrorStatus, Status};
 
 const EVERY: Duration = Duration::from_secs(15);
 /// Six hours. A mirror takes about 100 KiB.
@@ -192,8 +192,9 @@ struct MirrorJson<'h> {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::status::{ClusterStatus, PartitionStatus};
+
     use super::*;
-    use crate::domain::status::{ClusterStatus, PartitionStatus};
 
     fn mirror(reachable: bool, partitions: &[(PartitionState, Option<i64>, u64)]) -> MirrorStatus {
         let partitions = partitions.iter().zip(0..);

@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
-
-use crate::domain::records::verification::fraction;
-use crate::wire::mirror_rpc::{DescribedMirror, DescribedMirrorPartition};
+use truemirror_domain::records::verification::fraction;
+use truemirror_wire::mirror_rpc::{DescribedMirror, DescribedMirrorPartition};
 
 /// The response of another process to DescribeClusterMirrors.
 #[derive(Clone, Debug)]

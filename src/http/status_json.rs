@@ -1,15 +1,14 @@
 //! The JSON of `/api/v1/status`. Must not compute: every number comes from the snapshot.
 
 use serde::Serialize;
-
-use crate::domain::records::verification::fraction;
-use crate::domain::state_topic::source_watch::LateWrites;
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::status::{
+use truemirror_domain::records::verification::fraction;
+use truemirror_domain::state_topic::source_watch::LateWrites;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::status::{
     ClusterStatus, GroupStatus, HeldTopic, JobStatus, MemberStatus, MirrorStatus, OpenTransaction,
     PartitionStatus, RecordedMirror, RecordedPartition, Status, TopicError,
 };
-use crate::domain::topics::configs::differs_from_held;
+use truemirror_domain::topics::configs::differs_from_held;
 
 /// The snapshot as indented JSON: people read it with curl.
 pub(super) fn encode(

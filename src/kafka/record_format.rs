@@ -3,8 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-
-use crate::wire::records::Record;
+use truemirror_wire::records::Record;
 
 /// Characters that are shown of a key or value that is text.
 const SHOWN_CHARS: usize = 40;
@@ -71,7 +70,7 @@ fn content(bytes: Option<&Bytes>) -> String {
 }
 
 /// Shortens a text of another program to `most_chars`, and removes control characters.
-pub(super) fn printable(message: &str, most_chars: usize) -> String {
+pub(crate) fn printable(message: &str, most_chars: usize) -> String {
     message
         .chars()
         .filter(|c| !c.is_control())
@@ -103,8 +102,9 @@ pub fn differing_parts(a: &Record, b: &Record) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_wire::records::Header;
+
     use super::*;
-    use crate::wire::records::Header;
 
     fn record(key: Option<&'static [u8]>, value: Option<&'static [u8]>) -> Record {
         Record {

@@ -8,10 +8,10 @@ use std::fmt::{self, Display, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use prometheus::core::{Atomic, AtomicF64, AtomicI64, AtomicU64, Number};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::types::TopicPartition;
 
 use super::{Metrics, OF_PARTITIONS};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::types::TopicPartition;
 
 /// The name and the help of a metric, and its value for a partition. A name that ends with `_total` is a counter.
 pub(super) type Row = (

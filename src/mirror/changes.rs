@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use truemirror_kafka::cluster::Leaders;
+use truemirror_kafka::membership::Membership;
 
 use super::context::MirrorParts;
-use crate::kafka::cluster::Leaders;
-use crate::kafka::group::Membership;
 
 pub(super) struct Changes {
     pub(super) states: watch::Receiver<u64>,

@@ -3,8 +3,9 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use truemirror_domain::topics::desired::{TopicGate, TopicSet};
+
 use super::context::Context;
-use crate::domain::topics::desired::{TopicGate, TopicSet};
 
 #[derive(Debug, Default)]
 pub(crate) struct ConfigHolds {

@@ -8,18 +8,19 @@ use prometheus::IntCounterVec;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use truemirror_config as config;
+use truemirror_config::AddedMirrorKeys;
+use truemirror_coordinator::{Handle, Upstream};
+use truemirror_domain::status::MirrorStatus;
+use truemirror_domain::topics::desired::TopicSet;
+use truemirror_kafka::cluster::contact::Contact;
+use truemirror_kafka::cluster::{Cluster, Side};
+use truemirror_kafka::membership::GroupHandle;
+use truemirror_metrics::Metrics;
+use truemirror_takeover::Takeover;
 
 use super::ownership::{Members, Ownership};
 use super::share_groups::SharedTopics;
-use crate::config;
-use crate::coordinator::{Handle, Upstream};
-use crate::domain::status::MirrorStatus;
-use crate::domain::topics::desired::TopicSet;
-use crate::kafka::cluster::{Cluster, Side};
-use crate::kafka::contact::Contact;
-use crate::kafka::group::GroupHandle;
-use crate::metrics::Metrics;
-use crate::takeover::Takeover;
 
 /// The configuration of one mirror, and its connections to other parts of the process.
 pub struct MirrorParts {
@@ -78,6 +79,7 @@ pub(crate) struct Context {
     pub(crate) members: Members,
     /// The state topic of the source.
     pub(crate) upstream: Upstream,
+    added: AddedMirrorKeys,
     pub(crate) shared_topics: SharedTopics,
     /// How long the destination remembers producers. No partition starts before it is known.
     pub(crate) producer_expiration: Option<Duration>,
@@ -87,13 +89,14 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(parts: MirrorParts, upstream: Upstream) -> Self {
+    pub(crate) fn new(parts: MirrorParts, added: AddedMirrorKeys, upstream: Upstream) -> Self {
         Self {
             name: parts.config.name.as_str().into(),
             topics: Arc::default(),
             ownership: Ownership::new(parts.group.clone()),
             members: Members::default(),
             upstream,
+            added,
             shared_topics: SharedTopics::default(),
             producer_expiration: None,
             started_at: Instant::now(),
@@ -121,7 +124,7 @@ impl Context {
 
     /// True if several batches of the source topic may become one batch.
     pub(crate) fn may_join(&self, topic: &str) -> bool {
-        self.parts.config.topics.filter.allows_joining(topic) && !self.shared_topics.may_have(topic)
+        !self.added.join_exclude.matches(topic) && !self.shared_topics.may_have(topic)
     }
 
     /// Raises a counter whose labels are the mirror and `label`.

@@ -10,11 +10,11 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::time::Instant;
+use truemirror_domain::append::Effect;
+use truemirror_kafka::cluster::Side;
 
 use super::keys::{FetcherKey, LaneKey, PartitionKey, Tag};
 use super::response::{PartitionResponse, Response};
-use crate::domain::append::Effect;
-use crate::kafka::cluster::Side;
 
 /// The interval of [`Timer::Tick`].
 pub(crate) const TICK: Duration = Duration::from_millis(500);

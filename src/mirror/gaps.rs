@@ -8,21 +8,21 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{debug, warn};
+use truemirror_domain::append::{self, is_of_truemirror};
+use truemirror_domain::fill::{FillStage, Way};
+use truemirror_domain::partition::{State, Trim};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::topics::desired::{TopicIdentity, sight};
+use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::consumer_groups::readers::{Readers, reading_groups};
+use truemirror_kafka::records::replica::Replica;
 
 use super::context::Context;
 use super::effects::{Effects, Step};
 use super::keys::PartitionKey;
 use super::partition::{OwnEnd, Partition, Partitions, Reader};
 use super::response::Response;
-use crate::domain::append::{self, is_of_truemirror};
-use crate::domain::fill::{FillStage, Way};
-use crate::domain::partition::{State, Trim};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::topics::desired::{TopicIdentity, sight};
-use crate::domain::types::{BrokerId, TopicId, TopicPartition};
-use crate::kafka::cluster::Cluster;
-use crate::kafka::readers::{Readers, reading_groups};
-use crate::kafka::replica::Replica;
 
 /// Reads the groups of the destination, once for all partitions that have a gap.
 #[derive(Debug, Default)]

@@ -1,6 +1,6 @@
 //! The keys of partitions, fetchers and lanes. Must not know their state.
 
-use crate::domain::types::BrokerId;
+use truemirror_domain::types::BrokerId;
 
 /// The key of a partition in the mirror's table. A key is never used again.
 pub(crate) type PartitionKey = u64;

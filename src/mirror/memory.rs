@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustc_hash::FxHashMap;
-
-use crate::domain::memory::BACKLOG_SIXTEENTHS;
-use crate::domain::types::BrokerId;
+use truemirror_domain::memory::BACKLOG_SIXTEENTHS;
+use truemirror_domain::types::BrokerId;
 
 /// The memory of a mirror, in shares for each destination broker.
 #[derive(Debug)]

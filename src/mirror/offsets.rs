@@ -4,11 +4,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::domain::partition::SourceEnds;
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::connect::ConnectError;
-use crate::kafka::offsets::{OffsetKind, list_offsets};
+use truemirror_domain::partition::SourceEnds;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::network::connect::ConnectError;
+use truemirror_kafka::offsets::{OffsetKind, list_offsets};
 
 /// A broker that does not respond to such a small request in this time gets it again over a new connection.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);

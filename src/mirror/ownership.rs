@@ -5,10 +5,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::Instant;
-
-use crate::domain::partition::LEASE_GRACE;
-use crate::domain::types::TopicPartition;
-use crate::kafka::group::{GroupHandle, Membership, boot_time};
+use truemirror_domain::partition::LEASE_GRACE;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::membership::{GroupHandle, Membership, boot_time};
 
 /// The time in the group for which a mirror's knowledge of its partitions holds. It ends when the process may have missed a generation,
 /// because another process may have owned the partitions then.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use tokio::time::Instant;
+use truemirror_domain::throughput::rate_limit::Pace;
+use truemirror_kafka::cluster::Side;
 
 use super::effects::{Effects, Timer};
-use crate::domain::throughput::rate_limit::Pace;
-use crate::kafka::cluster::Side;
 
 /// For this long after a pause, a lag is explained by the limit.
 const EXPLAINS_FOR: Duration = Duration::from_secs(5);

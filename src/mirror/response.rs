@@ -5,30 +5,31 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_coordinator::{Unavailable, WriteResponse};
+use truemirror_domain::append::{self, EndRead, FillResponse, ProducerEntry};
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::partition::{Checked, SourceEnds, Undecided};
+use truemirror_domain::shard::PartitionWrite;
+use truemirror_domain::state_topic::values::PartitionValue;
+use truemirror_domain::status::OpenTransaction;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition};
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::consumer_groups::readers::Readers;
+use truemirror_kafka::network::connect::ConnectError;
+use truemirror_kafka::network::connection::Connection;
+use truemirror_kafka::offsets::PartitionError;
+use truemirror_kafka::records::fetcher::{FetchError, FetchOutcome, Fetcher};
+use truemirror_takeover::TakeoverError;
+use truemirror_verify::PartitionReport;
+use truemirror_verify::alignment::Alignment;
+use truemirror_wire::batch::RawBatch;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::fillers::Filled;
+use truemirror_wire::recode::{Piece, RecodeError};
+
 use super::keys::{FetcherKey, LaneKey, MarkerLane, PartitionKey, Tag};
 use super::offsets::NoEnds;
 use super::share_groups::Search;
-use crate::coordinator::{Unavailable, WriteResponse};
-use crate::domain::append::{self, EndRead, FillResponse, ProducerEntry};
-use crate::domain::fill::FillStage;
-use crate::domain::partition::{Checked, SourceEnds, Undecided};
-use crate::domain::shard::PartitionWrite;
-use crate::domain::state_topic::values::PartitionValue;
-use crate::domain::status::OpenTransaction;
-use crate::domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition};
-use crate::kafka::cluster::Lane;
-use crate::kafka::connect::ConnectError;
-use crate::kafka::connection::Connection;
-use crate::kafka::fetcher::{FetchError, FetchOutcome, Fetcher};
-use crate::kafka::offsets::PartitionError;
-use crate::kafka::readers::Readers;
-use crate::takeover::TakeoverError;
-use crate::verify::PartitionReport;
-use crate::verify::alignment::Alignment;
-use crate::wire::batch::RawBatch;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::fillers::Filled;
-use crate::wire::recode::{Piece, RecodeError};
 
 /// The end of a look for other producers at the destination.
 #[derive(Clone, Copy, Debug)]

@@ -8,6 +8,12 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use tracing::{error, info};
+use truemirror_domain::fill::{FillStage, Method};
+use truemirror_domain::partition::{Beginning, Cause, Event, Prefix, Trim};
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::offsets::{OffsetKind, PartitionError, delete_records};
+use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
 use super::effects::{Effects, Step};
@@ -16,12 +22,6 @@ use super::offsets::{read_log, read_offsets};
 use super::ownership::Permit;
 use super::partition::{Partition, Partitions};
 use super::response::{PartitionResponse, Response};
-use crate::domain::fill::{FillStage, Method};
-use crate::domain::partition::{Beginning, Cause, Event, Prefix, Trim};
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::offsets::{OffsetKind, PartitionError, delete_records};
-use crate::wire::error_code::ErrorCode;
 
 /// The pause after a refused DeleteRecords.
 const TRIM_PAUSE: Duration = Duration::from_secs(30);

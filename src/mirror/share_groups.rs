@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tracing::{debug, info};
-
-use crate::domain::error_chain::chain;
-use crate::domain::groups::{GroupKind, group_kind};
-use crate::domain::types::BrokerId;
-use crate::kafka::cluster::{Cluster, Lane, Side};
-use crate::kafka::group_offsets::{GroupCallError, list_groups};
-use crate::kafka::share_offsets::{knows_share_groups, shared_topics};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::groups::{GroupKind, group_kind};
+use truemirror_domain::types::BrokerId;
+use truemirror_kafka::cluster::{Cluster, Lane, Side};
+use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
+use truemirror_kafka::consumer_groups::share_offsets::{knows_share_groups, shared_topics};
 
 /// The pause between two searches.
 const SEARCH_PAUSE: Duration = Duration::from_secs(60);

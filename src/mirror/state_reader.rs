@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_coordinator::Deletion;
+use truemirror_domain::partition::{Desired, Event};
 
 use super::context::Context;
 use super::effects::{Effects, Step, Timer};
 use super::partition::Partitions;
-use crate::coordinator::Deletion;
-use crate::domain::partition::{Desired, Event};
 
 /// The minimum pause between two reads.
 const PAUSE: Duration = Duration::from_millis(20);

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tracing::debug;
+use truemirror_coordinator::{Unavailable, WriteResponse};
+use truemirror_domain::partition::{Event, LateRequests};
+use truemirror_domain::shard::PartitionWrite;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::PartitionValue;
 
 use super::context::Context;
 use super::effects::{Effects, Step, Timer};
 use super::keys::PartitionKey;
 use super::partition::{Partition, Partitions};
 use super::response::Response;
-use crate::coordinator::{Unavailable, WriteResponse};
-use crate::domain::partition::{Event, LateRequests};
-use crate::domain::shard::PartitionWrite;
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::PartitionValue;
 
 /// The pause before a failed request is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

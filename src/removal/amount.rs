@@ -1,22 +1,23 @@
 //! Counts the records that a deletion or a truncation removes. Must not save them.
 
+use truemirror_kafka::cluster::Side;
+use truemirror_rescue::Rescue;
+use truemirror_verify::Surplus;
+
 use super::subject::{Subject, Unknown};
-use crate::kafka::cluster::Side;
-use crate::rescue::Rescue;
-use crate::verify::Surplus;
 
 /// Bytes of a topic that are read to count its records. Behind them, every offset counts as a record.
 const COUNTED_BYTES: usize = 4 << 20;
 
 /// The size of a removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Amount {
+pub struct Amount {
     /// Removed records, with those of aborted transactions.
-    pub(crate) records: u64,
+    pub records: u64,
     /// False if `records` is an upper limit.
-    pub(crate) is_exact: bool,
+    pub is_exact: bool,
     /// Removed records that the source does not have. A rescue saves exactly these.
-    pub(crate) only_at_destination: u64,
+    pub only_at_destination: u64,
 }
 
 impl Subject<'_> {

@@ -1,20 +1,20 @@
 //! Compares both logs of a topic's partitions now. Must not compare in another way than the owner of a partition does.
 
 use futures::{StreamExt, stream};
+use truemirror_domain::failback::history::behind_stop;
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_takeover::Cut;
+use truemirror_verify::Surplus;
+use truemirror_verify::alignment::Alignment;
 
 use super::subject::{Subject, Unknown};
-use crate::domain::failback::history::behind_stop;
-use crate::domain::state_topic::values::MirrorPartition;
-use crate::takeover::Cut;
-use crate::verify::Surplus;
-use crate::verify::alignment::Alignment;
 
 /// Partitions that are compared at the same time.
 const COMPARED_AT_ONCE: usize = 4;
 
 /// The result of comparing a topic with its source. The last variant that a partition has decides.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     Same,
     /// A partition is ahead by the control record of a stop.
     BehindStop(String),
@@ -26,7 +26,7 @@ pub(crate) enum Verdict {
 
 impl Subject<'_> {
     /// Compares these partitions in order, up to the first one that differs.
-    pub(crate) async fn compare(&self, partitions: Vec<i32>) -> Verdict {
+    pub async fn compare(&self, partitions: Vec<i32>) -> Verdict {
         let verdicts = stream::iter(partitions).map(|index| self.verdict(index));
         let mut verdicts = verdicts.buffered(COMPARED_AT_ONCE);
         let mut worst = Verdict::Same;
@@ -64,10 +64,7 @@ impl Subject<'_> {
     }
 
     /// The ends that only the destination has. Leaves out partitions without such an end.
-    pub(crate) async fn surpluses(
-        &self,
-        partitions: Vec<i32>,
-    ) -> Result<Vec<(i32, Surplus)>, Unknown> {
+    pub async fn surpluses(&self, partitions: Vec<i32>) -> Result<Vec<(i32, Surplus)>, Unknown> {
         let mut found = Vec::new();
         for index in partitions {
             let partition = self.partition(index);
@@ -81,7 +78,7 @@ impl Subject<'_> {
     }
 
     /// By partition: the first offset at which the destination can have a record that the source never had.
-    pub(crate) async fn own_offsets(&self) -> Result<Vec<(i32, i64)>, Unknown> {
+    pub async fn own_offsets(&self) -> Result<Vec<(i32, i64)>, Unknown> {
         let mut found = Vec::new();
         for index in self.common_partitions() {
             let partition = self.partition(index);
@@ -94,7 +91,7 @@ impl Subject<'_> {
     }
 
     /// The cuts that remove these ends.
-    pub(crate) fn cuts(&self, surpluses: &[(i32, Surplus)]) -> Vec<Cut> {
+    pub fn cuts(&self, surpluses: &[(i32, Surplus)]) -> Vec<Cut> {
         let cut = |(index, surplus): &(i32, Surplus)| Cut {
             partition: self.partition(*index),
             topic_id: self.at_destination.topic_id,

@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use super::subject::{Subject, Unknown};
-use crate::domain::topics::desired::Values;
-use crate::domain::types::{ProducerEpoch, ProducerId};
-use crate::kafka::admin::describe_cluster;
-use crate::kafka::cluster::{Lane, Side};
-use crate::kafka::connection::RequestError;
-use crate::kafka::permissions::{CLUSTER_ACTION, missing};
-use crate::verify::Ends;
-use crate::wire::api::txn_markers::{
+use truemirror_domain::topics::desired::Values;
+use truemirror_domain::types::{ProducerEpoch, ProducerId};
+use truemirror_kafka::admin::describe_cluster;
+use truemirror_kafka::admin::permissions::{CLUSTER_ACTION, missing};
+use truemirror_kafka::cluster::{Lane, Side};
+use truemirror_kafka::network::connection::RequestError;
+use truemirror_verify::Ends;
+use truemirror_wire::api::txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
-use crate::wire::error_code::ErrorCode;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::subject::{Subject, Unknown};
 
 /// True if the destination takes WriteTxnMarkers from truemirror.
 pub(super) async fn may_write_control_records(subject: &Subject<'_>) -> Result<bool, Unknown> {

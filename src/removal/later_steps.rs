@@ -4,29 +4,30 @@ use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::control_records::{may_write_control_records, needs_control_records};
-use super::obstacle::{Obstacle, Resource, is_denied};
-use super::subject::{Subject, Unknown};
-use crate::domain::takeover::Tiering;
-use crate::domain::topics::configs::to_be_held;
-use crate::domain::topics::desired::{Policy, Values, Wanted, creation, held_configs};
-use crate::domain::topics::rescue::rescue_prefix;
-use crate::kafka::admin::{
+use truemirror_domain::takeover::Tiering;
+use truemirror_domain::topics::configs::to_be_held;
+use truemirror_domain::topics::desired::{Policy, Values, Wanted, creation, held_configs};
+use truemirror_domain::topics::rescue::rescue_prefix;
+use truemirror_kafka::admin::permissions::{
+    ALTER_CONFIGS, DELETE, DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed, missing,
+};
+use truemirror_kafka::admin::{
     Configs, NewTopic, create_topic, describe_broker_configs, describe_configs, effective, passes,
     to_be_copied, topic_configs, validate_topic_configs,
 };
-use crate::kafka::cluster::{Lane, Side, Topics};
-use crate::kafka::connection::Connection;
-use crate::kafka::permissions::{
-    ALTER_CONFIGS, DELETE, DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed, missing,
-};
-use crate::rescue::create_rescue_topic;
-use crate::verify::Surplus;
-use crate::wire::error_code::ErrorCode;
+use truemirror_kafka::cluster::{Lane, Side, Topics};
+use truemirror_kafka::network::connection::Connection;
+use truemirror_rescue::create_rescue_topic;
+use truemirror_verify::Surplus;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::control_records::{may_write_control_records, needs_control_records};
+use super::obstacle::{Obstacle, Resource, is_denied};
+use super::subject::{Subject, Unknown};
 
 /// The records that go.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Extent<'a> {
+pub enum Extent<'a> {
     /// The whole topic.
     Topic,
     /// By partition, the end of its log.
@@ -34,7 +35,7 @@ pub(crate) enum Extent<'a> {
 }
 
 /// True if truemirror has the right to create the topic. Brokers check it before they look whether the topic exists.
-pub(crate) async fn may_create(
+pub async fn may_create(
     controller: &Connection,
     topic: &Arc<str>,
     timeout: Duration,
@@ -53,7 +54,7 @@ pub(crate) async fn may_create(
 
 impl Subject<'_> {
     /// The steps that would fail once these records are gone; empty if the topic can be mirrored afterwards.
-    pub(crate) async fn obstacles(&self, extent: Extent<'_>) -> Result<Vec<Obstacle>, Unknown> {
+    pub async fn obstacles(&self, extent: Extent<'_>) -> Result<Vec<Obstacle>, Unknown> {
         let name = self.name;
         let topic = || Resource::Topic(name.to_string());
         let to_read = [READ, DESCRIBE_CONFIGS];

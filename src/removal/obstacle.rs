@@ -1,15 +1,16 @@
 //! Why truemirror may not delete or cut a log now, as a message for operators. Must not send a request.
 
+use truemirror_domain::error_chain::chain;
+use truemirror_kafka::admin::{AdminError, passes};
+use truemirror_kafka::cluster::tools::PREFIXED;
+use truemirror_kafka::cluster::{Cluster, Side};
+use truemirror_wire::error_code::ErrorCode;
+
 use super::subject::Unknown;
-use crate::domain::error_chain::chain;
-use crate::kafka::admin::{AdminError, passes};
-use crate::kafka::cluster::{Cluster, Side};
-use crate::kafka::tools::PREFIXED;
-use crate::wire::error_code::ErrorCode;
 
 /// A step that would fail after the removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub enum Obstacle {
     /// A right is missing. truemirror goes on by itself after the grant.
     Right {
         side: Side,
@@ -26,7 +27,7 @@ pub(crate) enum Obstacle {
 
 /// The resource of an ACL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Resource {
+pub enum Resource {
     Cluster,
     Topic(String),
     TopicPrefix(String),
@@ -34,7 +35,7 @@ pub(crate) enum Resource {
 
 impl Obstacle {
     /// The obstacle with its remedy.
-    pub(crate) fn message(&self, source: &Cluster, destination: &Cluster) -> String {
+    pub fn message(&self, source: &Cluster, destination: &Cluster) -> String {
         match self {
             Self::Refused(message) | Self::Fatal(message) => message.clone(),
             Self::Right {

@@ -5,18 +5,18 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{Mirror, NamePatterns};
-use crate::domain::error_chain::chain;
-use crate::domain::failback::recreate::OnDivergence;
-use crate::domain::records::align::Shared;
-use crate::domain::state_topic::values::PartitionValue;
-use crate::domain::topics::desired::Wanted;
-use crate::domain::topics::rescue::rescue_topic;
-use crate::domain::types::TopicPartition;
-use crate::kafka::cluster::{Cluster, Lane, Side, TopicMetadata};
-use crate::kafka::reader::{ReadOptions, VisibleReader};
-use crate::rescue::RescueParts;
-use crate::verify::{BothTopics, Ends, VerifyOptions, read_ends};
+use truemirror_config::{Mirror, NamePatterns};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::records::align::Shared;
+use truemirror_domain::state_topic::values::PartitionValue;
+use truemirror_domain::topics::desired::Wanted;
+use truemirror_domain::topics::rescue::rescue_topic;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::{Cluster, Lane, Side, TopicMetadata};
+use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_rescue::RescueParts;
+use truemirror_verify::{BothTopics, Ends, VerifyOptions, read_ends};
 
 /// How long a partition may be without a leader that responds.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,28 +24,28 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// A fact could not be read now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Unknown(pub(crate) String);
+pub struct Unknown(pub String);
 
 impl Unknown {
-    pub(crate) fn of(error: impl std::error::Error + 'static) -> Self {
+    pub fn of(error: impl std::error::Error + 'static) -> Self {
         Self(chain(&error).to_string())
     }
 }
 
 /// The settings of a mirror that decide about a removal and the steps after it.
 #[derive(Clone, Debug)]
-pub(crate) struct Settings {
-    pub(crate) mirror: Arc<str>,
-    pub(crate) on_divergence: OnDivergence,
-    pub(crate) rescue: bool,
-    pub(crate) replication_factor: i16,
-    pub(crate) prefix_limit: i64,
-    pub(crate) config_exclude: NamePatterns,
-    pub(crate) request_timeout: Duration,
+pub struct Settings {
+    pub mirror: Arc<str>,
+    pub on_divergence: OnDivergence,
+    pub rescue: bool,
+    pub replication_factor: i16,
+    pub prefix_limit: i64,
+    pub config_exclude: NamePatterns,
+    pub request_timeout: Duration,
 }
 
 impl Settings {
-    pub(crate) fn of(mirror: &Mirror, request_timeout: Duration) -> Self {
+    pub fn of(mirror: &Mirror, request_timeout: Duration) -> Self {
         Self {
             mirror: mirror.name.as_str().into(),
             on_divergence: mirror.policy.on_divergence,
@@ -60,21 +60,21 @@ impl Settings {
 
 /// A topic that both clusters have.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Subject<'a> {
-    pub(crate) settings: &'a Settings,
-    pub(crate) source: &'a Cluster,
-    pub(crate) destination: &'a Cluster,
-    pub(crate) name: &'a Arc<str>,
-    pub(crate) at_source: &'a TopicMetadata,
-    pub(crate) at_destination: &'a TopicMetadata,
+pub struct Subject<'a> {
+    pub settings: &'a Settings,
+    pub source: &'a Cluster,
+    pub destination: &'a Cluster,
+    pub name: &'a Arc<str>,
+    pub at_source: &'a TopicMetadata,
+    pub at_destination: &'a TopicMetadata,
     /// The recorded states by partition.
-    pub(crate) states: &'a [(i32, PartitionValue)],
+    pub states: &'a [(i32, PartitionValue)],
     /// By partition: the records that both logs have from an earlier copy.
-    pub(crate) shared: &'a [Shared],
+    pub shared: &'a [Shared],
     /// The recorded values that `stop` sets back.
-    pub(crate) restored_configs: &'a [Wanted],
+    pub restored_configs: &'a [Wanted],
     /// The write fence of a switch hides our right to write. The mirror takes the fence over before it removes anything.
-    pub(crate) has_write_fence: bool,
+    pub has_write_fence: bool,
 }
 
 impl<'a> Subject<'a> {
@@ -95,7 +95,7 @@ impl<'a> Subject<'a> {
     }
 
     /// The partitions that both topics have.
-    pub(crate) fn common_partitions(&self) -> Range<i32> {
+    pub fn common_partitions(&self) -> Range<i32> {
         0..self.count(Side::Source).min(self.count(Side::Destination))
     }
 
@@ -125,11 +125,7 @@ impl<'a> Subject<'a> {
     }
 
     /// The arguments of a rescue into `rescue_topic`.
-    pub(crate) fn rescue_parts(
-        &self,
-        rescue_topic: Arc<str>,
-        wall_clock_ms: fn() -> i64,
-    ) -> RescueParts {
+    pub fn rescue_parts(&self, rescue_topic: Arc<str>, wall_clock_ms: fn() -> i64) -> RescueParts {
         RescueParts {
             source: self.source.clone(),
             destination: self.destination.clone(),
@@ -152,7 +148,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Requests the ends of all partitions from the leaders of one side.
-    pub(crate) async fn ends(&self, side: Side) -> Result<BTreeMap<i32, Ends>, Unknown> {
+    pub async fn ends(&self, side: Side) -> Result<BTreeMap<i32, Ends>, Unknown> {
         let (cluster, topic) = self.side(side);
         let partitions = topic.partitions.keys().map(|index| self.partition(*index));
         let partitions: Vec<_> = partitions.collect();

@@ -2,12 +2,13 @@
 
 use std::ops::Range;
 
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::{Cluster, Lane, Side};
+use truemirror_kafka::offsets::{OffsetKind, list_offsets};
+use truemirror_kafka::records::cursor::Cursor;
+use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+
 use super::{RescueError, RescueParts};
-use crate::domain::types::TopicPartition;
-use crate::kafka::cluster::{Cluster, Lane, Side};
-use crate::kafka::cursor::Cursor;
-use crate::kafka::offsets::{OffsetKind, list_offsets};
-use crate::kafka::reader::{ReadOptions, VisibleReader};
 
 /// Starts and ends of both logs. Ends are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

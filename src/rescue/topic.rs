@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::topics::desired::max_message_bytes;
-use crate::domain::types::TopicId;
-use crate::kafka::admin::{AdminError, NewTopic, create_topic, describe_configs, effective};
-use crate::kafka::connection::Connection;
-use crate::wire::error_code::ErrorCode;
+use truemirror_domain::topics::desired::max_message_bytes;
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::admin::{AdminError, NewTopic, create_topic, describe_configs, effective};
+use truemirror_kafka::network::connection::Connection;
+use truemirror_wire::error_code::ErrorCode;
 
 /// Nothing is deleted by itself. The appender takes a log append time for the mark of a repeated batch.
 const CONFIGS: [(&str, &str); 4] = [
@@ -22,7 +22,7 @@ const LARGEST_BATCH: i64 = 100 << 20;
 
 /// Creates the rescue topic `name` for `topic`, or only validates it. If a policy limits `max.message.bytes`, tries
 /// lower values, down to that of `topic` and then the broker's default.
-pub(crate) async fn create_rescue_topic(
+pub async fn create_rescue_topic(
     connection: &Connection,
     topic: &Arc<str>,
     name: &Arc<str>,

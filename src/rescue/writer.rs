@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::timeout;
+use truemirror_domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
+use truemirror_domain::topics::rescue::{OFFSET_HEADER, PARTITION_HEADER, TIMESTAMP_HEADER};
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
+use truemirror_kafka::records::reader::{ReadError, ReadOptions, VisibleReader};
+use truemirror_wire::records::{Header, Record};
 
 use super::{RescueError, RescueParts};
-use crate::domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
-use crate::domain::topics::rescue::{OFFSET_HEADER, PARTITION_HEADER, TIMESTAMP_HEADER};
-use crate::domain::types::{TopicId, TopicPartition};
-use crate::kafka::append::{Appended, LogAppender, Standing};
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
-use crate::wire::records::{Header, Record};
 
 /// The owner name in producer ids of rescue partitions.
 const OWNER: &str = "\u{0}rescue";

@@ -9,14 +9,14 @@ use base64::prelude::BASE64_STANDARD;
 use pkcs8::EncryptedPrivateKeyInfoOwned;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use truemirror_config::{Identity, Location, SecretSource, decode, read_limited, refuse_pipe};
+use truemirror_domain::error_chain::chain;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 
 use super::secret::{Secret, read_secret_at};
 use super::store::{self, Chain};
 use super::watched::FileError;
-use crate::config::{Identity, Location, SecretSource, decode, read_limited, refuse_pipe};
-use crate::domain::error_chain::chain;
 
 /// The largest certificate file or store that is read. The authorities that a system trusts take about 200 KiB.
 const LARGEST_BUNDLE_BYTES: usize = 16 << 20;
@@ -198,13 +198,14 @@ fn content(location: &Location, what: &str) -> FileError {
 mod tests {
     use std::path::PathBuf;
 
+    use truemirror_config::Security;
+
     use super::*;
-    use crate::config::Security;
 
     /// A key of `tests/data/keys`, all made by openssl of the one in `plain.pem`; the password is `secret`.
     fn key_file(name: &str) -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("tests/data/keys")
+            .join("../../tests/data/keys")
             .join(name)
     }
 

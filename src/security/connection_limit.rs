@@ -66,7 +66,7 @@ impl ConnectionLimit {
     }
 
     /// Like [`Self::take`], for a connection that is idle until its first request.
-    pub(crate) fn take_idle(
+    pub fn take_idle(
         &self,
         address: IpAddr,
     ) -> Result<(ConnectionPermit, Eviction), ConnectionLimitError> {
@@ -142,7 +142,7 @@ pub struct ConnectionPermit {
 
 impl ConnectionPermit {
     /// Notes whether the connection has no request in progress. Only an idle connection can be evicted.
-    pub(crate) fn set_idle(&self, is_idle: bool) {
+    pub fn set_idle(&self, is_idle: bool) {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         let now = taken.tick();
         if let Some(slot) = taken.slots.get_mut(&self.id) {

@@ -6,9 +6,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use truemirror_config::{Location, SecretSource, decode};
 use zeroize::Zeroizing;
-
-use crate::config::{Location, SecretSource, decode};
 
 /// The longest secret that is read. The limit ends the reading of an endless file, such as /dev/zero, that is configured by
 /// mistake.

@@ -23,7 +23,7 @@ pub(super) type Chain = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// A kind of Java's stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Store {
+pub enum Store {
     Jks,
     Pkcs12,
 }
@@ -35,7 +35,7 @@ pub(super) fn is_store(bytes: &[u8]) -> bool {
 
 /// The kind of store that begins with these bytes; nine are enough. The name of a file says little: keytool writes PKCS12 into
 /// `truststore.jks`.
-pub(crate) fn store_kind(bytes: &[u8]) -> Option<Store> {
+pub fn store_kind(bytes: &[u8]) -> Option<Store> {
     if bytes.starts_with(jks::MAGIC) {
         return Some(Store::Jks);
     }
@@ -207,7 +207,7 @@ mod tests {
 
     /// A store that `tests/data/stores/make` wrote.
     fn store(name: &str) -> Vec<u8> {
-        let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/stores");
+        let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/stores");
         std::fs::read(stores.join(name)).unwrap()
     }
 

@@ -14,13 +14,13 @@ use rustls::{
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
+use truemirror_config::{ClientTls, Identity, Location, SecretSource, ServerTls};
 
 use super::certificate::{CertificateFacts, read_certificates, read_chain};
 use super::store::Chain;
 use super::subject::subject;
 use super::trusted::{SelfSigned, Trusted};
 use super::watched::{FileError, Watched};
-use crate::config::{ClientTls, Identity, Location, SecretSource, ServerTls};
 
 /// A callback that receives the name and the expiry date of our own certificate, each time it is read.
 pub type CertificateCallback = Arc<dyn Fn(&CertificateFacts) + Send + Sync>;
@@ -198,7 +198,7 @@ impl TlsClient {
     }
 
     /// The subject of our certificate as a broker names it; `None` if there is no certificate, or it cannot be read.
-    pub(crate) fn subject(&self) -> Option<String> {
+    pub fn subject(&self) -> Option<String> {
         let config = self.config.last().or_else(|| self.config.read().ok())?;
         let identity = config.client_auth_cert_resolver.resolve(&[], &[])?;
         subject(identity.cert.first()?)
@@ -375,12 +375,13 @@ fn system_roots() -> Result<RootCertStore, FileError> {
 mod tests {
     use std::sync::Mutex;
 
+    use truemirror_config::Security;
+
     use super::*;
-    use crate::config::Security;
 
     #[test]
     fn a_store_and_its_password_are_read_again_after_a_change() {
-        let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/stores");
+        let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/stores");
         let dir = tempfile::tempdir().unwrap();
         let (store, file) = (dir.path().join("store"), dir.path().join("properties"));
         let install = |name: &str, password: &str| {

@@ -7,12 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::Deserialize;
+use truemirror_config::decode;
+use truemirror_wire::sasl::{Iterations, ScramCredential, ScramHash};
 use zeroize::Zeroizing;
 
 use super::secret::read_file;
 use super::watched::{FileError, Watched};
-use crate::config::decode;
-use crate::wire::sasl::{Iterations, ScramCredential, ScramHash};
 
 /// A set of calls that a user may send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -249,8 +249,9 @@ fn line_of(text: &str, at: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_wire::sasl::SALT_BYTES;
+
     use super::*;
-    use crate::wire::sasl::SALT_BYTES;
 
     #[test]
     fn a_file_of_users_gives_roles() {

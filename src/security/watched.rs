@@ -8,8 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::SystemTime;
 
 use tracing::{info, warn};
-
-use crate::domain::error_chain::chain;
+use truemirror_domain::error_chain::chain;
 
 /// Why a set of files cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -25,7 +24,7 @@ impl FileError {
         Self::of(chain(error).to_string())
     }
 
-    pub(crate) fn of(message: impl Into<Arc<str>>) -> Self {
+    pub fn of(message: impl Into<Arc<str>>) -> Self {
         Self {
             message: message.into(),
         }

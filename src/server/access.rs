@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::security::{Roles, TlsServer, User, Users, Watched};
+use truemirror_security::{Roles, TlsServer, User, Users, Watched};
 
 /// How the listener is secured.
 #[derive(Clone, Debug, Default)]

@@ -5,21 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use super::mirror_service::MirrorService;
-use crate::config::NamePatterns;
-use crate::coordinator::Unavailable;
-use crate::coordinator::messages::{refused, unavailable};
-use crate::domain::failover::additions::Listing;
-use crate::domain::shard::{PartitionWrite, Refusal, TopicChange};
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::mirror_rpc::{
+use truemirror_config::NamePatterns;
+use truemirror_coordinator::Unavailable;
+use truemirror_coordinator::messages::{refused, unavailable};
+use truemirror_domain::failover::additions::Listing;
+use truemirror_domain::shard::{PartitionWrite, Refusal, TopicChange};
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{
     ACKNOWLEDGES_WRITES, DeleteClusterMirrorRequest, MirrorResponse, MirrorTopicName,
     MirrorTopicResult, PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest,
     ResumeMirrorTopicsRequest, StartMirrorTopicsRequest, StopMirrorTopicsRequest, TopicsResponse,
 };
-use crate::wire::schema::Request;
+use truemirror_wire::schema::Request;
+
+use super::mirror_service::MirrorService;
 
 /// A call that fails as a whole.
 pub(super) type Failure = (ErrorCode, Option<Arc<str>>);

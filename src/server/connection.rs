@@ -17,6 +17,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
+use truemirror_security::ConnectionPermit;
+use truemirror_wire::frame::SegmentedFrame;
 
 use super::ListenerOptions;
 use super::access::Access;
@@ -25,8 +27,6 @@ use super::dispatch::{Dispatch, ResponseFrame};
 use super::frames::{FrameReader, ReadEnd};
 use super::login::{Login, Step};
 use super::service::Service;
-use crate::security::ConnectionPermit;
-use crate::wire::frame::SegmentedFrame;
 
 /// The settings and handlers of one connection.
 pub(super) struct Connection<S> {

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::warn;
-
-use crate::metrics::Metrics;
-use crate::security::{ConnectionLimitError, TlsError};
-use crate::wire::bounded::DecodeError;
-use crate::wire::frame::FrameLengthError;
+use truemirror_metrics::Metrics;
+use truemirror_security::{ConnectionLimitError, TlsError};
+use truemirror_wire::bounded::DecodeError;
+use truemirror_wire::frame::FrameLengthError;
 
 /// Why the listener closes a peer's connection.
 #[derive(Debug, thiserror::Error)]

@@ -3,20 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::mirror_service::MirrorService;
-use crate::coordinator::LastRounds;
-use crate::coordinator::messages::refused;
-use crate::domain::shard::Refusal;
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
-use crate::domain::status::{JobStatus, MirrorStatus, PartitionStatus, with_command};
-use crate::domain::topics::read_only::LIFTING;
-use crate::domain::types::TopicPartition;
-use crate::wire::mirror_rpc::{
+use truemirror_coordinator::LastRounds;
+use truemirror_coordinator::messages::refused;
+use truemirror_domain::shard::Refusal;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
+use truemirror_domain::status::{JobStatus, MirrorStatus, PartitionStatus, with_command};
+use truemirror_domain::topics::read_only::LIFTING;
+use truemirror_domain::types::TopicPartition;
+use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorJob, DescribedMirrorPartition,
     DescribedMirrorTopic, HeldConfig,
 };
-use crate::wire::switch_record::SwitchFields;
+use truemirror_wire::switch_record::SwitchFields;
+
+use super::mirror_service::MirrorService;
 
 const UNSELECTED: &str = "mirror.topics does not select the topic, so nothing is copied and the copy stays read-only; select it \
                           again, or stop it";

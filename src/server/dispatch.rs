@@ -9,18 +9,18 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use tokio::time::timeout;
 use tracing::{debug, error, info, warn};
+use truemirror_metrics::Metrics;
+use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use truemirror_wire::api::sasl::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use truemirror_wire::bounded::Reader;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::frame::{RequestHeader, SegmentedFrame, encode_response};
+use truemirror_wire::mirror_rpc::*;
+use truemirror_wire::schema::{Message, Request};
 
 use super::access::Access;
 use super::connection_error::ConnectionError;
 use super::service::{Service, for_every_call};
-use crate::metrics::Metrics;
-use crate::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
-use crate::wire::api::sasl::{SaslAuthenticateRequest, SaslHandshakeRequest};
-use crate::wire::bounded::Reader;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::frame::{RequestHeader, SegmentedFrame, encode_response};
-use crate::wire::mirror_rpc::*;
-use crate::wire::schema::{Message, Request};
 
 /// The response to one request; `None` if none can be sent, which ends the connection.
 pub(super) type ResponseFrame = Option<SegmentedFrame>;

@@ -4,10 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all};
-
-use crate::domain::failover::forecast::{Forecast, Loss, Open, Repeat};
-use crate::domain::types::TopicPartition;
-use crate::wire::mirror_rpc::{
+use truemirror_domain::failover::forecast::{Forecast, Loss, Open, Repeat};
+use truemirror_domain::types::TopicPartition;
+use truemirror_wire::mirror_rpc::{
     ForecastGroup, ForecastPartition, ForecastTransaction, MirrorForecast,
 };
 

@@ -3,9 +3,9 @@
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
+use truemirror_wire::frame::{LENGTH_BYTES, checked_length};
 
 use super::connection_error::ConnectionError;
-use crate::wire::frame::{LENGTH_BYTES, checked_length};
 
 /// Least bytes to reserve before a read, so that one read can take several small requests.
 const LEAST_RESERVED_BYTES: usize = 4 * 1024;

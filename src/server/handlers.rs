@@ -5,20 +5,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tracing::warn;
-
-use super::changes::topic_response;
-use super::describe::{of_mirror, write_fence};
-use super::mirror_service::MirrorService;
-use super::service::Service;
-use crate::coordinator::Unavailable;
-use crate::coordinator::messages::{
+use truemirror_coordinator::Unavailable;
+use truemirror_coordinator::messages::{
     generation_of, read_result, refused, unavailable, write_of, write_result,
 };
-use crate::domain::shard::{Refusal, TopicChange};
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::MirrorPartition;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::mirror_rpc::{
+use truemirror_domain::shard::{Refusal, TopicChange};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
     DescribeClusterMirrorsResponse, LastMirrorEpochPartition, LastMirrorEpochResult,
     ListClusterMirrorsRequest, ListClusterMirrorsResponse, ListedMirror, MirrorResponse,
@@ -29,7 +24,12 @@ use crate::wire::mirror_rpc::{
     StopMirrorTopicsResponse, WriteMirrorStatesRequest, WriteMirrorStatesResponse,
     WriteMirrorStatesTopicResult,
 };
-use crate::wire::switch_record::SwitchOptionsFields;
+use truemirror_wire::switch_record::SwitchOptionsFields;
+
+use super::changes::topic_response;
+use super::describe::{of_mirror, write_fence};
+use super::mirror_service::MirrorService;
+use super::service::Service;
 
 /// True if a record may contain these names, and a partition may have this index.
 fn is_valid(mirror: &str, topic: &str, index: i32) -> bool {
@@ -321,11 +321,12 @@ fn malformed<R: MirrorResponse>() -> R {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_coordinator::Handle;
+    use truemirror_domain::state_topic::values::{MirrorValue, StateKey, StateRecord, StateValue};
+    use truemirror_domain::status::Status;
+
     use super::*;
-    use crate::coordinator::Handle;
-    use crate::domain::state_topic::values::{MirrorValue, StateKey, StateRecord, StateValue};
-    use crate::domain::status::Status;
-    use crate::server::{ConfiguredMirror, Forecasts};
+    use crate::{ConfiguredMirror, Forecasts};
 
     #[tokio::test]
     async fn a_deleted_mirror_is_not_listed_although_the_process_has_it() {

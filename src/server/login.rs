@@ -8,22 +8,22 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
+use truemirror_metrics::Metrics;
+use truemirror_security::{Users, Watched};
+use truemirror_wire::api::api_versions::ApiVersionsRequest;
+use truemirror_wire::api::sasl::{
+    AuthBytes, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
+};
+use truemirror_wire::bounded::Reader;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::frame::{RequestHeader, SegmentedFrame, encode_response};
+use truemirror_wire::sasl::{Mechanism, ScramCredential, ScramHash, ScramServer, plain};
+use truemirror_wire::schema::Request;
 
 use super::access::Access;
 use super::connection_error::ConnectionError;
 use super::dispatch::{body, versions};
-use crate::metrics::Metrics;
-use crate::security::{Users, Watched};
-use crate::wire::api::api_versions::ApiVersionsRequest;
-use crate::wire::api::sasl::{
-    AuthBytes, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-    SaslHandshakeResponse,
-};
-use crate::wire::bounded::Reader;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::frame::{RequestHeader, SegmentedFrame, encode_response};
-use crate::wire::sasl::{Mechanism, ScramCredential, ScramHash, ScramServer, plain};
-use crate::wire::schema::Request;
 
 /// Most requests of a login: versions, mechanism, a message or two, and room for a client that repeats a request.
 const MOST_REQUESTS: u32 = 10;

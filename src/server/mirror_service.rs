@@ -5,18 +5,18 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use truemirror_config::NameFilter;
+use truemirror_coordinator::Handle;
+use truemirror_domain::failover::additions::Listing;
+use truemirror_domain::state_topic::switch::SwitchOptions;
+use truemirror_domain::status::Status;
+use truemirror_wire::mirror_rpc::{EpochForecast, MirrorMember, MirrorRemovals, RemovalQuery};
+use truemirror_wire::switch_record::SwitchResult;
 
 use super::forecast::Forecasts;
-use crate::config::NameFilter;
-use crate::coordinator::Handle;
-use crate::domain::failover::additions::Listing;
-use crate::domain::state_topic::switch::SwitchOptions;
-use crate::domain::status::Status;
-use crate::wire::mirror_rpc::{EpochForecast, MirrorMember, MirrorRemovals, RemovalQuery};
-use crate::wire::switch_record::SwitchResult;
 
 /// The sources of this process's mirrors.
-pub(crate) trait Sources: Send + Sync {
+pub trait Sources: Send + Sync {
     /// Lists the source of a mirror, within seconds; `None` if this process does not have the mirror.
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>>;
 
@@ -102,7 +102,7 @@ impl MirrorService {
     }
 
     /// Lets a stop list the source of its mirror first, and a describe preview removals.
-    pub(crate) fn with_sources(self, sources: Arc<dyn Sources>) -> Self {
+    pub fn with_sources(self, sources: Arc<dyn Sources>) -> Self {
         Self {
             sources: Some(sources),
             ..self
@@ -110,7 +110,7 @@ impl MirrorService {
     }
 
     /// Lets a describe name the group of this process.
-    pub(crate) fn in_group(self, group_id: &str) -> Self {
+    pub fn in_group(self, group_id: &str) -> Self {
         let group_id = Some(group_id.into());
         Self { group_id, ..self }
     }

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use truemirror_coordinator::messages::{refused, unavailable};
+use truemirror_coordinator::{Pairing, TurnError};
+use truemirror_wire::error_code::ErrorCode;
+
 use super::changes::Failure;
 use super::mirror_service::MirrorService;
-use crate::coordinator::messages::{refused, unavailable};
-use crate::coordinator::{Pairing, TurnError};
-use crate::wire::error_code::ErrorCode;
 
 /// A topic, and whether it is started.
 type Outcome = (Arc<str>, Result<(), Failure>);

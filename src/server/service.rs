@@ -1,6 +1,6 @@
 //! The trait behind the listener: one method for each mirror call. Must not know sockets, frames or versions.
 
-use crate::wire::mirror_rpc::{
+use truemirror_wire::mirror_rpc::{
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
     DescribeClusterMirrorsResponse, ListClusterMirrorsRequest, ListClusterMirrorsResponse,
     PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, ReadMirrorStatesRequest,

@@ -8,17 +8,17 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::timeout;
 use tracing::warn;
+use truemirror_coordinator::messages::{refused, unavailable};
+use truemirror_domain::failover::additions::Listing;
+use truemirror_domain::shard::StopOptions;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{Addition, MirrorPartition, Raise};
+use truemirror_wire::mirror_rpc::{
+    ALL_TOPICS, MirrorTopicResult, RAISES_EPOCHS, StopMirrorTopicsRequest,
+};
 
 use super::changes::{Failure, matcher, seen_offset, topic_result};
 use super::mirror_service::MirrorService;
-use crate::coordinator::messages::{refused, unavailable};
-use crate::domain::failover::additions::Listing;
-use crate::domain::shard::StopOptions;
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::{Addition, MirrorPartition, Raise};
-use crate::wire::mirror_rpc::{
-    ALL_TOPICS, MirrorTopicResult, RAISES_EPOCHS, StopMirrorTopicsRequest,
-};
 
 /// The stop of recorded topics waits this long for the listing. After that the stop begins, and the mirror's coordinator goes on listing.
 const LISTING_WAIT: Duration = Duration::from_millis(500);

@@ -1,14 +1,15 @@
-//! Handles the request for a switch: records it, or checks it for a dry run. Must not run the switch: `sync::switch` does.
+//! Handles the request for a switch: records it, or checks it for a dry run. Must not run the switch: `failover::switch` does.
 
 use std::sync::Arc;
 
+use truemirror_coordinator::messages::{refused, unavailable};
+use truemirror_domain::shard::Refusal;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::StopMirrorTopicsRequest;
+use truemirror_wire::switch_record::SwitchResult;
+
 use super::changes::{Failure, matcher};
 use super::mirror_service::MirrorService;
-use crate::coordinator::messages::{refused, unavailable};
-use crate::domain::shard::Refusal;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::mirror_rpc::StopMirrorTopicsRequest;
-use crate::wire::switch_record::SwitchResult;
 
 impl MirrorService {
     pub(super) async fn switch(

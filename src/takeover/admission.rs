@@ -12,21 +12,23 @@ use base64::prelude::BASE64_STANDARD_NO_PAD;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
+use truemirror_config as config;
+use truemirror_domain::error_chain::chain;
+use truemirror_host::Stream;
+use truemirror_security::{TlsError, TlsServer, read_secret};
+use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use truemirror_wire::api::sasl::{
+    AuthBytes, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
+};
+use truemirror_wire::frame::RequestHeader;
+use truemirror_wire::sasl::{
+    Iterations, Mechanism, ScramCredential, ScramHash, ScramServer, plain,
+};
 
 use super::cluster_info::BrokerListener;
 use super::error::TakeoverError;
 use super::peer::Peer;
-use crate::config;
-use crate::domain::error_chain::chain;
-use crate::host::Stream;
-use crate::security::{TlsError, TlsServer, read_secret};
-use crate::wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
-use crate::wire::api::sasl::{
-    AuthBytes, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-    SaslHandshakeResponse,
-};
-use crate::wire::frame::RequestHeader;
-use crate::wire::sasl::{Iterations, Mechanism, ScramCredential, ScramHash, ScramServer, plain};
 
 /// The time limit for reading the files, and for the TLS handshake and the login of a broker.
 const LIMIT: Duration = Duration::from_secs(10);

@@ -9,16 +9,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
+use truemirror_domain::address::Address;
+use truemirror_domain::types::{BrokerId, Uuid};
+use truemirror_wire::api::broker_lifecycle::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, Feature, Listener,
+};
+use truemirror_wire::error_code::ErrorCode;
 
 use super::cluster_info::ClusterInfo;
 use super::controllers::Controllers;
 use super::error::TakeoverError;
-use crate::domain::address::Address;
-use crate::domain::types::{BrokerId, Uuid};
-use crate::wire::api::broker_lifecycle::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, Feature, Listener,
-};
-use crate::wire::error_code::ErrorCode;
 
 /// The time between two heartbeats. Controllers give up a broker after `broker.session.timeout.ms`, 9 s by default.
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use truemirror_domain::takeover::{largest_rack, obeys_cordon};
+use truemirror_kafka::admin::{describe_broker_configs, effective};
+use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
+use truemirror_wire::api::admin::text;
+use truemirror_wire::api::api_versions::{ApiVersionsRequest, SupportedFeatureKey};
+use truemirror_wire::error_code::ErrorCode;
 
 use super::error::TakeoverError;
-use crate::domain::takeover::{largest_rack, obeys_cordon};
-use crate::kafka::admin::{describe_broker_configs, effective};
-use crate::kafka::cluster::{Cluster, Lane, Metadata, Topics};
-use crate::wire::api::admin::text;
-use crate::wire::api::api_versions::{ApiVersionsRequest, SupportedFeatureKey};
-use crate::wire::error_code::ErrorCode;
 
 const WHAT: &str = "the destination does not say how its brokers are set up";
 

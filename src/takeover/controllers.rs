@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::task::TaskTracker;
+use truemirror_domain::address::Address;
+use truemirror_domain::error_chain::chain;
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::network::connection::{Connection, ConnectionOptions};
+use truemirror_kafka::network::dial::Secured;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::schema::Request;
 
 use super::error::TakeoverError;
-use crate::domain::address::Address;
-use crate::domain::error_chain::chain;
-use crate::kafka::connection::{Connection, ConnectionOptions};
-use crate::kafka::dial::Secured;
-use crate::kafka::tools::Tools;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::Request;
 
 /// The controllers of a cluster without ZooKeeper.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! The error of a takeover.
 
-use crate::domain::error_chain::chain;
-use crate::domain::types::{BrokerId, TopicPartition};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::types::{BrokerId, TopicPartition};
 
 /// The end of the message that [`TakeoverError::is_busy`] recognises.
 const BUSY: &str =
@@ -32,7 +32,7 @@ impl TakeoverError {
     }
 
     /// True if another process has the broker id.
-    pub(crate) fn is_busy(&self) -> bool {
+    pub fn is_busy(&self) -> bool {
         matches!(self, Self::Passing(message) if message.ends_with(BUSY))
     }
 

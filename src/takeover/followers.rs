@@ -10,21 +10,23 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::debug;
+use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
+use truemirror_host::{Listener, Stream};
+use truemirror_security::ConnectionLimit;
+use truemirror_wire::api::fetch::{
+    FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
+};
+use truemirror_wire::api::list_offsets::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse, ListReplicaOffsetsRequest,
+    ListReplicaOffsetsResponse,
+};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::schema::Request;
 
 use super::admission::Admission;
 use super::error::TakeoverError;
 use super::logs::Logs;
 use super::peer::decode;
-use crate::domain::types::{BrokerId, TopicId, TopicPartition};
-use crate::host::{Listener, Stream};
-use crate::security::ConnectionLimit;
-use crate::wire::api::fetch::{FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData};
-use crate::wire::api::list_offsets::{
-    ListOffsetsPartitionResponse, ListOffsetsTopicResponse, ListReplicaOffsetsRequest,
-    ListReplicaOffsetsResponse,
-};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::Request;
 
 /// Connections at the same time. Each broker has a few.
 const CONNECTIONS: usize = 256;
@@ -173,18 +175,18 @@ mod tests {
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpStream;
     use tokio::sync::{Semaphore, mpsc, watch};
+    use truemirror_domain::takeover::{CutLog, Unserved};
+    use truemirror_domain::types::LeaderEpoch;
+    use truemirror_wire::api::fetch::{FetchPartition, FetchTopic, ReplicaState};
+    use truemirror_wire::api::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+    use truemirror_wire::batch::Batches;
+    use truemirror_wire::bounded::Reader;
+    use truemirror_wire::frame::{RequestFrame, decode_response, response_correlation_id};
 
     use super::super::broker::alive;
     use super::super::load::{Chunk, Content, Load};
     use super::super::peer::read_frame;
     use super::*;
-    use crate::domain::takeover::{CutLog, Unserved};
-    use crate::domain::types::LeaderEpoch;
-    use crate::wire::api::fetch::{FetchPartition, FetchTopic, ReplicaState};
-    use crate::wire::api::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
-    use crate::wire::batch::Batches;
-    use crate::wire::bounded::Reader;
-    use crate::wire::frame::{RequestFrame, decode_response, response_correlation_id};
 
     const KEY: (TopicId, i32) = (TopicId([1; 16]), 0);
     const ONE: BrokerId = BrokerId(1);

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
+use truemirror_wire::error_code::ErrorCode;
+
 use super::error::TakeoverError;
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::reader::{ReadOptions, VisibleReader};
-use crate::wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
-use crate::wire::error_code::ErrorCode;
 
 /// Bytes to request: enough to notice that somebody writes.
 const FETCH_BYTES: i32 = 1024;

@@ -7,6 +7,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
+use truemirror_domain::takeover::{AbortReason, Step, Tiering};
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
+use truemirror_wire::api::fetch::ReplicaState;
+use truemirror_wire::error_code::ErrorCode;
 
 use super::Permission;
 use super::broker::{Broker, BrokerState};
@@ -16,11 +21,6 @@ use super::logs::{Key, Logs};
 use super::part::{Part, Task};
 use super::replicas::{Election, Replicas};
 use super::uploads::check_replica;
-use crate::domain::takeover::{AbortReason, Step, Tiering};
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Metadata, Topics};
-use crate::wire::api::fetch::ReplicaState;
-use crate::wire::error_code::ErrorCode;
 
 /// The pause between two checks at the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

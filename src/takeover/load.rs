@@ -6,11 +6,10 @@ use std::sync::atomic::AtomicI64;
 
 use bytes::{Bytes, BytesMut};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
-
-use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
+use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
 /// The most partitions of a turn.
-pub(crate) const TURN_PARTITIONS: usize = 250;
+pub const TURN_PARTITIONS: usize = 250;
 
 // Where a batch has its length, its leader epoch and the delta of its last offset (`DefaultRecordBatch`).
 const LENGTH_AT: usize = 8;
@@ -19,18 +18,18 @@ const LAST_OFFSET_DELTA_AT: usize = 23;
 
 /// Batches that a follower gets in one response.
 #[derive(Debug)]
-pub(crate) struct Chunk {
+pub struct Chunk {
     /// The end of the last batch.
-    pub(crate) end_offset: i64,
+    pub end_offset: i64,
     /// Whole batches. The turn sets their leader epoch.
-    pub(crate) bytes: BytesMut,
+    pub bytes: BytesMut,
     /// Is released when all followers have the batches.
-    pub(crate) memory: OwnedSemaphorePermit,
+    pub memory: OwnedSemaphorePermit,
 }
 
 /// The change of a log.
 #[derive(Debug)]
-pub(crate) enum Content {
+pub enum Content {
     /// The log loses all its records, and starts at this offset.
     Jump { start: i64 },
     /// The log gets these chunks. The feed ends them by dropping the sender, and must stop when a send fails.
@@ -41,17 +40,17 @@ pub(crate) enum Content {
 pub(super) type Permit = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// One partition of a turn.
-pub(crate) struct Load {
-    pub(crate) partition: TopicPartition,
+pub struct Load {
+    pub partition: TopicPartition,
     /// The id of its topic at the destination.
-    pub(crate) topic_id: TopicId,
+    pub topic_id: TopicId,
     /// The end of the log, which was compared with the source.
-    pub(crate) end: i64,
-    pub(crate) content: Content,
+    pub end: i64,
+    pub content: Content,
     /// Is checked before the election, and before each jump or chunk.
-    pub(crate) permit: Permit,
+    pub permit: Permit,
     /// Gets the high watermark.
-    pub(crate) reached: Arc<AtomicI64>,
+    pub reached: Arc<AtomicI64>,
 }
 
 /// Keeps the memory reserved while a response has the bytes.
@@ -129,9 +128,9 @@ impl Chunk {
 #[cfg(test)]
 mod tests {
     use tokio::sync::Semaphore;
+    use truemirror_wire::batch::Batches;
 
     use super::*;
-    use crate::wire::batch::Batches;
 
     #[test]
     fn every_batch_gets_the_epoch_and_keeps_its_checksum_and_its_memory() {

@@ -8,15 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until};
+use truemirror_domain::takeover::{
+    CutLog, Demand, FollowerRequest, FollowerResponse, Served, ServedLog, Unserved,
+};
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use truemirror_wire::api::fetch::{EpochEndOffset, FetchRequest, PartitionData};
+use truemirror_wire::error_code::ErrorCode;
 
 use super::broker::{Heartbeats, is_alive};
 use super::load::{Chunk, Content, Load, Permit};
-use crate::domain::takeover::{
-    CutLog, Demand, FollowerRequest, FollowerResponse, Served, ServedLog, Unserved,
-};
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use crate::wire::api::fetch::{EpochEndOffset, FetchRequest, PartitionData};
-use crate::wire::error_code::ErrorCode;
 
 /// The longest wait with a response (`replica.fetch.wait.max.ms`).
 const LONG_POLL: Duration = Duration::from_millis(500);

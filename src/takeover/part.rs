@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_domain::takeover::{Aim, CutLog, Shown, Step, Tiering, Unserved, next};
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Metadata, PartitionMetadata};
 
 use super::Cut;
 use super::error::TakeoverError;
 use super::following::Followed;
 use super::load::Load;
 use super::logs::{Key, Logs};
-use crate::domain::takeover::{Aim, CutLog, Shown, Step, Tiering, Unserved, next};
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use crate::kafka::cluster::{Metadata, PartitionMetadata};
 
 /// A step is taken again if the cluster still does not show its effect after this time.
 const AGAIN: Duration = Duration::from_millis(500);

@@ -6,11 +6,10 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-
-use crate::host::Stream;
-use crate::wire::bounded::Reader;
-use crate::wire::frame::{LENGTH_BYTES, RequestHeader, checked_length, encode_response};
-use crate::wire::schema::Request;
+use truemirror_host::Stream;
+use truemirror_wire::bounded::Reader;
+use truemirror_wire::frame::{LENGTH_BYTES, RequestHeader, checked_length, encode_response};
+use truemirror_wire::schema::Request;
 
 /// The largest request. It names the partitions that we lead.
 const REQUEST_BYTES: usize = 1 << 20;

@@ -6,26 +6,26 @@ use std::time::Duration;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use kafka_protocol::messages::{self, DescribeClusterRequest, DescribeTopicPartitionsRequest};
-
-use super::error::TakeoverError;
-use crate::domain::address::Address;
-use crate::domain::takeover::{RealBroker, Step, without_isr};
-use crate::domain::types::{BrokerId, TopicPartition, by_topic};
-use crate::kafka::admin::Refusal;
-use crate::kafka::cluster::{Cluster, Lane, Metadata, Topics};
-use crate::kafka::connection::Connection;
-use crate::wire::api::admin::text;
-use crate::wire::api::broker_lifecycle::UnregisterBrokerRequest;
-use crate::wire::api::replicas::{
+use truemirror_domain::address::Address;
+use truemirror_domain::takeover::{RealBroker, Step, without_isr};
+use truemirror_domain::types::{BrokerId, TopicPartition, by_topic};
+use truemirror_kafka::admin::Refusal;
+use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
+use truemirror_kafka::network::connection::Connection;
+use truemirror_wire::api::admin::text;
+use truemirror_wire::api::broker_lifecycle::UnregisterBrokerRequest;
+use truemirror_wire::api::replicas::{
     AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsTopics, ReassignablePartition, ReassignableTopic, TopicPartitions,
 };
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::Request;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::schema::Request;
+
+use super::error::TakeoverError;
 
 /// Which replica may be elected (`ElectionType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Election {
+pub enum Election {
     /// The first replica, if it is in sync.
     Preferred,
     /// Any live replica, if none is in sync.
@@ -49,11 +49,11 @@ fn is_at(broker: &DescribeClusterBroker, address: &Address) -> bool {
 
 /// The administrative calls of one cluster.
 #[derive(Debug)]
-pub(crate) struct Replicas<'a> {
-    pub(crate) cluster: &'a Cluster,
-    pub(crate) timeout: Duration,
+pub struct Replicas<'a> {
+    pub cluster: &'a Cluster,
+    pub timeout: Duration,
     /// The connection for all calls. Without it any broker gets them, and must forward them to a KRaft controller.
-    pub(crate) controller: Option<Connection>,
+    pub controller: Option<Connection>,
 }
 
 impl Replicas<'_> {
@@ -100,7 +100,7 @@ impl Replicas<'_> {
     }
 
     /// Gives each partition these replicas; `None` cancels a pending change. Returns the refusals.
-    pub(crate) async fn assign(
+    pub async fn assign(
         &self,
         parts: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,
     ) -> Result<Vec<(TopicPartition, Refusal)>, TakeoverError> {
@@ -142,7 +142,7 @@ impl Replicas<'_> {
     }
 
     /// Requests an election in each partition. The metadata shows the result.
-    pub(crate) async fn elect(
+    pub async fn elect(
         &self,
         election: Election,
         parts: &[TopicPartition],
@@ -204,7 +204,7 @@ impl Replicas<'_> {
     }
 
     /// The partitions among these whose replicas are being changed.
-    pub(crate) async fn all_pending(
+    pub async fn all_pending(
         &self,
         parts: &[TopicPartition],
     ) -> Result<Vec<TopicPartition>, TakeoverError> {

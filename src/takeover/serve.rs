@@ -4,14 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use truemirror_domain::takeover::{Aim, Shown, Step, Tiering, Unserved, next};
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use truemirror_kafka::cluster::{Lane, Metadata, Topics};
+use truemirror_kafka::offsets::{OffsetKind, list_offsets};
+
 use super::error::TakeoverError;
 use super::group::Outcomes;
 use super::load::{Load, TURN_PARTITIONS};
 use super::{Fit, Takeover, Work, uploads};
-use crate::domain::takeover::{Aim, Shown, Step, Tiering, Unserved, next};
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
-use crate::kafka::cluster::{Lane, Metadata, Topics};
-use crate::kafka::offsets::{OffsetKind, list_offsets};
 
 /// The outcomes that are known so far.
 type Known = BTreeMap<TopicPartition, Result<(), TakeoverError>>;
@@ -19,7 +20,7 @@ type Known = BTreeMap<TopicPartition, Result<(), TakeoverError>>;
 impl Takeover {
     /// Leads these partitions once, and serves each load to the real brokers. Returns an outcome for each load, in their order, after the
     /// partitions are given back. After an error the log can have a part of its load.
-    pub(crate) async fn serve(&self, loads: Vec<Load>) -> Outcomes {
+    pub async fn serve(&self, loads: Vec<Load>) -> Outcomes {
         let partitions: Vec<TopicPartition> =
             loads.iter().map(|load| load.partition.clone()).collect();
         let _turn = self.turn.lock().await;
@@ -34,7 +35,8 @@ impl Takeover {
 
     /// Gives back all partitions that name our broker id, and removes its registration. Registers first, so it cannot disturb a living
     /// process. Does not register if it finds nothing to do.
-    pub(crate) async fn tidy(&self) -> Result<(), TakeoverError> {
+    #[truemirror_host::boxed]
+    pub async fn tidy(&self) -> Result<(), TakeoverError> {
         let _turn = self.turn.lock().await;
         let cluster_info = self.cluster_info().await?;
         let leftovers = self.strays().leftovers(cluster_info.cordons).await?;
@@ -186,11 +188,12 @@ fn check_replicas(
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::types::TopicId;
+    use truemirror_kafka::cluster::{PartitionMetadata, TopicMetadata};
+    use truemirror_wire::error_code::ErrorCode;
+
     use super::super::load::Content;
     use super::*;
-    use crate::domain::types::TopicId;
-    use crate::kafka::cluster::{PartitionMetadata, TopicMetadata};
-    use crate::wire::error_code::ErrorCode;
 
     #[test]
     fn only_a_permitted_load_of_a_whole_partition_is_fit() {

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tracing::warn;
+use truemirror_domain::address::Address;
+use truemirror_domain::takeover::{Aim, Shown, Step, is_added, is_stray, next, without_us};
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::{Metadata, Topics};
 
 use super::broker::Broker;
 use super::error::TakeoverError;
 use super::part::Part;
 use super::replicas::{Election, Holder, Replicas};
-use crate::domain::address::Address;
-use crate::domain::takeover::{Aim, Shown, Step, is_added, is_stray, next, without_us};
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::{Metadata, Topics};
 
 /// The pause between two searches. Each lists all topics.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Cut;
-use super::error::TakeoverError;
-use crate::domain::takeover::{Tiering, Uncuttable, Uploads};
-use crate::domain::types::{BrokerId, LeaderEpoch};
-use crate::kafka::admin::{describe_configs, effective};
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::connection::RequestError;
-use crate::wire::api::list_offsets::{
+use truemirror_domain::takeover::{Tiering, Uncuttable, Uploads};
+use truemirror_domain::types::{BrokerId, LeaderEpoch};
+use truemirror_kafka::admin::{describe_configs, effective};
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::network::connection::RequestError;
+use truemirror_wire::api::list_offsets::{
     ListOffsetsPartition, ListOffsetsTopic, ListTieredOffsetsRequest,
 };
+
+use super::Cut;
+use super::error::TakeoverError;
 
 // Special timestamps of ListOffsets.
 const EARLIEST: i64 = -2;

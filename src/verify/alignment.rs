@@ -4,57 +4,58 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::partition::Hidden;
+use truemirror_domain::records::align::{
+    AlignFailure, Ends, InitialCheck, Ownership, Shared, first_look,
+};
+use truemirror_domain::types::{LeaderEpoch, ProducerId, TopicId, TopicPartition};
+use truemirror_kafka::admin::describe_configs;
+use truemirror_kafka::cluster::{Cluster, Lane, Side};
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::records::reader::{ReadError, ReadOptions, VisibleReader};
+use truemirror_kafka::records::tail::{proof_start, tail};
+use truemirror_wire::empties::is_empty;
+
 use self::AlignError::Unreadable;
 use super::bounds::{Bounds, TIMEOUT, read_bounds, starts_and};
 use super::compared::{Compared, may_be_compaction};
 use super::uncompared::is_replaced;
 use super::{BothTopics, VerifyOptions, read_ends};
-use crate::domain::append::is_of_truemirror;
-use crate::domain::error_chain::chain;
-use crate::domain::partition::Hidden;
-use crate::domain::records::align::{
-    AlignFailure, Ends, InitialCheck, Ownership, Shared, first_look,
-};
-use crate::domain::types::{LeaderEpoch, ProducerId, TopicId, TopicPartition};
-use crate::kafka::admin::describe_configs;
-use crate::kafka::cluster::{Cluster, Lane, Side};
-use crate::kafka::comparer::Comparer;
-use crate::kafka::offsets::OffsetKind;
-use crate::kafka::reader::{ReadError, ReadOptions, VisibleReader};
-use crate::kafka::tail::{proof_start, tail};
-use crate::wire::empties::is_empty;
+use crate::comparer::Comparer;
 
 /// Equal records of this size at the end of both logs are enough.
 const PROOF_BYTES: usize = 64 << 10;
 
 /// The partition to compare, and what is known of it.
 #[derive(Clone, Debug)]
-pub(crate) struct Request {
-    pub(crate) source: Cluster,
-    pub(crate) destination: Cluster,
-    pub(crate) partition: TopicPartition,
-    pub(crate) source_topic_id: TopicId,
-    pub(crate) destination_topic_id: TopicId,
+pub struct Request {
+    pub source: Cluster,
+    pub destination: Cluster,
+    pub partition: TopicPartition,
+    pub source_topic_id: TopicId,
+    pub destination_topic_id: TopicId,
     /// Our producer ids on the destination, of every generation so far.
-    pub(crate) ours: Vec<ProducerId>,
+    pub ours: Vec<ProducerId>,
     /// The next offset of the destination. Everything below it is replicated.
-    pub(crate) destination_log_end_offset: i64,
+    pub destination_log_end_offset: i64,
     /// True if the partition has been mirrored before. Then the destination's records are ours, or were compared at that time.
-    pub(crate) mirrored_before: bool,
+    pub mirrored_before: bool,
     /// The records that both logs have from an earlier copy.
-    pub(crate) shared: Shared,
-    /// See [`stopped_ends`](crate::domain::failback::history::stopped_ends).
-    pub(crate) stopped_ends: Option<Vec<(i32, i64)>>,
+    pub shared: Shared,
+    /// See [`stopped_ends`](truemirror_domain::failback::history::stopped_ends).
+    pub stopped_ends: Option<Vec<(i32, i64)>>,
     /// True while the partition is stopped. The destination may then have control records in place of records of an open transaction.
-    pub(crate) stops: bool,
+    pub stops: bool,
     /// True during a bulk fill. The destination may then have fillers in place of holes.
-    pub(crate) has_bulk_fillers: bool,
-    pub(crate) timeout: Duration,
+    pub has_bulk_fillers: bool,
+    pub timeout: Duration,
 }
 
 /// The result of a comparison.
 #[derive(Debug)]
-pub(crate) enum Alignment {
+pub enum Alignment {
     /// The destination has the beginning of the source's log, as far as it must be compared.
     Equal(Agreed),
     /// The destination differs.
@@ -67,23 +68,23 @@ pub(crate) enum Alignment {
 
 /// The facts about two logs that agree.
 #[derive(Clone, Debug)]
-pub(crate) struct Agreed {
+pub struct Agreed {
     /// The end of the destination's log.
-    pub(crate) destination_log_end_offset: i64,
+    pub destination_log_end_offset: i64,
     /// The source epoch of the last record below the destination's end.
-    pub(crate) source_epoch: LeaderEpoch,
+    pub source_epoch: LeaderEpoch,
     /// First offset of the source, which may be beyond the destination's end.
-    pub(crate) source_log_start_offset: i64,
+    pub source_log_start_offset: i64,
     /// The end of the source's log.
-    pub(crate) source_log_end_offset: i64,
+    pub source_log_end_offset: i64,
     /// First offset of the destination.
-    pub(crate) destination_log_start_offset: i64,
+    pub destination_log_start_offset: i64,
     /// The end of the source's log, if the destination has only control records of a stop from there on.
-    pub(crate) source_ends_at: Option<i64>,
+    pub source_ends_at: Option<i64>,
     /// The destination has no record that a consumer may have read: it is empty, or has the beginning of a prefix.
-    pub(crate) unread: bool,
+    pub unread: bool,
     /// Transactions whose records were replaced with control records at the destination, and whose end it does not have yet.
-    pub(crate) left_out: Vec<Hidden>,
+    pub left_out: Vec<Hidden>,
 }
 
 /// Why two logs are not known to agree.
@@ -118,7 +119,8 @@ pub(crate) async fn align(request: Request) -> Alignment {
 }
 
 /// Like [`align`], for a caller that has read the `bounds` of many partitions together.
-pub(crate) async fn align_within(request: Request, bounds: Result<Bounds, String>) -> Alignment {
+#[truemirror_host::boxed]
+pub async fn align_within(request: Request, bounds: Result<Bounds, String>) -> Alignment {
     let compared = match bounds {
         Ok(bounds) => request.compare(bounds).await,
         Err(message) => Err(Unreadable(message)),
@@ -135,7 +137,7 @@ pub(crate) async fn align_within(request: Request, bounds: Result<Bounds, String
 ///
 /// # Errors
 /// See [`ReadError`].
-pub(crate) async fn writer_at(
+pub async fn writer_at(
     destination: &Cluster,
     partition: &TopicPartition,
     topic_id: TopicId,

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::domain::error_chain::chain;
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::offsets::{OffsetKind, PartitionError, list_offsets};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::offsets::{OffsetKind, PartitionError, list_offsets};
 
 /// The time limit for reading offsets, or one batch.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The offsets of both logs of a partition.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
+pub struct Bounds {
     /// The epoch of the source's leader before the first request.
     pub(super) source_leader_epoch: LeaderEpoch,
     /// The log start and the log end.
@@ -24,17 +24,17 @@ pub(crate) struct Bounds {
 
 /// A value for each partition, or a message why it is unknown.
 #[derive(Debug)]
-pub(crate) struct Found<T>(BTreeMap<TopicPartition, Result<T, String>>);
+pub struct Found<T>(BTreeMap<TopicPartition, Result<T, String>>);
 
 impl<T: Copy> Found<T> {
-    pub(crate) fn of(&self, partition: &TopicPartition) -> Result<T, String> {
+    pub fn of(&self, partition: &TopicPartition) -> Result<T, String> {
         let found = self.0.get(partition).cloned();
         found.unwrap_or_else(|| Err(PartitionError::LeftOut.to_string()))
     }
 }
 
 /// Reads both logs of all `partitions`, with two requests to each leader.
-pub(crate) async fn read_bounds(
+pub async fn read_bounds(
     source: &Cluster,
     destination: &Cluster,
     partitions: &[TopicPartition],

@@ -3,14 +3,15 @@
 //! A record in the end lets the cleaner remove the older records of its key. Without the end, the key would have no value. Each broker cleans
 //! its replica at its own times, so all replicas are compared.
 
+use truemirror_domain::types::BrokerId;
+use truemirror_kafka::cluster::Side;
+use truemirror_kafka::records::cursor::Cursor;
+
 use super::guarantees::Guarantees;
 use super::pass::Unread;
 use super::report::LogRange;
 use super::sides::Sides;
-use crate::domain::types::BrokerId;
-use crate::kafka::cluster::Side;
-use crate::kafka::comparer::Comparer;
-use crate::kafka::cursor::Cursor;
+use crate::comparer::Comparer;
 
 /// The part of a compacted log that is to stay.
 #[derive(Debug)]

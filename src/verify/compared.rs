@@ -3,16 +3,17 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::domain::append::is_of_truemirror;
-use crate::domain::partition::Hidden;
-use crate::domain::records::align::{AlignFailure, Shared};
-use crate::domain::types::{LeaderEpoch, ProducerId};
-use crate::kafka::cluster::Side;
-use crate::kafka::comparer::Comparer;
-use crate::kafka::reader::VisibleBatch;
-use crate::kafka::record_format::describe;
-use crate::wire::fillers::is_filler;
-use crate::wire::records::Record;
+use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::partition::Hidden;
+use truemirror_domain::records::align::{AlignFailure, Shared};
+use truemirror_domain::types::{LeaderEpoch, ProducerId};
+use truemirror_kafka::cluster::Side;
+use truemirror_kafka::record_format::describe;
+use truemirror_kafka::records::reader::VisibleBatch;
+use truemirror_wire::fillers::is_filler;
+use truemirror_wire::records::Record;
+
+use crate::comparer::Comparer;
 
 /// True if only one side has the record.
 pub(super) fn may_be_compaction(failure: &AlignFailure) -> bool {
@@ -328,9 +329,10 @@ impl Compared {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::state_topic::round::{Author, Fact, History};
+    use truemirror_domain::types::TopicId;
+
     use super::*;
-    use crate::domain::state_topic::round::{Author, Fact, History};
-    use crate::domain::types::TopicId;
 
     const CLIENT: ProducerId = ProducerId(1);
     const TRUEMIRROR: ProducerId = ProducerId(i64::MAX);

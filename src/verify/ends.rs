@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use tokio::time::{Instant, sleep};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use truemirror_host::random::random;
+use truemirror_kafka::cluster::{Cluster, Lane, Topics};
+use truemirror_kafka::network::backoff::Backoff;
+use truemirror_kafka::offsets::{OffsetKind, PartitionError, list_offsets};
+use truemirror_kafka::records::reader::may_pass;
 
 use super::VerifyOptions;
-use crate::domain::error_chain::chain;
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
-use crate::host::random::random;
-use crate::kafka::backoff::Backoff;
-use crate::kafka::cluster::{Cluster, Lane, Topics};
-use crate::kafka::offsets::{OffsetKind, PartitionError, list_offsets};
-use crate::kafka::reader::may_pass;
 
 /// The ends of one log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,6 +27,7 @@ pub struct Ends {
 
 /// The ends of every partition, or a message why they are unknown. Retries retriable errors, for as long as the patience
 /// of `options`.
+#[truemirror_host::boxed]
 pub async fn read_ends(
     cluster: &Cluster,
     partitions: &[TopicPartition],

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
+use truemirror_domain::append::producer_id;
+use truemirror_domain::failback::history::stopped_ends;
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::records::align::Shared;
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
+
 use super::alignment::{Alignment, Request, align};
 use super::{BothTopics, VerifyOptions, read_ends};
-use crate::domain::append::producer_id;
-use crate::domain::failback::history::stopped_ends;
-use crate::domain::failback::recreate::OnDivergence;
-use crate::domain::records::align::Shared;
-use crate::domain::state_topic::values::{MirrorPartition, PartitionValue};
 
 impl BothTopics<'_> {
     /// Compares a partition as its owner will. `state` is its recorded state, and `shared` has the history of all partitions of the topic.
-    pub(crate) async fn foresee(
+    pub async fn foresee(
         self,
         key: &MirrorPartition,
         state: &PartitionValue,

@@ -1,9 +1,9 @@
 //! The records that the cleaner of a compacted topic cannot have removed yet. Must not read logs.
 
-use crate::domain::topics::cleaning::compaction_lag_ms;
-use crate::domain::topics::desired::{Values, tombstones_kept};
-use crate::host::wall_clock_ms;
-use crate::wire::records::Record;
+use truemirror_domain::topics::cleaning::compaction_lag_ms;
+use truemirror_domain::topics::desired::{Values, tombstones_kept};
+use truemirror_host::wall_clock_ms;
+use truemirror_wire::records::Record;
 
 /// The clock of a broker may be this far ahead.
 const CLOCK_SKEW_MS: i64 = 60_000;

@@ -1,17 +1,18 @@
 //! Compares one partition of two clusters, record by record. Must hold no more than one response and one batch of each side in memory.
 
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::records::align::Shared;
+use truemirror_kafka::cluster::Side;
+use truemirror_kafka::record_format::describe;
+use truemirror_kafka::records::cursor::Cursor;
+use truemirror_kafka::records::reader::ReadError;
+
 use super::ends::Ends;
 use super::guarantees::Guarantees;
 use super::pass::{Counted, MISSING, Pass, SURPLUS, Unread};
 use super::report::{Difference, LogRange, Outcome, PartitionReport};
 use super::sides::{Sides, both_ends, ends_of};
-use crate::domain::error_chain::chain;
-use crate::domain::records::align::Shared;
-use crate::kafka::cluster::Side;
-use crate::kafka::comparer::Comparer;
-use crate::kafka::cursor::Cursor;
-use crate::kafka::reader::ReadError;
-use crate::kafka::record_format::describe;
+use crate::comparer::Comparer;
 
 /// How often a comparison may begin again because retention has removed the first offsets.
 const RESTARTS: u32 = 5;

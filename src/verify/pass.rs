@@ -2,17 +2,18 @@
 
 use std::vec;
 
+use truemirror_domain::types::ProducerId;
+use truemirror_kafka::cluster::Side;
+use truemirror_kafka::record_format::describe;
+use truemirror_kafka::records::reader::{ReadError, VisibleReader};
+use truemirror_wire::records::Record;
+
 use super::Progress;
 use super::guarantees::Guarantees;
 use super::report::{Difference, LogRange};
 use super::sides::Sides;
 use super::times::Probes;
-use crate::domain::types::ProducerId;
-use crate::kafka::cluster::Side;
-use crate::kafka::comparer::{Comparer, Mismatch};
-use crate::kafka::reader::{ReadError, VisibleReader};
-use crate::kafka::record_format::describe;
-use crate::wire::records::Record;
+use crate::comparer::{Comparer, Mismatch};
 
 /// The reasons of a [`Difference`] if one side has no record.
 pub(super) const MISSING: &str = "the record is missing at the destination";

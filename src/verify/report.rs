@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::types::{ProducerId, TopicPartition};
+use truemirror_domain::types::{ProducerId, TopicPartition};
 
 /// A range of offsets of one log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,7 +78,7 @@ pub struct PartitionReport {
 }
 
 impl PartitionReport {
-    pub(crate) fn new(tp: &TopicPartition, outcome: Outcome) -> Self {
+    pub fn new(tp: &TopicPartition, outcome: Outcome) -> Self {
         Self {
             topic: Arc::clone(&tp.topic),
             partition: tp.partition,

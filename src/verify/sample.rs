@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::records::align::Shared;
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::Cluster;
+
 use super::guarantees::Guarantees;
 use super::partition::Job;
 use super::report::{LogRange, Outcome, PartitionReport};
 use super::sides::{Sides, both_ends};
 use super::{BothTopics, VerifyOptions, compacted_topics};
-use crate::domain::records::align::Shared;
-use crate::domain::types::{TopicId, TopicPartition};
-use crate::kafka::cluster::Cluster;
 
 /// Some offsets of one partition, and both clusters.
 #[derive(Clone, Debug)]
@@ -37,7 +38,8 @@ impl Sample {
     }
 
     /// Like [`Sample::compare`], for a destination that may have been an ordinary topic before.
-    pub(crate) async fn compare_with_history(self, shared: Shared) -> PartitionReport {
+    #[truemirror_host::boxed]
+    pub async fn compare_with_history(self, shared: Shared) -> PartitionReport {
         let both = BothTopics {
             source: &self.source,
             destination: &self.destination,

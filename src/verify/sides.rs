@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane, Side};
+use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+
 use super::ends::{Ends, read_ends};
 use super::report::LogRange;
 use super::{Progress, VerifyOptions};
-use crate::domain::types::{TopicId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Lane, Side};
-use crate::kafka::reader::{ReadOptions, VisibleReader};
 
 /// Both logs of one partition, and how to read them.
 #[derive(Clone, Debug)]

@@ -2,13 +2,14 @@
 
 use std::ops::Range;
 
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::record_format::differing_parts;
+use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_wire::records::Record;
+
 use super::{BothTopics, VerifyOptions, read_ends};
-use crate::domain::error_chain::chain;
-use crate::domain::types::{TopicId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::reader::{ReadOptions, VisibleReader};
-use crate::kafka::record_format::differing_parts;
-use crate::wire::records::Record;
 
 impl BothTopics<'_> {
     /// True if the source ends within the `written` offsets of the destination, or has another record at the first offset. A way back may

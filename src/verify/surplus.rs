@@ -4,6 +4,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::records::align::{COMPARED_OFFSETS, Shared};
+use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Side, Topics};
+use truemirror_kafka::record_format::same;
+use truemirror_kafka::records::cursor::Cursor;
+use truemirror_kafka::records::reader::{ReadError, TransientError, VisibleBatch, VisibleReader};
+use truemirror_kafka::records::tail::proof_start;
+
 use super::cleaned::{Beginning, lower};
 use super::compared::never_had_record;
 use super::guarantees::Guarantees;
@@ -12,14 +21,6 @@ use super::report::LogRange;
 use super::sides::{Sides, ends_of};
 use super::uncompared::{Uncompared, is_replaced};
 use super::{Progress, VerifyOptions, add_compacted};
-use crate::domain::error_chain::chain;
-use crate::domain::records::align::{COMPARED_OFFSETS, Shared};
-use crate::domain::types::{BrokerId, TopicId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Side, Topics};
-use crate::kafka::cursor::Cursor;
-use crate::kafka::reader::{ReadError, TransientError, VisibleBatch, VisibleReader};
-use crate::kafka::record_format::same;
-use crate::kafka::tail::proof_start;
 
 /// The end of a log that only the destination has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -531,9 +532,10 @@ async fn fork(
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::state_topic::round::{Author, Fact, History};
+    use truemirror_domain::types::{LeaderEpoch, ProducerId};
+
     use super::*;
-    use crate::domain::state_topic::round::{Author, Fact, History};
-    use crate::domain::types::{LeaderEpoch, ProducerId};
 
     /// A round that copied the offsets below 2, and was stopped at 4.
     fn stopped(author: Author) -> Shared {

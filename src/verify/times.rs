@@ -1,9 +1,10 @@
 //! Looks up the times of some compared records at both clusters. Must not compare records.
 
+use truemirror_kafka::offsets::times::{Timed, look_up};
+use truemirror_wire::records::Record;
+
 use super::report::{Difference, LogRange, Outcome, PartitionReport};
 use super::sides::Sides;
-use crate::kafka::times::{Timed, look_up};
-use crate::wire::records::Record;
 
 /// The number of records of a partition whose times are looked up.
 const PROBES: i64 = 4;

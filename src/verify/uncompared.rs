@@ -5,15 +5,16 @@
 
 use std::ops::Range;
 
+use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::records::align::Shared;
+use truemirror_domain::types::LeaderEpoch;
+use truemirror_kafka::cluster::Side;
+use truemirror_wire::empties::is_empty;
+
 use super::ends::Ends;
 use super::pass::Unread;
 use super::report::LogRange;
 use super::sides::Sides;
-use crate::domain::append::is_of_truemirror;
-use crate::domain::records::align::Shared;
-use crate::domain::types::LeaderEpoch;
-use crate::kafka::cluster::Side;
-use crate::wire::empties::is_empty;
 
 /// True if the source has got other records at these offsets since a stopped round copied them. The destination has `removed` the offsets.
 pub(super) async fn is_replaced(

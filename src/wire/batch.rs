@@ -6,9 +6,9 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
+use truemirror_domain::types::{BatchHeader, LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 
 use super::crc::with_new_head;
-use crate::domain::types::{BatchHeader, LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 
 /// Bytes of a batch before its first record.
 pub const HEADER_BYTES: usize = 61;
@@ -332,7 +332,7 @@ pub fn rewrite_header(batch: &RawBatch, stamp: &ProducerStamp) -> [Bytes; 2] {
 }
 
 /// As [`rewrite_header`], for a follower, which takes the offsets from the batch. The leader that serves it sets its epoch.
-pub(crate) fn rewrite_for_follower(batch: &RawBatch, stamp: &ProducerStamp) -> [Bytes; 2] {
+pub fn rewrite_for_follower(batch: &RawBatch, stamp: &ProducerStamp) -> [Bytes; 2] {
     with_header(batch, batch.header.base_offset, stamp)
 }
 
@@ -387,17 +387,15 @@ fn assemble(header: &BatchHeader, covered: &[u8], crc: u32, payload_bytes: usize
     bytes.freeze()
 }
 
-renamed!(BatchFault = BatchErrorKind);
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use truemirror_domain::types::Codec;
 
     use super::*;
-    use crate::domain::types::Codec;
-    use crate::wire::encode::{BatchOptions, encode_batch};
-    use crate::wire::records::Records;
-    use crate::wire::records::tests::{fixture, same_records, some_records};
+    use crate::encode::{BatchOptions, encode_batch};
+    use crate::records::Records;
+    use crate::records::tests::{fixture, same_records, some_records};
 
     const LIMIT: usize = 1 << 20;
 
@@ -662,7 +660,7 @@ mod tests {
         #[test]
         fn a_new_header_changes_only_its_own_fields(
             count in 1_usize..20, producer_id in 0_i64.., epoch in 0_i16.., sequence in 0_i32..,
-            codec in crate::wire::records::tests::any_codec(),
+            codec in crate::records::tests::any_codec(),
         ) {
             let options = BatchOptions {
                 flags: BatchHeader::TRANSACTIONAL,

@@ -13,10 +13,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use truemirror_domain::types::{BrokerId, TopicPartition};
 
 use super::bounded::{DecodeError, EncodeError, Reader, Writer};
 use super::schema::{Field, Message, wire_struct};
-use crate::domain::types::{BrokerId, TopicPartition};
 
 /// The protocol type of the group.
 pub const PROTOCOL_TYPE: &str = "consumer";
@@ -198,7 +198,7 @@ pub fn one_by_one(topics: &[TopicPartitions]) -> impl Iterator<Item = TopicParti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::schema::Seed;
+    use crate::schema::Seed;
 
     fn survives<M: Message + Clone + PartialEq + std::fmt::Debug>() {
         let newest = *M::VERSIONS.end();

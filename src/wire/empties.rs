@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+use truemirror_domain::types::{BatchHeader, Codec};
+
 use super::batch::RawBatch;
 use super::encode::{BatchOptions, EncodeError, encode_raw_batch};
 use super::records::Record;
-use crate::domain::types::{BatchHeader, Codec};
-
-use bytes::Bytes;
 
 /// The maximum number of records in one batch. Such a batch has 84 KB with zstd, 892 KB without (measured).
 const RECORDS: i64 = 100_000;
@@ -85,10 +85,11 @@ pub fn is_empty(record: &Record) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::types::{ProducerEpoch, ProducerId, Sequence};
+
     use super::*;
-    use crate::domain::types::{ProducerEpoch, ProducerId, Sequence};
-    use crate::wire::batch::{Batches, ProducerStamp, rewrite_header};
-    use crate::wire::records::Records;
+    use crate::batch::{Batches, ProducerStamp, rewrite_header};
+    use crate::records::Records;
 
     #[test]
     fn a_prefix_is_covered_with_small_batches_of_nothing() {

@@ -6,11 +6,11 @@ use std::io::Write;
 use bytes::{BufMut, Bytes, BytesMut};
 use lz4::block::{CompressionMode, compress_bound, compress_to_buffer};
 use thiserror::Error;
+use truemirror_domain::types::{BatchHeader, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
 use zstd::zstd_safe::CParameter;
 
 use super::batch::{HEADER_BYTES, RawBatch, write_header};
 use super::records::{Record, XERIAL_MAGIC};
-use crate::domain::types::{BatchHeader, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
 
 /// Block size of the Java client's snappy framing (`CompressionType.SNAPPY` of Kafka).
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;

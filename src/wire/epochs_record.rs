@@ -1,8 +1,9 @@
 //! The leader epochs in the record of a topic, as fields and back. Must not know the rest of the record.
 
+use truemirror_domain::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
+use truemirror_domain::types::{BrokerId, LeaderEpoch};
+
 use super::schema::wire_struct;
-use crate::domain::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
-use crate::domain::types::{BrokerId, LeaderEpoch};
 
 wire_struct! {
     /// The fields of [`LeaderEpochs`].

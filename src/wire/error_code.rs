@@ -49,7 +49,7 @@ impl ErrorCode {
     }
 
     /// True if a refusal is about a config or its value: the broker may accept the other configs.
-    pub(crate) fn blames_a_config(self) -> bool {
+    pub fn blames_a_config(self) -> bool {
         matches!(
             self,
             Self::INVALID_CONFIG | Self::POLICY_VIOLATION | Self::INVALID_REQUEST
@@ -57,7 +57,7 @@ impl ErrorCode {
     }
 
     /// True if the broker does not coordinate the group now: the coordinator is elsewhere, moves, or still loads its state.
-    pub(crate) fn is_of_coordinator(self) -> bool {
+    pub fn is_of_coordinator(self) -> bool {
         matches!(
             self,
             Self::NOT_COORDINATOR

@@ -7,14 +7,14 @@ use std::ops::Range;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::types::{BatchHeader, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
 
 use super::batch::{HEADER_BYTES, RawBatch, write_header};
 use super::empties::is_empty;
 use super::encode::{codec_bits, put_varint};
 use super::join::{put_records, varint_bytes};
 use super::records::{Record, Records, decompress};
-use crate::domain::append::is_of_truemirror;
-use crate::domain::types::{BatchHeader, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
 
 /// The maximum number of offsets in one batch.
 const OFFSETS: usize = 200_000;
@@ -23,11 +23,11 @@ const OFFSETS: usize = 200_000;
 const RECORD_BYTES: usize = 512 * 1024;
 
 /// The memory of [`fill`]: fillers and records, before and after compression.
-pub(crate) const WORK_BYTES: usize = 12 * OFFSETS + 2 * RECORD_BYTES;
+pub const WORK_BYTES: usize = 12 * OFFSETS + 2 * RECORD_BYTES;
 
 /// The time of fillers and empty records. A broker looks up a time only in the first segment that has a later time, also below the start
 /// of the log. And it rolls a segment only for a batch that is later than its first batch.
-pub(crate) const FILLER_TIME: i64 = 0;
+pub const FILLER_TIME: i64 = 0;
 
 /// The cleaner keeps the codec for the records that stay, and gzip is the only codec that every client has.
 const GZIP_LEVEL: Compression = Compression::new(2);
@@ -39,12 +39,12 @@ const FILLER_HEAD: [u8; 2] = [0, 0];
 const FILLER_TAIL: [u8; 3] = [1, 1, 0];
 
 /// True for a filler. A compacted topic refuses such a record from a producer.
-pub(crate) fn is_filler(record: &Record) -> bool {
+pub fn is_filler(record: &Record) -> bool {
     record.key.is_none() && record.value.is_none() && record.headers.is_empty()
 }
 
 /// True if another mirror has written this batch with a filler or an empty record from `offset` on. The header rules out nearly all batches.
-pub(crate) fn has_fillers(batch: &RawBatch, offset: i64) -> bool {
+pub fn has_fillers(batch: &RawBatch, offset: i64) -> bool {
     let is_one = |record: Record| {
         record.offset >= offset
             && record.timestamp == FILLER_TIME
@@ -58,7 +58,7 @@ pub(crate) fn has_fillers(batch: &RawBatch, offset: i64) -> bool {
 
 /// The next offsets of the source's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub enum Part {
     /// `epoch` is the source's leader epoch at the end of the hole.
     Hole { end_offset: i64, epoch: LeaderEpoch },
     /// A batch without holes, whose records have their own times.
@@ -67,18 +67,18 @@ pub(crate) enum Part {
 
 /// The place and the limits of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FillOptions {
-    pub(crate) first_offset: i64,
-    pub(crate) batch_bytes: usize,
+pub struct FillOptions {
+    pub first_offset: i64,
+    pub batch_bytes: usize,
 }
 
 /// A batch with fillers and records.
 #[derive(Clone, Debug)]
-pub(crate) struct Filled {
-    pub(crate) batch: RawBatch,
-    pub(crate) fillers: u64,
+pub struct Filled {
+    pub batch: RawBatch,
+    pub fillers: u64,
     /// The number of the source's batches in it.
-    pub(crate) batches: u32,
+    pub batches: u32,
 }
 
 /// Encodes the first of `parts` as one batch. `None` if the first part is a batch that is better sent as it is, or if not even one
@@ -87,7 +87,7 @@ pub(crate) struct Filled {
 /// kafka-go stops for ever at the end of a segment whose last batch is compressed and has lost its last offsets, or is empty. So a
 /// compressed batch never has fillers behind its records, and a hole at the end of `parts` goes uncompressed with the records in front
 /// of it, or not at all.
-pub(crate) fn fill(parts: &[Part], options: FillOptions) -> Option<Filled> {
+pub fn fill(parts: &[Part], options: FillOptions) -> Option<Filled> {
     let fits = |filled: &Filled| filled.batch.header.size_bytes <= options.batch_bytes;
     // A compressed filler takes less than three bytes.
     let mut offsets = i64::try_from(OFFSETS.min(options.batch_bytes / 3)).ok()?;
@@ -233,9 +233,9 @@ fn put_batch(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::batch::Batches;
-    use crate::wire::encode::{BatchOptions, encode_raw_batch};
-    use crate::wire::records::Header;
+    use crate::batch::Batches;
+    use crate::encode::{BatchOptions, encode_raw_batch};
+    use crate::records::Header;
 
     const OPTIONS: FillOptions = FillOptions {
         first_offset: 100,

@@ -229,12 +229,13 @@ pub fn checked_length(prefix: [u8; LENGTH_BYTES], max: usize) -> Result<usize, F
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::wire::api::list_offsets::ListOffsetsRequest;
-    use crate::wire::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-    use crate::wire::schema::RecordSlices;
     use kafka_protocol::messages as theirs;
     use kafka_protocol::protocol::Decodable;
+
+    use super::*;
+    use crate::api::list_offsets::ListOffsetsRequest;
+    use crate::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+    use crate::schema::RecordSlices;
 
     fn flat(mut frame: SegmentedFrame) -> Bytes {
         let length = frame.len();

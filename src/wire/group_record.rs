@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupValue, OwnCommits};
+
 use super::bounded::{DecodeError, Reader, Writer};
 use super::schema::{Field, Layout};
-use crate::domain::state_topic::group_records::{Ends, GroupKey, GroupValue, OwnCommits};
 
 pub(super) const COMMITS: i16 = 9;
 pub(super) const INHERITED: i16 = 10;
@@ -14,7 +15,7 @@ pub(super) const CONFIGS: i16 = 20;
 mod fields {
     use std::sync::Arc;
 
-    use crate::wire::schema::wire_struct;
+    use crate::schema::wire_struct;
 
     wire_struct! {
         /// One offset of a partition.
@@ -133,10 +134,11 @@ pub(super) fn value(
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::state_topic::group_records::commits_key;
+    use truemirror_domain::state_topic::values::{StateKey, StateRecord, StateValue};
+
     use super::*;
-    use crate::domain::state_topic::group_records::commits_key;
-    use crate::domain::state_topic::values::{StateKey, StateRecord, StateValue};
-    use crate::wire::state_record::{decode, encode};
+    use crate::state_record::{decode, encode};
 
     #[test]
     fn records_about_groups_keep_their_bytes() {

@@ -1,8 +1,9 @@
 //! The history of a partition as fields of state records and of WriteMirrorStates. Must not interpret the history.
 
+use truemirror_domain::failback::history::History;
+use truemirror_domain::types::{LeaderEpoch, TopicId};
+
 use super::schema::wire_struct;
-use crate::domain::failback::history::History;
-use crate::domain::types::{LeaderEpoch, TopicId};
 
 wire_struct! {
     /// Value of type 7.

@@ -2,11 +2,11 @@
 //! more than decoding. Must not accept a payload that Kafka finds damaged: lz4 and zstd have the C libraries of its Java client.
 
 use bytes::{Buf, Bytes};
+use truemirror_domain::types::Codec;
 use zstd::zstd_safe::DCtx;
 
 use super::encode::{LZ4_BLOCK_BYTES, LZ4_END, LZ4_HEADER};
 use super::records::decompress;
-use crate::domain::types::Codec;
 
 /// The buffer takes any single lz4 block of Kafka's clients.
 const BUFFER_BYTES: usize = LZ4_BLOCK_BYTES;
@@ -62,7 +62,7 @@ impl Inflater {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::encode::compress;
+    use crate::encode::compress;
 
     fn text(bytes: usize) -> Vec<u8> {
         b"some text ".iter().copied().cycle().take(bytes).collect()

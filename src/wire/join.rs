@@ -5,12 +5,12 @@
 //! behind it are copied.
 
 use bytes::{Buf, Bytes};
+use truemirror_domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId};
 
 use super::batch::{HEADER_BYTES, RawBatch, write_header};
 use super::encode::{compress_quickly, put_varint};
 use super::inflater::Inflater;
 use super::records::{take_varint, take_varlong};
-use crate::domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId};
 
 /// Joins the first of `batches` into a batch of at most `limit_bytes`, and tells their number. `None` if the first cannot be joined with the
 /// second.
@@ -135,13 +135,13 @@ pub(super) fn varint_bytes(value: i64) -> usize {
 mod tests {
     use kafka_protocol::records::RecordBatchDecoder;
     use proptest::prelude::*;
+    use truemirror_domain::types::LeaderEpoch;
 
     use super::*;
-    use crate::domain::types::LeaderEpoch;
-    use crate::wire::batch::Batches;
-    use crate::wire::encode::{BatchOptions, encode_batch};
-    use crate::wire::records::tests::{any_codec, fixture, some_records};
-    use crate::wire::records::{Header, Record, Records};
+    use crate::batch::Batches;
+    use crate::encode::{BatchOptions, encode_batch};
+    use crate::records::tests::{any_codec, fixture, some_records};
+    use crate::records::{Header, Record, Records};
 
     const LIMIT: usize = 1 << 20;
 

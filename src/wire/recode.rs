@@ -121,12 +121,12 @@ fn encode(batch: &RawBatch, base_offset: i64, run: &[Record]) -> Result<RawBatch
 mod tests {
     use bytes::Bytes;
     use proptest::prelude::*;
+    use truemirror_domain::types::{BatchHeader, Codec};
 
     use super::*;
-    use crate::domain::types::{BatchHeader, Codec};
-    use crate::wire::batch::Batches;
-    use crate::wire::encode::encode_batch;
-    use crate::wire::records::tests::{any_codec, fixture, some_records};
+    use crate::batch::Batches;
+    use crate::encode::encode_batch;
+    use crate::records::tests::{any_codec, fixture, some_records};
 
     const LIMITS: RecodeLimits = RecodeLimits {
         decompressed_bytes: 1 << 20,

@@ -8,9 +8,9 @@ use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
 use thiserror::Error;
+use truemirror_domain::types::{BatchHeader, Codec};
 
 use super::batch::{RawBatch, SMALLEST_RECORD_BYTES};
-use crate::domain::types::{BatchHeader, Codec};
 
 /// First bytes of the Java client's snappy framing.
 pub(super) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
@@ -474,20 +474,20 @@ fn snappy_block(block: &[u8], out: &mut Vec<u8>, max_bytes: usize) -> Result<(),
 }
 
 #[cfg(test)]
-pub(in crate::wire) mod tests {
+pub(crate) mod tests {
     use std::io::Write;
 
     use bytes::{BufMut, BytesMut};
     use proptest::prelude::*;
+    use truemirror_domain::types::{LeaderEpoch, ProducerEpoch, ProducerId};
 
     use super::*;
-    use crate::domain::types::{LeaderEpoch, ProducerEpoch, ProducerId};
-    use crate::wire::batch::{Batches, HEADER_BYTES, write_header};
-    use crate::wire::encode::{BatchOptions, encode_batch};
+    use crate::batch::{Batches, HEADER_BYTES, write_header};
+    use crate::encode::{BatchOptions, encode_batch};
 
     const LIMIT: usize = 1 << 20;
 
-    pub(in crate::wire) fn fixture(name: &str) -> Bytes {
+    pub(crate) fn fixture(name: &str) -> Bytes {
         let line = include_str!("../../tests/data/batches-open.hex")
             .lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
@@ -498,7 +498,7 @@ pub(in crate::wire) mod tests {
             .collect()
     }
 
-    pub(in crate::wire) fn some_records(base_offset: i64, count: usize) -> Vec<Record> {
+    pub(crate) fn some_records(base_offset: i64, count: usize) -> Vec<Record> {
         (0..i64::try_from(count).unwrap())
             .map(|n| Record {
                 offset: base_offset + n,
@@ -518,7 +518,7 @@ pub(in crate::wire) mod tests {
     }
 
     /// The records with their offsets moved up by `shift`.
-    pub(in crate::wire) fn same_records(batch: &RawBatch, shift: i64) -> Vec<Record> {
+    pub(crate) fn same_records(batch: &RawBatch, shift: i64) -> Vec<Record> {
         let moved = |record: Record| Record {
             offset: record.offset + shift,
             ..record
@@ -529,7 +529,7 @@ pub(in crate::wire) mod tests {
             .collect()
     }
 
-    pub(in crate::wire) fn any_codec() -> impl Strategy<Value = Codec> {
+    pub(crate) fn any_codec() -> impl Strategy<Value = Codec> {
         prop::sample::select(vec![
             Codec::None,
             Codec::Gzip,
@@ -1006,5 +1006,3 @@ pub(in crate::wire) mod tests {
         }
     }
 }
-
-renamed!(RecordFault = RecordErrorKind);

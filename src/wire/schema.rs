@@ -5,10 +5,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicId, Uuid};
 
 use super::bounded::{DecodeError, Reader, Writer};
 use super::error_code::ErrorCode;
-use crate::domain::types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicId, Uuid};
 
 /// The layout of a message: its version, and whether it has compact lengths and tag sections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -324,28 +324,28 @@ macro_rules! wire_struct {
         impl Default for $name {
             fn default() -> Self {
                 Self {
-                    $( $field: $crate::wire::schema::default_of!($($default)?), )*
-                    $($( $tfield: $crate::wire::schema::default_of!($($tdefault)?), )+)?
+                    $( $field: $crate::schema::default_of!($($default)?), )*
+                    $($( $tfield: $crate::schema::default_of!($($tdefault)?), )+)?
                 }
             }
         }
 
-        impl $crate::wire::schema::Field for $name {
+        impl $crate::schema::Field for $name {
             fn encode(
                 &self,
-                layout: $crate::wire::schema::Layout,
-                w: &mut $crate::wire::bounded::Writer,
+                layout: $crate::schema::Layout,
+                w: &mut $crate::bounded::Writer,
             ) {
                 $( if ($($range)+).contains(&layout.version) {
-                    $crate::wire::schema::Field::encode(&self.$field, layout, w);
+                    $crate::schema::Field::encode(&self.$field, layout, w);
                 } )*
                 if layout.flexible {
-                    $crate::wire::schema::put_tagged(w, [
+                    $crate::schema::put_tagged(w, [
                         $($( {
-                            let default: $tty = $crate::wire::schema::default_of!($($tdefault)?);
+                            let default: $tty = $crate::schema::default_of!($($tdefault)?);
                             (($($trange)+).contains(&layout.version) && self.$tfield != default).then(|| {
-                                let mut value = $crate::wire::bounded::Writer::new();
-                                $crate::wire::schema::Field::encode(&self.$tfield, layout, &mut value);
+                                let mut value = $crate::bounded::Writer::new();
+                                $crate::schema::Field::encode(&self.$tfield, layout, &mut value);
                                 ($tag, value)
                             })
                         } ),+)?
@@ -354,23 +354,23 @@ macro_rules! wire_struct {
             }
 
             fn decode(
-                layout: $crate::wire::schema::Layout,
-                r: &mut $crate::wire::bounded::Reader,
-            ) -> Result<Self, $crate::wire::bounded::DecodeError> {
+                layout: $crate::schema::Layout,
+                r: &mut $crate::bounded::Reader,
+            ) -> Result<Self, $crate::bounded::DecodeError> {
                 $( let $field = if ($($range)+).contains(&layout.version) {
                     r.at(concat!(stringify!($name), ".", stringify!($field)));
-                    $crate::wire::schema::Field::decode(layout, r)?
+                    $crate::schema::Field::decode(layout, r)?
                 } else {
-                    $crate::wire::schema::default_of!($($default)?)
+                    $crate::schema::default_of!($($default)?)
                 }; )*
-                $($( let mut $tfield: $tty = $crate::wire::schema::default_of!($($tdefault)?); )+)?
+                $($( let mut $tfield: $tty = $crate::schema::default_of!($($tdefault)?); )+)?
                 if layout.flexible {
                     r.at(concat!(stringify!($name), " (tagged fields)"));
                     for _ in 0..r.uvarint()? {
                         let (tag, value) = r.tagged()?;
                         match tag {
                             $($( $tag if ($($trange)+).contains(&layout.version) => {
-                                $tfield = $crate::wire::schema::whole(layout, value)?;
+                                $tfield = $crate::schema::whole(layout, value)?;
                             } )+)?
                             _ => value.skip(),
                         }
@@ -380,17 +380,17 @@ macro_rules! wire_struct {
             }
 
             #[cfg(test)]
-            fn sample(layout: $crate::wire::schema::Layout, seed: &mut $crate::wire::schema::Seed) -> Self {
+            fn sample(layout: $crate::schema::Layout, seed: &mut $crate::schema::Seed) -> Self {
                 Self {
                     $( $field: if ($($range)+).contains(&layout.version) {
-                        $crate::wire::schema::Field::sample(layout, seed)
+                        $crate::schema::Field::sample(layout, seed)
                     } else {
-                        $crate::wire::schema::default_of!($($default)?)
+                        $crate::schema::default_of!($($default)?)
                     }, )*
                     $($( $tfield: if layout.flexible && ($($trange)+).contains(&layout.version) {
-                        $crate::wire::schema::Field::sample(layout, seed)
+                        $crate::schema::Field::sample(layout, seed)
                     } else {
-                        $crate::wire::schema::default_of!($($tdefault)?)
+                        $crate::schema::default_of!($($tdefault)?)
                     }, )+)?
                 }
             }
@@ -404,21 +404,21 @@ macro_rules! wire_api {
         $name:literal key $key:literal, versions $min:literal..=$max:literal, flexible from $flexible:literal:
         $request:ident => $response:ident $($throttled:ident)?
     ) => {
-        impl $crate::wire::schema::Message for $request {
+        impl $crate::schema::Message for $request {
             const VERSIONS: std::ops::RangeInclusive<i16> = $min..=$max;
             const FIRST_FLEXIBLE: i16 = $flexible;
         }
 
-        impl $crate::wire::schema::Request for $request {
+        impl $crate::schema::Request for $request {
             const API_KEY: i16 = $key;
             const NAME: &'static str = $name;
             type Response = $response;
         }
 
-        impl $crate::wire::schema::Message for $response {
+        impl $crate::schema::Message for $response {
             const VERSIONS: std::ops::RangeInclusive<i16> = $min..=$max;
             const FIRST_FLEXIBLE: i16 = $flexible;
-            $($crate::wire::schema::wire_api!(@$throttled);)?
+            $($crate::schema::wire_api!(@$throttled);)?
         }
     };
     (@throttled) => {

@@ -6,6 +6,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use thiserror::Error;
+use truemirror_domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{
+    Addition, Claim, CoordinatorValue, CopiedAclValue, DataLoss, Divergence, LastMirrorEpochsValue,
+    MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord, StateValue,
+    StoppedTopicValue, TopicValue, WriteFences,
+};
+use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
 use super::bounded::{DecodeError, EncodeError, Reader, Writer};
 use super::epochs_record::LeaderEpochsFields;
@@ -14,15 +23,6 @@ use super::history_record::{HistoryFields, PartitionHistoryFields};
 use super::schema::{Field, Layout, wire_struct};
 use super::switch_record::SwitchFields;
 pub use super::watch_record::{LateProducerFields, SourceWatchFields, WatchedPartitionFields};
-use crate::domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
-use crate::domain::fill::FillStage;
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::{
-    Addition, Claim, CoordinatorValue, CopiedAclValue, DataLoss, Divergence, LastMirrorEpochsValue,
-    MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord, StateValue,
-    StoppedTopicValue, TopicValue, WriteFences,
-};
-use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
 const COORDINATOR: i16 = 0;
 const LAST_MIRROR_EPOCHS: i16 = 1;
@@ -691,14 +691,16 @@ pub fn doubts(gap_from: i64, gap_end: i64, uncertain_from: i64) -> DataLoss {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use truemirror_domain::access::acls::example_rule as rule;
+    use truemirror_domain::failback::history::History;
+    use truemirror_domain::state_topic::source_watch::{
+        LateProducer, SourceWatch, WatchedPartition,
+    };
+    use truemirror_domain::state_topic::values::{LeaderEpochs, Origin, Raise};
+    use truemirror_domain::types::BrokerId;
+    use truemirror_domain::types::ProducerId;
 
     use super::*;
-    use crate::domain::access::acls::tests::rule;
-    use crate::domain::failback::history::History;
-    use crate::domain::state_topic::source_watch::{LateProducer, SourceWatch, WatchedPartition};
-    use crate::domain::state_topic::values::{LeaderEpochs, Origin, Raise};
-    use crate::domain::types::BrokerId;
-    use crate::domain::types::ProducerId;
 
     fn key(index: i32) -> MirrorPartition {
         MirrorPartition {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
+
 use super::schema::wire_struct;
-use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 
 wire_struct! {
     /// The request for a switch.
@@ -71,7 +72,7 @@ fn time(millis: i64) -> Duration {
 }
 
 impl SwitchOptionsFields {
-    pub(crate) fn of(options: &SwitchOptions) -> Self {
+    pub fn of(options: &SwitchOptions) -> Self {
         Self {
             names: options.names.clone(),
             patterns: options.patterns.clone(),
@@ -81,7 +82,7 @@ impl SwitchOptionsFields {
         }
     }
 
-    pub(crate) fn into_options(self) -> SwitchOptions {
+    pub fn into_options(self) -> SwitchOptions {
         SwitchOptions {
             names: self.names,
             patterns: self.patterns,
@@ -93,7 +94,7 @@ impl SwitchOptionsFields {
 }
 
 impl SwitchFields {
-    pub(crate) fn of(value: Option<&SwitchValue>) -> Self {
+    pub fn of(value: Option<&SwitchValue>) -> Self {
         value.map_or_else(Self::default, |value| Self {
             id: value.id,
             options: SwitchOptionsFields::of(&value.options),
@@ -107,7 +108,7 @@ impl SwitchFields {
     }
 
     /// `None` without a switch, or for a step of a later version.
-    pub(crate) fn into_value(self) -> Option<SwitchValue> {
+    pub fn into_value(self) -> Option<SwitchValue> {
         let step = *SwitchStep::ALL.get(usize::try_from(self.step).ok()?)?;
         let value = SwitchValue {
             id: self.id,

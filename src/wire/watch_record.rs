@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::state_topic::source_watch::{LateProducer, SourceWatch, WatchedPartition};
+use truemirror_domain::types::{ProducerId, TopicId};
+
 use super::schema::wire_struct;
-use crate::domain::state_topic::source_watch::{LateProducer, SourceWatch, WatchedPartition};
-use crate::domain::types::{ProducerId, TopicId};
 
 wire_struct! {
     /// The watch on a source topic.

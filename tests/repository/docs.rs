@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Command, CommandFactory};
 use regex::Regex;
-use truemirror::cli::Cli;
 use truemirror::config::{Config, Security};
+use truemirror_cli::CommandLine;
 
 /// A reader who is in a hurry reads no more.
 const LONGEST_README: usize = 150;
@@ -218,7 +218,7 @@ fn unknown(program: &Command, words: &[String]) -> Option<String> {
 
 #[test]
 fn every_command_is_one_that_the_program_takes() {
-    let program = Cli::command();
+    let program = CommandLine::command();
     let (mut faults, mut seen) = (Vec::new(), 0);
     for (name, page) in pages() {
         let (text, blocks) = parted(&page);
@@ -269,7 +269,7 @@ fn commands_are_read_as_a_shell_reads_them() {
         let found: Vec<String> = commands(line).iter().map(|one| one.join(" ")).collect();
         assert_eq!(found.join(" / "), wanted, "{line}");
     }
-    let program = Cli::command();
+    let program = CommandLine::command();
     for (line, is_known) in [
         ("truemirror", true),
         ("truemirror --version", true),

@@ -1,4 +1,4 @@
-//! Tests of the files of this repository: rules of the code, released paths, documentation and packaging. They start no mirror.
+//! Tests of the files of this repository: rules of the code, the released API, documentation and packaging. They start no mirror.
 
 #![cfg(test)]
 #![allow(
@@ -14,5 +14,6 @@
 
 mod docs;
 mod packaging;
-mod released_paths;
+mod released_api;
 mod tidy;
+mod workspace;

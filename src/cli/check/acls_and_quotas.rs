@@ -1,10 +1,11 @@
 //! Checks that truemirror can copy ACLs and client quotas, if a mirror is configured to. Must not change them.
 
+use truemirror_config::Mirror;
+use truemirror_kafka::cluster::Side;
+
 use super::permissions::{ALTER, ALTER_CONFIGS, Operation, lacks};
 use super::report::CheckReport;
-use crate::cli::survey::{Connected, Pair, SurveyError};
-use crate::config::Mirror;
-use crate::kafka::cluster::Side;
+use crate::survey::{Connected, Pair, SurveyError};
 
 /// ACLs or quotas.
 struct Kind {

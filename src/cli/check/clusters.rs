@@ -10,26 +10,26 @@ use kafka_protocol::messages::{
     OffsetFetchRequest,
 };
 use tokio_util::task::TaskTracker;
-
-use super::report::{CheckReport, some};
-use crate::cli::mirrors::Endpoint;
-use crate::cli::survey::{self, Connected};
-use crate::config;
-use crate::domain::error_chain::chain;
-use crate::kafka::cluster::{Side, cluster_id_of};
-use crate::kafka::connect::{Address, ConnectError};
-use crate::kafka::connection::{Connection, ConnectionOptions, UnsupportedVersion};
-use crate::kafka::dial::Secured;
-use crate::wire::api::delete_records::DeleteRecordsRequest;
-use crate::wire::api::fetch::FetchRequest;
-use crate::wire::api::groups::{
+use truemirror_config as config;
+use truemirror_domain::error_chain::chain;
+use truemirror_kafka::cluster::{Side, cluster_id_of};
+use truemirror_kafka::network::connect::{Address, ConnectError};
+use truemirror_kafka::network::connection::{Connection, ConnectionOptions, UnsupportedVersion};
+use truemirror_kafka::network::dial::Secured;
+use truemirror_wire::api::delete_records::DeleteRecordsRequest;
+use truemirror_wire::api::fetch::FetchRequest;
+use truemirror_wire::api::groups::{
     FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, SyncGroupRequest,
 };
-use crate::wire::api::list_offsets::ListOffsetsRequest;
-use crate::wire::api::produce::ProduceRequest;
-use crate::wire::api::producers::DescribeProducersRequest;
-use crate::wire::api::txn_markers::WriteTxnMarkersRequest;
-use crate::wire::schema::Request;
+use truemirror_wire::api::list_offsets::ListOffsetsRequest;
+use truemirror_wire::api::produce::ProduceRequest;
+use truemirror_wire::api::producers::DescribeProducersRequest;
+use truemirror_wire::api::txn_markers::WriteTxnMarkersRequest;
+use truemirror_wire::schema::Request;
+
+use super::report::{CheckReport, some};
+use crate::mirrors::Endpoint;
+use crate::survey::{self, Connected};
 
 /// An API that truemirror uses.
 struct Need {
@@ -270,8 +270,9 @@ fn versions(connected: &Connected, label: &str, report: &mut CheckReport) {
 mod tests {
     use std::time::Duration;
 
+    use truemirror_kafka::network::errors::LoginError;
+
     use super::*;
-    use crate::kafka::errors::LoginError;
 
     #[test]
     fn a_remedy_for_security_names_the_table_and_the_properties_file() {

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::topics::rescue::{rescue_prefix, rescue_topic};
+use truemirror_kafka::cluster::tools::PREFIXED;
+use truemirror_kafka::network::connection::Connection;
+use truemirror_removal::may_create;
+
 use super::permissions::{CREATE, READ, WRITE, allowed, missing};
 use super::report::{CheckReport, some};
-use crate::cli::survey::Pair;
-use crate::cli::survey::topics::MirrorTopics;
-use crate::domain::failback::recreate::OnDivergence;
-use crate::domain::topics::rescue::{rescue_prefix, rescue_topic};
-use crate::kafka::connection::Connection;
-use crate::kafka::tools::PREFIXED;
-use crate::removal::may_create;
+use crate::survey::Pair;
+use crate::survey::topics::MirrorTopics;
 
 const WHAT: &str = "on_divergence";
 

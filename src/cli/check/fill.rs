@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::report::CheckReport;
-use crate::cli::survey::Pair;
-use crate::cli::survey::cost::estimate;
-use crate::cli::survey::topics::{MirrorTopics, to_be_copied};
+use crate::survey::Pair;
+use crate::survey::cost::estimate;
+use crate::survey::topics::{MirrorTopics, to_be_copied};
 
 /// `deleted` has the topics that `run` deletes and copies again.
 pub(super) async fn check(

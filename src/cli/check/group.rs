@@ -8,18 +8,18 @@ use std::time::Duration;
 
 use humantime::format_duration;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use truemirror_config as config;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::types::BrokerId;
+use truemirror_kafka::admin::{Configs, describe_group};
+use truemirror_wire::consumer_protocol::{
+    ConsumerProtocolSubscription, MemberData, PROTOCOL, PROTOCOL_TYPE, decode,
+};
+use truemirror_wire::error_code::ErrorCode;
 
 use super::permissions::{READ, lacks};
 use super::report::{CheckReport, some};
-use crate::cli::survey::Connected;
-use crate::config;
-use crate::domain::error_chain::chain;
-use crate::domain::types::BrokerId;
-use crate::kafka::admin::{Configs, describe_group};
-use crate::wire::consumer_protocol::{
-    ConsumerProtocolSubscription, MemberData, PROTOCOL, PROTOCOL_TYPE, decode,
-};
-use crate::wire::error_code::ErrorCode;
+use crate::survey::Connected;
 
 const GROUP: &str = "group";
 const SESSION: &str = "group.session_timeout";
@@ -168,10 +168,11 @@ pub(super) fn session(
 
 #[cfg(test)]
 mod tests {
+    use truemirror_kafka::admin::{ConfigEntry, ConfigSource};
+    use truemirror_wire::consumer_protocol::encode;
+
     use super::super::report::Verdict;
     use super::*;
-    use crate::kafka::admin::{ConfigEntry, ConfigSource};
-    use crate::wire::consumer_protocol::encode;
 
     fn configs(min: &str, max: &str) -> Configs {
         let entry = |value: &str| ConfigEntry {

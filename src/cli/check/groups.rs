@@ -4,19 +4,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::groups::{GroupKind, group_kind};
+use truemirror_domain::topics::desired::Values;
+use truemirror_kafka::admin::{Refusal, describe_groups};
+use truemirror_kafka::consumer_groups::configs::{
+    GroupConfigs, denied_to_alter, find_group_configs, read_group_configs,
+};
+use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
+use truemirror_wire::error_code::ErrorCode;
+
 use super::grants::{Kind, Rights, Scope};
 use super::permissions::{DESCRIBE, READ, lacks, missing};
 use super::report::{CheckReport, some};
-use crate::cli::survey::{Connected, Pair};
-use crate::domain::error_chain::chain;
-use crate::domain::groups::{GroupKind, group_kind};
-use crate::domain::topics::desired::Values;
-use crate::kafka::admin::{Refusal, describe_groups};
-use crate::kafka::group_configs::{
-    GroupConfigs, denied_to_alter, find_group_configs, read_group_configs,
-};
-use crate::kafka::group_offsets::{GroupCallError, list_groups};
-use crate::wire::error_code::ErrorCode;
+use crate::survey::{Connected, Pair};
 
 const CHECK: &str = "groups";
 const CONFIGS: &str = "group configs";

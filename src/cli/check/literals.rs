@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
-use super::report::CheckReport;
-use crate::config::{
+use truemirror_config::{
     CloudProvider, Config, Identity, Location, Mirror, Sasl, SecretSource, Security, ServerTls,
     TokenOrigin, split_list, variable_remedy,
 };
+
+use super::report::CheckReport;
 
 const CHECK: &str = "configuration";
 

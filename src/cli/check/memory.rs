@@ -1,11 +1,12 @@
 //! Says how much memory a process needs. Must not know the rule: [`container_bytes`] does.
 
+use truemirror_config::{Config, Mirror};
+use truemirror_domain::memory::container_bytes;
+use truemirror_domain::topics::desired::may_be_mirrored;
+
 use super::report::CheckReport;
-use crate::cli::output::counted;
-use crate::cli::survey::Connected;
-use crate::config::{Config, Mirror};
-use crate::domain::memory::container_bytes;
-use crate::domain::topics::desired::may_be_mirrored;
+use crate::output::counted;
+use crate::survey::Connected;
 
 /// The number of partitions that the mirror selects at its source.
 pub(super) fn partitions(mirror: &Mirror, source: &Connected) -> usize {

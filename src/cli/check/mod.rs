@@ -21,6 +21,12 @@ mod write_fence;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use truemirror_config::{Config, Mirror};
+use truemirror_coordinator::ReadModel;
+use truemirror_domain::error_chain::chain;
+use truemirror_kafka::admin::describe_broker_configs;
+use truemirror_kafka::admin::permissions;
+
 use self::clusters::connect;
 pub use self::grants::{GrantFlags, Grants, grants};
 pub use self::report::{CheckReport, Findings, Row, Verdict};
@@ -28,19 +34,10 @@ use super::mirrors::Endpoint;
 use super::plan::{self, Action};
 use super::survey::topics::plan_topics;
 use super::survey::{self, Connected, Pair};
-use crate::config::{Config, Mirror};
-use crate::coordinator::ReadModel;
-use crate::domain::error_chain::chain;
-use crate::kafka::admin::describe_broker_configs;
-use crate::kafka::permissions;
 
-/// Checks everything that the daemon needs. A silent cluster takes at most a few times `connect_timeout` and `request_timeout`.
-pub async fn check(config: &Config) -> CheckReport {
-    check_with(config, &GrantFlags::default()).await.report
-}
-
-/// Does the same, and makes a script for each cluster that lacks a right.
-pub async fn check_with(config: &Config, flags: &GrantFlags) -> Findings {
+/// Checks everything that the daemon needs, and makes a script for each cluster that lacks a right.
+/// A silent cluster takes at most a few times `connect_timeout` and `request_timeout`.
+pub async fn check(config: &Config, flags: &GrantFlags) -> Findings {
     let mut report = CheckReport::default();
     let mirrors = config.mirrors.len();
     report.ok("configuration", "all", format!("mirrors: {mirrors}"));

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use truemirror_config::Config;
+use truemirror_domain::error_chain::chain;
+use truemirror_security::{TlsServer, Users, read_secret};
+
 use super::report::CheckReport;
-use crate::config::Config;
-use crate::domain::error_chain::chain;
-use crate::security::{TlsServer, Users, read_secret};
 
 const SIDE: &str = "this process";
 

@@ -4,15 +4,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::topics::desired::may_be_mirrored;
+use truemirror_domain::topics::read_only::{ReadOnlyPolicy, probe_group, topic_of};
+use truemirror_kafka::admin::acls::no_super_user;
+use truemirror_kafka::cluster::Side;
+use truemirror_kafka::cluster::tools::quoted;
+
 use super::permissions::{ALTER, lacks};
 use super::report::{CheckReport, some};
-use crate::cli::survey::Pair;
-use crate::domain::access::acls::AclRule;
-use crate::domain::topics::desired::may_be_mirrored;
-use crate::domain::topics::read_only::{ReadOnlyPolicy, probe_group, topic_of};
-use crate::kafka::acls::no_super_user;
-use crate::kafka::cluster::Side;
-use crate::kafka::tools::quoted;
+use crate::survey::Pair;
 
 const CHECK: &str = "read_only";
 

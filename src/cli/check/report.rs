@@ -3,11 +3,11 @@
 use std::fmt;
 
 use serde::Serialize;
+use truemirror_kafka::cluster::Side;
 
 use super::grants::Script;
-use crate::cli::output::{abridged, framed_table};
-use crate::cli::survey::SurveyError;
-use crate::kafka::cluster::Side;
+use crate::output::{abridged, framed_table};
+use crate::survey::SurveyError;
 
 /// The result of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

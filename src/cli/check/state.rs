@@ -3,16 +3,17 @@
 
 use std::sync::Arc;
 
+use truemirror_config as config;
+use truemirror_coordinator::Unwritable;
+use truemirror_domain::error_chain::chain;
+
 use super::permissions::{
     ALTER, CLUSTER_ACTION, DESCRIBE, DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed, missing,
     takes_markers_with_alter,
 };
 use super::report::CheckReport;
-use crate::cli::survey::Connected;
-use crate::cli::survey::state::{creation, errors};
-use crate::config;
-use crate::coordinator::Unwritable;
-use crate::domain::error_chain::chain;
+use crate::survey::Connected;
+use crate::survey::state::{creation, errors};
 
 const TOPIC: &str = "state topic";
 const PERMISSIONS: &str = "state topic permissions";

@@ -1,9 +1,10 @@
 //! Checks `[destination.takeover]`: whether truemirror could join the brokers. Must not register a broker.
 
+use truemirror_config::Destination;
+use truemirror_takeover::Takeover;
+
 use super::report::CheckReport;
-use crate::cli::survey::Connected;
-use crate::config::Destination;
-use crate::takeover::Takeover;
+use crate::survey::Connected;
 
 const WHAT: &str = "takeover";
 

@@ -4,20 +4,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use truemirror_config::Mirror;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failback::turns::Link;
+use truemirror_domain::topics::desired::{Step, may_be_mirrored, next_step};
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::cluster::{Lane, Metadata, TopicMetadata};
+
 use super::grants::{Kind, ORIGINAL, Rights, Scope};
 use super::permissions::{
     ALTER, ALTER_CONFIGS, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed,
     missing,
 };
 use super::report::{CheckReport, some};
-use crate::cli::survey::topics::{MirrorTopics, Topic, TopicPlan, count, source_states};
-use crate::cli::survey::{Connected, Pair, SurveyError};
-use crate::config::Mirror;
-use crate::domain::error_chain::chain;
-use crate::domain::failback::turns::Link;
-use crate::domain::topics::desired::{Step, may_be_mirrored, next_step};
-use crate::kafka::cluster::{Lane, Metadata, TopicMetadata};
-use crate::kafka::tools::Tools;
+use crate::survey::topics::{MirrorTopics, Topic, TopicPlan, count, source_states};
+use crate::survey::{Connected, Pair, SurveyError};
 
 /// Checks every topic that the mirror's filter matches.
 pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {

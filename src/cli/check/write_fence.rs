@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use truemirror_kafka::cluster::Side;
+
 use super::permissions::{ALTER, lacks};
 use super::report::{CheckReport, some};
-use crate::cli::survey::Pair;
-use crate::cli::survey::topics::MirrorTopics;
-use crate::kafka::cluster::Side;
+use crate::survey::Pair;
+use crate::survey::topics::MirrorTopics;
 
 const CHECK: &str = "write fence";
 

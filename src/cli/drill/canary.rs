@@ -6,20 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-
-use crate::domain::append::{AppendConfig, Comparison, producer_id};
-use crate::domain::error_chain::chain;
-use crate::domain::topics::read_only::rule;
-use crate::domain::types::{TopicId, TopicPartition};
-use crate::kafka::acls::{delete_acls, describe_acls_like};
-use crate::kafka::admin::{AdminError, NewTopic, create_topic, delete_topic};
-use crate::kafka::append::{Appended, LogAppender, Standing};
-use crate::kafka::cluster::{Cluster, Lane, Topics};
-use crate::kafka::connection::Connection;
-use crate::kafka::group_offsets::{Committed, commit_offsets, coordinators, fetch_offsets, logs};
-use crate::kafka::reader::{ReadOptions, VisibleReader};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::records::Record;
+use truemirror_domain::append::{AppendConfig, Comparison, producer_id};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::topics::read_only::rule;
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::admin::acls::{delete_acls, describe_acls_like};
+use truemirror_kafka::admin::{AdminError, NewTopic, create_topic, delete_topic};
+use truemirror_kafka::cluster::{Cluster, Lane, Topics};
+use truemirror_kafka::consumer_groups::offsets::{
+    Committed, commit_offsets, coordinators, fetch_offsets, logs,
+};
+use truemirror_kafka::network::connection::Connection;
+use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
+use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::records::Record;
 
 /// The owner name in producer ids of the drill.
 const OWNER: &str = "\u{0}drill";

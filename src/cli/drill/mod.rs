@@ -15,27 +15,27 @@ use tokio::net::TcpSocket;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::TaskTracker;
 use toml::{Table, Value};
+use truemirror_config::{Config, ConfigErrors};
+use truemirror_domain::address::Address;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::status::JobName;
+use truemirror_domain::topics::drill::canary_topic;
+use truemirror_domain::topics::read_only::ReadOnlyPolicy;
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::network::connection::Connection;
+use truemirror_kafka::network::dial::Secured;
+use truemirror_kafka::network::peer::connect;
+use truemirror_wire::mirror_rpc::{
+    DescribeClusterMirrorsRequest, MirrorTopicName, StopMirrorTopicsRequest,
+};
+use truemirror_wire::records::Record;
 
 use self::canary::{Canary, POLL_INTERVAL, StepError};
 pub use self::report::{DrillReport, Loss};
 use super::ConfigArgs;
 use super::mirrors::{Endpoint, NotOneMirror, only};
 use super::tables::{Marks, mirror_table, written};
-use crate::config::{Config, ConfigErrors};
-use crate::domain::address::Address;
-use crate::domain::error_chain::chain;
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::status::JobName;
-use crate::domain::topics::drill::canary_topic;
-use crate::domain::topics::read_only::ReadOnlyPolicy;
-use crate::kafka::cluster::Cluster;
-use crate::kafka::connection::Connection;
-use crate::kafka::dial::Secured;
-use crate::kafka::peer::connect;
-use crate::wire::mirror_rpc::{
-    DescribeClusterMirrorsRequest, MirrorTopicName, StopMirrorTopicsRequest,
-};
-use crate::wire::records::Record;
 
 /// Arguments of `drill`.
 #[derive(Debug, Args)]
@@ -410,7 +410,7 @@ mod tests {
         let address = address.to_string().parse().unwrap();
         let refused = TcpSocket::new_v4().unwrap().bind(address).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::AddrInUse);
-        crate::host::Listener::bind(address).await.unwrap();
+        truemirror_host::Listener::bind(address).await.unwrap();
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::canary::StepError;
-use crate::cli::output::to_json;
+use crate::output::to_json;
 
 /// The loss that a failover would have caused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]

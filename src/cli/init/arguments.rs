@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
+use truemirror_config::{Server, split_servers};
+use truemirror_domain::address::{Address, BadAddress};
 
-use crate::cli::ConfigArgs;
-use crate::cli::selection::topic_list;
-use crate::config::{Server, split_servers};
-use crate::domain::address::{Address, BadAddress};
+use crate::ConfigArgs;
+use crate::selection::topic_list;
 
 /// Arguments of `init`.
 #[derive(Debug)]
@@ -123,7 +123,7 @@ impl FromArgMatches for InitArgs {
 
 impl InitFlags {
     /// The flags in `matches`, if its subcommand is `init`.
-    pub(in crate::cli) fn from_matches(matches: &ArgMatches) -> Self {
+    pub(crate) fn from_matches(matches: &ArgMatches) -> Self {
         let own = matches.subcommand_matches("init");
         let line = own.and_then(|own| Line::from_arg_matches(own).ok());
         line.map(|line| line.split().1).unwrap_or_default()
@@ -174,7 +174,7 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
-    use crate::cli::Cli;
+    use crate::CommandLine;
 
     #[test]
     fn addresses_have_commas_spaces_and_protocols() {
@@ -188,7 +188,7 @@ mod tests {
             "--from",
             "f",
         ];
-        let matches = Cli::command().try_get_matches_from(line).unwrap();
+        let matches = CommandLine::command().try_get_matches_from(line).unwrap();
         let args = InitArgs::from_arg_matches(matches.subcommand_matches("init").unwrap());
         let (args, flags) = (args.unwrap(), InitFlags::from_matches(&matches));
         let found: Vec<String> = args.source.iter().map(Address::to_string).collect();

@@ -3,6 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_config::{ConfigErrors, Security};
+use truemirror_domain::address::{Address, BadAddress};
+use truemirror_domain::error_chain::chain;
+use truemirror_kafka::admin::acls::has_no_authorizer;
+use truemirror_kafka::cluster::{
+    Cluster, ClusterError, ClusterOptions, Lane, Metadata, Side, Topics,
+};
+use truemirror_kafka::network::dial::Secured;
+
 use super::arguments::Servers;
 use super::files::Files;
 use super::missing::Missing;
@@ -10,12 +19,6 @@ use super::prompt::Prompt;
 use super::security::{Keys, MissingSetting, missing_setting};
 use super::text::Detected;
 use super::{InitError, print};
-use crate::config::{ConfigErrors, Security};
-use crate::domain::address::{Address, BadAddress};
-use crate::domain::error_chain::chain;
-use crate::kafka::acls::has_no_authorizer;
-use crate::kafka::cluster::{Cluster, ClusterError, ClusterOptions, Lane, Metadata, Side, Topics};
-use crate::kafka::dial::Secured;
 
 /// Time limit of a request for a token or for ACLs.
 const LIMIT: Duration = Duration::from_secs(10);

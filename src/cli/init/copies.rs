@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
+use truemirror_config::{Config, Mirror};
 
 use super::text::{Detected, Draft, shortened, usual};
 use super::{InitError, print};
-use crate::cli::output::counted;
-use crate::cli::plan::{Action, Row, plan};
-use crate::config::{Config, Mirror};
+use crate::output::counted;
+use crate::plan::{Action, Row, plan};
 
 /// Time limit for the comparison of one mirror's copies. Its duration grows with the topics.
 const LIMIT: Duration = Duration::from_secs(60);

@@ -1,10 +1,11 @@
 //! Says if a new mirror's source is too distant for `limits.memory`. Must not change this limit: containers are sized by it.
 
+use truemirror_config::{Config, Mirror};
+
 use super::{InitError, print};
-use crate::cli::mirrors::Endpoint;
-use crate::cli::survey::connect;
-use crate::cli::survey::distance::measure;
-use crate::config::{Config, Mirror};
+use crate::mirrors::Endpoint;
+use crate::survey::connect;
+use crate::survey::distance::measure;
 
 /// Prints nothing if the limit is enough, or if the source does not respond.
 pub(super) async fn report(config: &Config, mirror: &Mirror) -> Result<(), InitError> {

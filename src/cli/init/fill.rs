@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use truemirror_config::{Config, Mirror};
+use truemirror_coordinator::ReadModel;
+use truemirror_domain::topics::desired::may_be_mirrored;
 
 use super::{InitError, print};
-use crate::cli::mirrors::Endpoint;
-use crate::cli::survey::cost::{Costs, estimate};
-use crate::cli::survey::{Pair, connect};
-use crate::config::{Config, Mirror};
-use crate::coordinator::ReadModel;
-use crate::domain::topics::desired::may_be_mirrored;
+use crate::mirrors::Endpoint;
+use crate::survey::cost::{Costs, estimate};
+use crate::survey::{Pair, connect};
 
 /// Time limit for the estimate of one mirror.
 const LIMIT: Duration = Duration::from_secs(30);

@@ -2,12 +2,13 @@
 
 use std::io::Read as _;
 
+use truemirror_kafka::cluster::Side;
+use truemirror_security::{Store, store_kind};
+
 use super::files::Files;
 use super::prompt::Prompt;
 use super::security::{Keys, MECHANISMS, MissingSetting};
 use super::{InitError, may_replace};
-use crate::kafka::cluster::Side;
-use crate::security::{Store, store_kind};
 
 /// The keys of one cluster, and the prompt that completes them.
 pub(super) struct Missing<'a> {
@@ -186,7 +187,7 @@ mod tests {
             ("stores/ec-384.p12", Some(Store::Pkcs12)),
             ("keys/plain.pem", None),
         ] {
-            let file = format!("{}/tests/data/{name}", env!("CARGO_MANIFEST_DIR"));
+            let file = format!("{}/../../tests/data/{name}", env!("CARGO_MANIFEST_DIR"));
             assert_eq!(store_of(&file), wanted, "{name}");
         }
     }

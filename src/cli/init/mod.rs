@@ -18,6 +18,10 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use truemirror_config::{Config, ConfigErrors, is_topic_name};
+use truemirror_domain::address::BadAddress;
+use truemirror_kafka::cluster::{Metadata, Side};
+
 use self::arguments::Servers;
 pub use self::arguments::{InitArgs, InitFlags};
 use self::cluster_input::{Given, detect};
@@ -29,9 +33,6 @@ use self::text::{Detected, Draft, configuration, shortened, usual};
 use super::output::counted;
 use super::selection::{Selection, literal, topic_list};
 use super::stdin::StdinError;
-use crate::config::{Config, ConfigErrors, is_topic_name};
-use crate::domain::address::BadAddress;
-use crate::kafka::cluster::{Metadata, Side};
 
 /// The default name of the mirror.
 const USUAL_NAME: &str = "source-to-destination";
@@ -106,19 +107,11 @@ impl InitError {
     }
 }
 
-/// [`init_with`] without flags.
-///
-/// # Errors
-/// See [`InitError`].
-pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
-    Box::pin(init_with(args, &InitFlags::default())).await
-}
-
 /// Writes the configuration. Returns it if the operator wants to check it now.
 ///
 /// # Errors
 /// See [`InitError`].
-pub async fn init_with(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, InitError> {
+pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, InitError> {
     let request = request(args, flags)?;
     let path = args.config.config.as_path();
     let prompt = Prompt::open()?;

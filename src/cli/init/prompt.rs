@@ -2,7 +2,7 @@
 
 use zeroize::Zeroizing;
 
-use crate::cli::stdin::{Input, StdinError, write_prompt};
+use crate::stdin::{Input, StdinError, write_prompt};
 
 /// An interactive terminal.
 pub(super) struct Prompt(Input);

@@ -2,15 +2,16 @@
 
 use std::path::Path;
 
+use truemirror_config::{Properties, resolved};
+use truemirror_kafka::cluster::Side;
+
 use super::InitError;
 use super::arguments::{InitArgs, InitFlags, Servers};
 use super::cluster_input::{Given, flag};
 use super::mm2::{self, Cluster, Flow};
 use super::security::Keys;
 use super::text::Settings;
-use crate::cli::selection::Selection;
-use crate::config::{Properties, resolved};
-use crate::kafka::cluster::Side;
+use crate::selection::Selection;
 
 /// All that is known before the first connection.
 #[derive(Debug)]

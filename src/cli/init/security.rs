@@ -1,11 +1,12 @@
 //! The security keys of one cluster during `init`, and the missing key behind a connection error. Must not connect or prompt.
 
-use crate::cli::quoting;
-use crate::config::{ConfigErrors, Security};
-use crate::kafka::cluster::ClusterError;
-use crate::kafka::connect::ConnectError;
-use crate::kafka::errors::LoginError;
-use crate::security::TlsError;
+use truemirror_config::{ConfigErrors, Security};
+use truemirror_kafka::cluster::ClusterError;
+use truemirror_kafka::network::connect::ConnectError;
+use truemirror_kafka::network::errors::LoginError;
+use truemirror_security::TlsError;
+
+use crate::quoting;
 
 /// Keys whose values can be lists, which stand without quotes.
 const LISTS: [&str; 2] = ["oauth_token_command", "oauth_extensions"];
@@ -259,10 +260,11 @@ fn best(offered: &str) -> Option<&'static str> {
 mod tests {
     use std::sync::Arc;
 
+    use truemirror_kafka::cluster::Side;
+    use truemirror_kafka::network::errors::{LostReason, RequestError};
+    use truemirror_wire::sasl::Mechanism;
+
     use super::*;
-    use crate::kafka::cluster::Side;
-    use crate::kafka::errors::{LostReason, RequestError};
-    use crate::wire::sasl::Mechanism;
 
     fn keys(pairs: &[(&str, &str)]) -> Keys {
         let owned = pairs

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use truemirror_config::{NameFilter, NamePatterns};
+use truemirror_domain::address::Address;
+use truemirror_domain::topics::desired::may_be_mirrored;
+use truemirror_kafka::cluster::{Metadata, TopicMetadata};
+
 use super::security::Keys;
-use crate::cli::output::{abridged, counted};
-use crate::cli::quoting::value;
-use crate::config::{NameFilter, NamePatterns};
-use crate::domain::address::Address;
-use crate::domain::topics::desired::may_be_mirrored;
-use crate::kafka::cluster::{Metadata, TopicMetadata};
+use crate::output::{abridged, counted};
+use crate::quoting::value;
 
 /// The most names in one comment.
 const NAMED: usize = 20;
@@ -256,11 +257,12 @@ fn left_out(draft: &Draft) -> String {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_config::Config;
+    use truemirror_domain::types::{BrokerId, LeaderEpoch};
+    use truemirror_kafka::cluster::{Node, PartitionMetadata};
+    use truemirror_wire::error_code::ErrorCode;
+
     use super::*;
-    use crate::config::Config;
-    use crate::domain::types::{BrokerId, LeaderEpoch};
-    use crate::kafka::cluster::{Node, PartitionMetadata};
-    use crate::wire::error_code::ErrorCode;
 
     fn found(host: &str, id: &str, topics: &[(&str, i32)]) -> Detected {
         let address: Address = format!("{host}:9092").parse().unwrap();

@@ -4,22 +4,23 @@
 use std::io::{self, BufRead, Write};
 use std::sync::Arc;
 
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_host as host;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{
+    ACKNOWLEDGES_WRITES, DescribedMirror, DescribedMirrorTopic, MirrorTopicName, MirrorTopicResult,
+    PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest,
+    StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
+};
+use truemirror_wire::switch_record::SwitchOptionsFields;
+
 use super::members::{find, gather};
 use super::messages::refusal;
 use super::server::{OperateError, Server, ServerArgs, accepted};
 use super::show::{state_of, unresponsive_line};
 use super::topics::{Resolved, resolve};
-use crate::cli::output::counted;
-use crate::cli::selection::Selection;
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::host;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::mirror_rpc::{
-    ACKNOWLEDGES_WRITES, DescribedMirror, DescribedMirrorTopic, MirrorTopicName, MirrorTopicResult,
-    PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest,
-    StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
-};
-use crate::wire::switch_record::SwitchOptionsFields;
+use crate::output::counted;
+use crate::selection::Selection;
 
 /// A change of mirrored topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -261,11 +262,12 @@ pub(super) fn write(mut to: impl Write, text: &str) -> Result<(), OperateError> 
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::domain::state_topic::state::PartitionState::{
+    use truemirror_domain::state_topic::state::PartitionState::{
         Failed, Mirroring, Paused, Stopped, Unknown,
     };
-    use crate::wire::mirror_rpc::DescribedMirrorPartition;
+    use truemirror_wire::mirror_rpc::DescribedMirrorPartition;
+
+    use super::*;
 
     #[test]
     fn a_pattern_selects_only_topics_that_the_command_changes() {

@@ -5,13 +5,13 @@ use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
 use clap::{Arg, ArgAction, ArgMatches};
+use truemirror_host as host;
+use truemirror_wire::mirror_rpc::MirrorRemovals;
 
 use super::change::{Change, Outcome, TopicCommand, confirm, write};
 use super::json;
 use super::removals::{Previewer, removal_text};
 use super::server::OperateError;
-use crate::host;
-use crate::wire::mirror_rpc::MirrorRemovals;
 
 /// The flags of commands that can lead to a deletion or a truncation. They stand apart from the arguments of these commands, because
 /// `pause` has the same argument type and no such flags.
@@ -24,7 +24,7 @@ pub struct RemovalFlags {
 }
 
 impl RemovalFlags {
-    pub(in crate::cli) fn definitions() -> [Arg; 2] {
+    pub(crate) fn definitions() -> [Arg; 2] {
         let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
         let yes = "Do not ask for confirmation if records will be removed at the destination";
         let json = flag("json").help("Print a JSON array instead of text");
@@ -32,7 +32,7 @@ impl RemovalFlags {
     }
 
     /// The flags of the subcommand in `matches`.
-    pub(in crate::cli) fn from_matches(matches: &ArgMatches) -> Self {
+    pub(crate) fn from_matches(matches: &ArgMatches) -> Self {
         let is_set = |name| {
             let command = matches.subcommand();
             command.is_some_and(|(_, flags)| {

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::server::{Server, ServerArgs};
-use crate::cli::output::{abridged, counted};
-use crate::cli::selection::Selection;
-use crate::domain::failover::epochs::time;
-use crate::wire::mirror_rpc::{
+use truemirror_domain::failover::epochs::time;
+use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, EpochForecastPartition, MirrorTopicResult, RAISES_EPOCHS,
 };
+
+use super::server::{Server, ServerArgs};
+use crate::output::{abridged, counted};
+use crate::selection::Selection;
 
 /// Names in one line.
 const NAMED: usize = 20;

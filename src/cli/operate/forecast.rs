@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use truemirror_domain::failover::forecast::{Count, StopTime};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_wire::mirror_rpc::{
+    DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
+    ForecastPartition, MirrorForecast,
+};
 
 use super::members::{find, gather, merge};
 use super::server::{OperateError, Server, ServerArgs, duration};
 use super::show::{restored, state_of, time};
-use crate::cli::output::plain_table;
-use crate::cli::selection::Selection;
-use crate::domain::failover::forecast::{Count, StopTime};
-use crate::domain::state_topic::state::PartitionState;
-use crate::wire::mirror_rpc::{
-    DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
-    ForecastPartition, MirrorForecast,
-};
+use crate::output::plain_table;
+use crate::selection::Selection;
 
 /// Limits on the loss of a failover, for schedulers.
 #[derive(Clone, Copy, Debug, Default, Args)]
@@ -401,8 +401,9 @@ impl Losses<'_> {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_wire::mirror_rpc::{ForecastGroup, ForecastTransaction, HeldConfig};
+
     use super::*;
-    use crate::wire::mirror_rpc::{ForecastGroup, ForecastTransaction, HeldConfig};
 
     fn partition(
         partition_index: i32,
@@ -460,7 +461,7 @@ mod tests {
     fn forecast() -> MirrorForecast {
         let mut waiting = loss("orders", 0, 7, 60_000);
         waiting.transactions = Some(vec![ForecastTransaction {
-            producer_id: crate::domain::types::ProducerId(9),
+            producer_id: truemirror_domain::types::ProducerId(9),
             start_offset: 40,
             records: 3,
         }]);

@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use truemirror_domain::records::verification::fraction;
+use truemirror_wire::mirror_rpc::{
+    DescribedMirrorJob, DescribedMirrorTopic, MirrorRemovals, MirrorTopicResult, TopicRemoval,
+};
 
 use super::list::Summary;
 use super::messages::refusal;
 use super::removals::is_known;
 use super::show::{Row, time, wanted};
-use crate::cli::output::to_json;
-use crate::domain::records::verification::fraction;
-use crate::wire::mirror_rpc::{
-    DescribedMirrorJob, DescribedMirrorTopic, MirrorRemovals, MirrorTopicResult, TopicRemoval,
-};
+use crate::output::to_json;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]

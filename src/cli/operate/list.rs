@@ -1,9 +1,10 @@
 //! The output of `list`: the mirrors, with the number of their topics in each state. Must not send requests.
 
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_wire::mirror_rpc::{DescribedMirror, DescribedMirrorTopic, ListedMirror};
+
 use super::show::state_of;
-use crate::cli::output::plain_table;
-use crate::domain::state_topic::state::PartitionState;
-use crate::wire::mirror_rpc::{DescribedMirror, DescribedMirrorTopic, ListedMirror};
+use crate::output::plain_table;
 
 /// If the partitions of a topic have several states, the topic counts under the first of these.
 const MOST_URGENT_FIRST: [PartitionState; 9] = [
@@ -84,8 +85,9 @@ pub(super) fn in_rows(mirrors: &[Summary]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_wire::mirror_rpc::DescribedMirrorPartition;
+
     use super::*;
-    use crate::wire::mirror_rpc::DescribedMirrorPartition;
 
     #[test]
     fn a_topic_counts_once_under_its_most_urgent_state() {

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-
-use super::server::{OperateError, Server, ServerArgs, accepted, secured};
-use crate::kafka::connect::Address;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::mirror_rpc::{
+use truemirror_kafka::network::connect::Address;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, DescribedMirror,
     DescribedMirrorPartition, DescribedMirrorTopic, MirrorMember,
 };
+
+use super::server::{OperateError, Server, ServerArgs, accepted, secured};
 
 /// The merged responses.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! The messages for error codes and partition states. Must not decide anything.
 
-use crate::domain::state_topic::state::PartitionState;
-use crate::wire::error_code::ErrorCode;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_wire::error_code::ErrorCode;
 
 /// An error of a mirror call: name, number, and the server's message or ours.
 pub(super) fn refusal(code: ErrorCode, message: Option<&str>) -> String {

@@ -22,6 +22,12 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::time::sleep;
+use truemirror_config::NamePatterns;
+use truemirror_host as host;
+use truemirror_wire::mirror_rpc::{
+    DeleteClusterMirrorRequest, DescribeClusterMirrorsRequest, ListClusterMirrorsRequest,
+    MirrorResponse,
+};
 
 use self::change::{Change, TopicCommand, write};
 pub use self::confirmation::RemovalFlags;
@@ -31,13 +37,7 @@ pub use self::server::{OperateError, ServerArgs};
 use self::server::{Server, accepted};
 pub use self::switch::{SwitchArgs, switch};
 pub use self::topics::TopicArgs;
-use crate::cli::selection::{Selection, topic_list};
-use crate::config::NamePatterns;
-use crate::host;
-use crate::wire::mirror_rpc::{
-    DeleteClusterMirrorRequest, DescribeClusterMirrorsRequest, ListClusterMirrorsRequest,
-    MirrorResponse,
-};
+use crate::selection::{Selection, topic_list};
 
 /// Pause between two refreshes of `describe --watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -226,19 +226,11 @@ impl ChangeArgs {
     }
 }
 
-/// [`start_with`] without flags.
-///
-/// # Errors
-/// See [`OperateError`].
-pub async fn start(args: &StartArgs) -> Result<bool, OperateError> {
-    start_with(args, RemovalFlags::default()).await
-}
-
 /// Starts topics. True if no topic was refused.
 ///
 /// # Errors
 /// See [`OperateError`].
-pub async fn start_with(args: &StartArgs, flags: RemovalFlags) -> Result<bool, OperateError> {
+pub async fn start(args: &StartArgs, flags: RemovalFlags) -> Result<bool, OperateError> {
     let mut command = args.change.prepare(Change::Start);
     command.exclude = &args.exclude;
     command.run_confirmed(flags).await
@@ -257,19 +249,11 @@ pub async fn pause(args: &ChangeArgs) -> Result<bool, OperateError> {
     command.print(&command.send(&resolved.topics, command.dry_run).await?)
 }
 
-/// [`resume_with`] without flags.
-///
-/// # Errors
-/// See [`OperateError`].
-pub async fn resume(args: &ChangeArgs) -> Result<bool, OperateError> {
-    resume_with(args, RemovalFlags::default()).await
-}
-
 /// Resumes paused topics. True if no topic was refused.
 ///
 /// # Errors
 /// See [`OperateError`].
-pub async fn resume_with(args: &ChangeArgs, flags: RemovalFlags) -> Result<bool, OperateError> {
+pub async fn resume(args: &ChangeArgs, flags: RemovalFlags) -> Result<bool, OperateError> {
     args.prepare(Change::Resume).run_confirmed(flags).await
 }
 
@@ -288,19 +272,11 @@ pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
     Ok(all_accepted)
 }
 
-/// [`recover_with`] without flags.
-///
-/// # Errors
-/// See [`OperateError`].
-pub async fn recover(args: &ChangeArgs) -> Result<bool, OperateError> {
-    recover_with(args, RemovalFlags::default()).await
-}
-
 /// Retries FAILED partitions. True if no topic was refused.
 ///
 /// # Errors
 /// See [`OperateError`].
-pub async fn recover_with(args: &ChangeArgs, flags: RemovalFlags) -> Result<bool, OperateError> {
+pub async fn recover(args: &ChangeArgs, flags: RemovalFlags) -> Result<bool, OperateError> {
     args.prepare(Change::Recover).run_confirmed(flags).await
 }
 

@@ -4,12 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::members::address_of;
-use super::server::{OperateError, Server, ServerArgs};
-use crate::wire::mirror_rpc::{
+use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, MirrorRemovals, RemovalQuery,
     TopicRemoval,
 };
+
+use super::members::address_of;
+use super::server::{OperateError, Server, ServerArgs};
 
 /// Topics of one request.
 const AT_ONCE: usize = 50;
@@ -173,8 +174,9 @@ pub(super) fn removal_text(removals: &MirrorRemovals, dry_run: bool) -> String {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_wire::mirror_rpc::PartitionCut;
+
     use super::*;
-    use crate::wire::mirror_rpc::PartitionCut;
 
     #[test]
     fn the_text_shows_truncations_deletions_and_failed_comparisons() {

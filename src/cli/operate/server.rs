@@ -7,19 +7,19 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
-
-use super::messages::refusal;
-use crate::config::{ConfigErrors, Security};
-use crate::domain::error_chain::chain;
-use crate::kafka::connect::{Address, ConnectError};
-use crate::kafka::connection::{Connection, RequestError};
-use crate::kafka::dial::Secured;
-use crate::kafka::peer::connect;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::mirror_rpc::{
+use truemirror_config::{ConfigErrors, Security};
+use truemirror_domain::error_chain::chain;
+use truemirror_kafka::network::connect::{Address, ConnectError};
+use truemirror_kafka::network::connection::{Connection, RequestError};
+use truemirror_kafka::network::dial::Secured;
+use truemirror_kafka::network::peer::connect;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, MirrorResponse,
 };
-use crate::wire::schema::Request;
+use truemirror_wire::schema::Request;
+
+use super::messages::refusal;
 
 /// The listener to call.
 #[derive(Clone, Debug, Args)]

@@ -3,13 +3,14 @@
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
+use truemirror_domain::failover::forecast::Count;
+use truemirror_host as host;
+
 use super::change::{TopicCommand, confirm, write};
 use super::epochs;
 use super::forecast::{self, LimitArgs, halted};
 use super::server::OperateError;
 use super::writable::until_writable;
-use crate::domain::failover::forecast::Count;
-use crate::host;
 
 pub(super) const RESTART: &str =
     "Restart each client: a client that keeps running can lose writes or skip records.";

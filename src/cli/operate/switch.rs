@@ -6,6 +6,17 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::time::{Instant, sleep};
+use truemirror_domain::state_topic::switch::{
+    IS_PAUSED, SwitchOptions, SwitchStep, SwitchValue, WAS_STOPPED,
+};
+use truemirror_host as host;
+use truemirror_kafka::network::connect::Address;
+use truemirror_kafka::network::dial::Secured;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{
+    DescribeClusterMirrorsRequest, MirrorResponse, StopMirrorTopicsRequest,
+};
+use truemirror_wire::switch_record::{SwitchOptionsFields, SwitchResult};
 
 use super::change::{confirm, write};
 use super::epochs;
@@ -14,19 +25,8 @@ use super::server::{OperateError, Server, ServerArgs, accepted, secured};
 use super::stop::RESTART;
 use super::topics::TopicArgs;
 use super::writable::until_writable;
-use crate::cli::output::{abridged, counted};
-use crate::cli::selection::Selection;
-use crate::domain::state_topic::switch::{
-    IS_PAUSED, SwitchOptions, SwitchStep, SwitchValue, WAS_STOPPED,
-};
-use crate::host;
-use crate::kafka::connect::Address;
-use crate::kafka::dial::Secured;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::mirror_rpc::{
-    DescribeClusterMirrorsRequest, MirrorResponse, StopMirrorTopicsRequest,
-};
-use crate::wire::switch_record::{SwitchOptionsFields, SwitchResult};
+use crate::output::{abridged, counted};
+use crate::selection::Selection;
 
 /// The time limit of the call that begins or checks a switch. `--timeout` is for the switch.
 const CALL_TIMEOUT: Duration = Duration::from_secs(35);

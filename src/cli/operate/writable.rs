@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_host as host;
+use truemirror_wire::mirror_rpc::DescribedMirror;
 
 use super::change::write;
 use super::members::{find, gather};
 use super::server::{OperateError, ServerArgs};
 use super::show::state_of;
-use crate::cli::output::counted;
-use crate::domain::state_topic::state::PartitionState;
-use crate::host;
-use crate::wire::mirror_rpc::DescribedMirror;
+use crate::output::counted;
 
 const PAUSE: Duration = Duration::from_millis(100);
 

@@ -1,10 +1,11 @@
 //! The ACLs that `run` would create and remove. Must not choose them: `domain::access::acls` does.
 
+use truemirror_coordinator::Pairing;
+use truemirror_domain::access::acls::{AclChanges, AclRule};
+use truemirror_domain::topics::write_fence::is_denial;
+
 use super::rows::{Action, Row};
-use crate::cli::survey::{Pair, state};
-use crate::coordinator::Pairing;
-use crate::domain::access::acls::{AclChanges, AclRule};
-use crate::domain::topics::write_fence::is_denial;
+use crate::survey::{Pair, state};
 
 const WHAT: &str = "acl";
 

@@ -1,41 +1,42 @@
 //! Topics that exist at the destination before the mirror begins: `run` continues, refuses, truncates or deletes them. Must not compare
-//! records: [`crate::removal`] does.
+//! records: [`truemirror_removal`] does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use truemirror_coordinator::Earlier;
+use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_removal::{Preview, Removal, Settings, Subject, Unknown};
+use truemirror_takeover::Takeover;
+
 use super::rows::{Action, Row};
-use crate::cli::survey::topics::{MirrorTopics, TopicPlan, count};
-use crate::cli::survey::{self, Pair};
-use crate::coordinator::Earlier;
-use crate::domain::state_topic::group_records::Ends;
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::MirrorPartition;
-use crate::removal::{Preview, Removal, Settings, Subject, Unknown};
-use crate::takeover::Takeover;
+use crate::survey::topics::{MirrorTopics, TopicPlan, count};
+use crate::survey::{self, Pair};
 
 const WHAT: &str = "existing topic";
 
 /// The plan for the existing topics.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct Existing {
-    pub(in crate::cli) rows: Vec<Row>,
-    pub(in crate::cli) restarts: Restarts,
+pub struct Existing {
+    pub rows: Vec<Row>,
+    pub(crate) restarts: Restarts,
 }
 
 /// The existing topics whose copy `run` would begin again. The commits of groups depend on them.
 #[derive(Debug, Default)]
-pub(in crate::cli) struct Restarts {
+pub(crate) struct Restarts {
     /// Topics that `run` continues at their end.
     pub(super) continued: Vec<Arc<str>>,
     /// Topics that `run` truncates, with the new ends of their partitions.
     pub(super) truncated: BTreeMap<Arc<str>, Ends>,
     /// Topics that `run` deletes, with their offsets.
-    pub(in crate::cli) deleted: BTreeSet<Arc<str>>,
+    pub(crate) deleted: BTreeSet<Arc<str>>,
 }
 
 /// A row for each existing topic with a partition that is not being copied, or for each partition that `run` truncates.
-pub(in crate::cli) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
+pub async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
     let settings = Settings::of(pair.mirror, pair.destination.timeout);
     let mirror = &settings.mirror;
     let states = |name: &Arc<str>, partitions: i32| {

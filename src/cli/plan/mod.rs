@@ -19,15 +19,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::Args;
+use truemirror_config::Config;
+use truemirror_coordinator::ReadModel;
+use truemirror_domain::topics::desired::another_source;
 
 pub use self::rows::{Action, Plan, Row};
 use super::ConfigArgs;
 use super::mirrors::{Endpoint, UnknownMirror, selected};
 use super::survey::topics::plan_topics;
 use super::survey::{self, Pair, connect};
-use crate::config::Config;
-use crate::coordinator::ReadModel;
-use crate::domain::topics::desired::another_source;
 
 /// Arguments of `plan`.
 #[derive(Debug, Args)]
@@ -58,6 +58,7 @@ impl Pair<'_> {
 ///
 /// # Errors
 /// [`UnknownMirror`]. An unreachable cluster gets a row instead.
+#[truemirror_host::boxed(?Send)]
 pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, UnknownMirror> {
     let mut mirrors = selected(config, mirror)?;
     // If two mirrors begin with the same topic, the first name gets it.

@@ -1,8 +1,9 @@
 //! The client quotas that `run` would set. Must not choose them: `domain::access::quotas` does.
 
+use truemirror_domain::access::quotas::{QuotaChange, quota_changes};
+
 use super::rows::{Action, Row};
-use crate::cli::survey::Pair;
-use crate::domain::access::quotas::{QuotaChange, quota_changes};
+use crate::survey::Pair;
 
 const WHAT: &str = "client quota";
 

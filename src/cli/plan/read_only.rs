@@ -4,16 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::rows::{Action, Row};
-use crate::cli::survey::topics::MirrorTopics;
-use crate::cli::survey::{Pair, SurveyError};
-use crate::domain::access::acls::AclRule;
-use crate::domain::state_topic::values::TopicValue;
-use crate::domain::topics::read_only::{
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::read_only::{
     AclAction, ReadOnlyPolicy, acl_action, probe_group, rule, topic_of,
 };
-use crate::kafka::acls::no_super_user;
-use crate::kafka::tools::Tools;
+use truemirror_kafka::admin::acls::no_super_user;
+use truemirror_kafka::cluster::tools::Tools;
+
+use super::rows::{Action, Row};
+use crate::survey::topics::MirrorTopics;
+use crate::survey::{Pair, SurveyError};
 
 const WHAT: &str = "read-only acl";
 
@@ -133,9 +134,10 @@ fn new_row(mirror: &str, topic: &Arc<str>, there: &BTreeSet<AclRule>, tools: &To
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::access::acls::example_rule as allow_read;
+    use truemirror_kafka::cluster::Side;
+
     use super::*;
-    use crate::domain::access::acls::tests::rule as allow_read;
-    use crate::kafka::cluster::Side;
 
     const COMMAND: &str = "kafka-acls.sh --bootstrap-server b:9092 --remove --force --deny-principal 'User:*' --operation Write --topic t";
 

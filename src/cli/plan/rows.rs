@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::cli::output::{framed_table, to_json};
+use crate::output::{framed_table, to_json};
 
 /// The action of `run`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -1,10 +1,11 @@
 //! The changes of the state topic. Must not create it.
 
+use truemirror_config as config;
+
 use super::rows::{Action, Row};
 use super::topics::created;
-use crate::cli::survey::state::{creation, errors};
-use crate::cli::survey::{Connected, SurveyError};
-use crate::config;
+use crate::survey::state::{creation, errors};
+use crate::survey::{Connected, SurveyError};
 
 const ALL: &str = "all";
 const WHAT: &str = "state topic";

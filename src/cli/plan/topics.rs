@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::rows::{Action, Row};
-use crate::cli::survey::Pair;
-use crate::cli::survey::topics::{MirrorTopics, Topic, TopicPlan};
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::topics::cleaning::is_reserved;
-use crate::domain::topics::configs::{Own, differences, to_be_held};
-use crate::domain::topics::desired::{
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::topics::cleaning::is_reserved;
+use truemirror_domain::topics::configs::{Own, differences, to_be_held};
+use truemirror_domain::topics::desired::{
     HeldRule, SourceConfigs, Step, Values, held_configs, is_copied, next_step, restored_configs,
 };
+
+use super::rows::{Action, Row};
+use crate::survey::Pair;
+use crate::survey::topics::{MirrorTopics, Topic, TopicPlan};
 
 /// True if any topic is not stopped.
 pub(super) fn any_is_active(topics: &MirrorTopics) -> bool {
@@ -186,9 +187,10 @@ fn holds(
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::topics::desired::{Policy, creation};
+    use truemirror_kafka::admin::Creatable;
+
     use super::*;
-    use crate::domain::topics::desired::{Policy, creation};
-    use crate::kafka::admin::Creatable;
 
     fn values(pairs: &[(&str, &str)]) -> Values {
         let pairs = pairs.iter();

@@ -1,12 +1,13 @@
 //! The rows of mirrored topics that `mirror.topics` does not select any more. Must not send requests.
 
+use truemirror_config::OnUnselected;
+use truemirror_domain::state_topic::state::DesiredState;
+
 use super::rows::{Action, Row};
-use crate::cli::survey::Pair;
-use crate::config::OnUnselected;
-use crate::domain::state_topic::state::DesiredState;
+use crate::survey::Pair;
 
 /// A row for each of these topics.
-pub(in crate::cli) fn rows(pair: &Pair<'_>) -> Vec<Row> {
+pub(crate) fn rows(pair: &Pair<'_>) -> Vec<Row> {
     let (mirror, wanted) = (pair.mirror.name.as_str(), &pair.mirror.topics);
     let mut topics = pair.states.topics(&mirror.into());
     topics.retain(|name, topic| {

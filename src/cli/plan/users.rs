@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use truemirror_kafka::admin::AdminError;
+use truemirror_kafka::admin::quotas::describe_scram_users;
+use truemirror_kafka::cluster::tools::{Tools, quoted};
+use truemirror_kafka::network::connection::RequestError;
+
 use super::rows::{Action, Row};
-use crate::cli::survey::{Connected, Pair, SurveyError};
-use crate::kafka::admin::AdminError;
-use crate::kafka::connection::RequestError;
-use crate::kafka::quotas::describe_scram_users;
-use crate::kafka::tools::{Tools, quoted};
+use crate::survey::{Connected, Pair, SurveyError};
 
 const WHAT: &str = "SCRAM user";
 
@@ -70,8 +71,9 @@ fn missing_users(mirror: &str, source: &Users, destination: &Users, tools: &Tool
 
 #[cfg(test)]
 mod tests {
+    use truemirror_kafka::cluster::Side;
+
     use super::*;
-    use crate::kafka::cluster::Side;
 
     #[test]
     fn a_missing_credential_shows_the_command_that_creates_it() {

@@ -6,63 +6,63 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use indicatif::{DecimalBytes, HumanCount};
+use truemirror_config::Fill;
+use truemirror_domain::fill::{
+    Kind, LED_PARTITION_TIME, Means, Method, THRESHOLD, TURN_TIME, Way, choose, cost, rough_time,
+};
+use truemirror_domain::memory::{served_partitions, turn_bytes};
+use truemirror_domain::partition::BEHIND_HORIZON;
+use truemirror_domain::topics::cleaning::excluded_key;
+use truemirror_domain::types::BrokerId;
+use truemirror_kafka::records::cleaner::broker_obstacle;
+use truemirror_takeover::TURN_PARTITIONS;
 
 use super::stretches::{self, Part, TopicStretches, number};
 use super::{Pair, SurveyError};
-use crate::cli::output::{abridged, counted};
-use crate::config::Fill;
-use crate::domain::fill::{
-    Kind, LED_PARTITION_TIME, Means, Method, THRESHOLD, TURN_TIME, Way, choose, cost, rough_time,
-};
-use crate::domain::memory::{served_partitions, turn_bytes};
-use crate::domain::partition::BEHIND_HORIZON;
-use crate::domain::topics::cleaning::excluded_key;
-use crate::domain::types::BrokerId;
-use crate::kafka::cleaner::broker_obstacle;
-use crate::takeover::TURN_PARTITIONS;
+use crate::output::{abridged, counted};
 
 /// Less time is not worth a line.
 const NOTABLE: Duration = Duration::from_secs(1);
 
 /// The cost of one topic.
 #[derive(Debug)]
-pub(in crate::cli) struct TopicCost {
-    pub(in crate::cli) topic: Arc<str>,
-    pub(in crate::cli) time: Duration,
+pub(crate) struct TopicCost {
+    pub(crate) topic: Arc<str>,
+    pub(crate) time: Duration,
     /// The source's log starts above the end of a copy.
-    pub(in crate::cli) has_prefix: bool,
-    pub(in crate::cli) found: String,
+    pub(crate) has_prefix: bool,
+    pub(crate) found: String,
     /// The remedy, if `run` would fail a partition for `prefix_limit`.
-    pub(in crate::cli) refusal: Option<String>,
+    pub(crate) refusal: Option<String>,
 }
 
 impl TopicCost {
-    pub(in crate::cli) fn is_notable(&self) -> bool {
+    pub(crate) fn is_notable(&self) -> bool {
         self.time >= NOTABLE || self.refusal.is_some()
     }
 }
 
 /// The cost of all topics.
 #[derive(Debug)]
-pub(in crate::cli) struct TotalCost {
-    pub(in crate::cli) found: String,
+pub(crate) struct TotalCost {
+    pub(crate) found: String,
     /// A faster method, with its lines of configuration.
-    pub(in crate::cli) faster: Option<String>,
+    pub(crate) faster: Option<String>,
 }
 
 /// The costs of a mirror. The time of the records themselves comes on top.
 #[derive(Debug)]
-pub(in crate::cli) struct Costs {
+pub(crate) struct Costs {
     /// The topics that have offsets without records, by name.
-    pub(in crate::cli) topics: Vec<TopicCost>,
+    pub(crate) topics: Vec<TopicCost>,
     /// `None` if it is not worth a line.
-    pub(in crate::cli) total: Option<TotalCost>,
+    pub(crate) total: Option<TotalCost>,
     /// Partitions that are left out, because a cluster does not tell their ends.
-    pub(in crate::cli) unreadable: Option<SurveyError>,
+    pub(crate) unreadable: Option<SurveyError>,
 }
 
 /// Estimates the rest of the copy of `topics`. The copies of `deleted` topics begin again.
-pub(in crate::cli) async fn estimate(
+pub(crate) async fn estimate(
     pair: &Pair<'_>,
     topics: &[Arc<str>],
     deleted: &BTreeSet<Arc<str>>,
@@ -358,8 +358,9 @@ fn disk(work: Work, replicas: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::fill::Stretch;
+
     use super::*;
-    use crate::domain::fill::Stretch;
 
     fn setup(method: Method) -> Setup {
         Setup {

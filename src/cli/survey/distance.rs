@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_config::{Config, Mirror};
+use truemirror_domain::throughput::memory_need::{MemoryNeed, memory_need};
 
 use super::Connected;
-use crate::config::{Config, Mirror};
-use crate::domain::throughput::memory_need::{MemoryNeed, memory_need};
 
 /// Further measurements of a source that seems distant. A busy host or broker delays single responses.
 const PINGS: usize = 5;
 
 /// `None` if `limits.memory` does not limit the mirror at the nearest broker of its `source`.
-pub(in crate::cli) async fn measure(
+pub(crate) async fn measure(
     config: &Config,
     mirror: &Mirror,
     source: &Connected,

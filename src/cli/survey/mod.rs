@@ -13,23 +13,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use truemirror_config::{Config, Mirror};
+use truemirror_coordinator::ReadModel;
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::quotas::Quotas;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::types::BrokerId;
+use truemirror_kafka::admin::acls::describe_acls;
+use truemirror_kafka::admin::quotas::describe_quotas;
+use truemirror_kafka::admin::{AdminError, describe_cluster};
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Metadata, Side, Topics};
+use truemirror_kafka::network::connect::ConnectError;
+use truemirror_kafka::network::connection::{Connection, RequestError};
+use truemirror_removal as removal;
+use truemirror_wire::error_code::ErrorCode;
 
 use super::mirrors::Endpoint;
-use crate::config::{Config, Mirror};
-use crate::coordinator::ReadModel;
-use crate::domain::access::acls::AclRule;
-use crate::domain::access::quotas::Quotas;
-use crate::domain::error_chain::chain;
-use crate::domain::types::BrokerId;
-use crate::kafka::acls::describe_acls;
-use crate::kafka::admin::{AdminError, describe_cluster};
-use crate::kafka::cluster::{Cluster, ClusterOptions, Lane, Metadata, Side, Topics};
-use crate::kafka::connect::ConnectError;
-use crate::kafka::connection::{Connection, RequestError};
-use crate::kafka::quotas::describe_quotas;
-use crate::kafka::tools::Tools;
-use crate::removal;
-use crate::wire::error_code::ErrorCode;
 
 /// The remedy if a policy of the destination refuses to create a topic.
 const POLICY: &str =

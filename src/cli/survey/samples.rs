@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::Instant;
+use truemirror_domain::fill::Sample;
+use truemirror_domain::records::aborted::Aborted;
+use truemirror_domain::records::plan::{Action, Seen, plan};
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::records::fetch_session::{FetchLimits, Wanted};
+use truemirror_kafka::records::fetcher::{Fetched, Fetcher};
+use truemirror_wire::records::is_abort_marker;
 
 use super::Connected;
-use crate::domain::fill::Sample;
-use crate::domain::records::aborted::Aborted;
-use crate::domain::records::plan::{Action, Seen, plan};
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
-use crate::kafka::cluster::Lane;
-use crate::kafka::fetch_session::{FetchLimits, Wanted};
-use crate::kafka::fetcher::{Fetched, Fetcher};
-use crate::wire::records::is_abort_marker;
 
 /// Time limit for all reads. The largest topics are read first.
 const LIMIT: Duration = Duration::from_secs(15);
@@ -215,8 +215,9 @@ fn sample_of(slice: &Range<i64>, batches: &[Seen<'_>], aborted: Aborted) -> Samp
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::types::{BatchHeader, ProducerEpoch, ProducerId};
+
     use super::*;
-    use crate::domain::types::{BatchHeader, ProducerEpoch, ProducerId};
 
     fn header(&(base_offset, offsets, record_count, attributes): &Batch) -> BatchHeader {
         BatchHeader {

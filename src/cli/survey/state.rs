@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use truemirror_config as config;
+use truemirror_coordinator::{ReadModel, read_elsewhere};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
+use truemirror_kafka::admin::{Configs, NewTopic, create_topic, describe_configs};
+use truemirror_kafka::cluster::{Cluster, Metadata};
+use truemirror_wire::error_code::ErrorCode;
 
 use super::{Connected, SurveyError};
-use crate::config;
-use crate::coordinator::{ReadModel, read_elsewhere};
-use crate::domain::error_chain::chain;
-use crate::domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
-use crate::kafka::admin::{Configs, NewTopic, create_topic, describe_configs};
-use crate::kafka::cluster::{Cluster, Metadata};
-use crate::wire::error_code::ErrorCode;
 
 /// Time limit for reading the state topic.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Reads the topic. Without its content the caller cannot see paused and stopped topics.
-pub(in crate::cli) async fn read(
+pub(crate) async fn read(
     state: &config::State,
     destination: &Connected,
 ) -> Result<ReadModel, SurveyError> {
@@ -39,7 +39,7 @@ pub(in crate::cli) async fn read(
 }
 
 /// The content of a cluster's state topic; empty if `metadata` has no such topic. `None` if it cannot be read in time.
-pub(in crate::cli) async fn content(
+pub(crate) async fn content(
     state: &config::State,
     cluster: &Cluster,
     metadata: &Metadata,
@@ -69,7 +69,7 @@ pub(in crate::cli) async fn content(
 
 /// The errors of an existing topic with so many partitions, and its configs. Without the right to read configs there are none, as for
 /// `run`.
-pub(in crate::cli) async fn errors(
+pub(crate) async fn errors(
     state: &config::State,
     partitions: usize,
     destination: &Connected,
@@ -109,7 +109,7 @@ pub(in crate::cli) async fn errors(
 }
 
 /// The topic that the first start of `run` would create, or the destination's refusal.
-pub(in crate::cli) async fn creation(
+pub(crate) async fn creation(
     state: &config::State,
     destination: &Connected,
 ) -> Result<NewTopic, SurveyError> {

@@ -7,20 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use truemirror_domain::fill::{Kind, Stretch};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::topics::desired::tombstones_kept;
+use truemirror_domain::types::TopicPartition;
+use truemirror_host::wall_clock_ms;
+use truemirror_kafka::admin::{describe_broker_configs, effective};
+use truemirror_kafka::offsets::times::look_up;
+use truemirror_kafka::records::cleaner::{compaction_lag, horizon};
+use truemirror_verify::{Ends, VerifyOptions, read_ends};
 
 use super::samples::{self, Uncopied};
 use super::topics::configs;
 use super::{Connected, Pair, SurveyError};
-use crate::domain::fill::{Kind, Stretch};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::MirrorPartition;
-use crate::domain::topics::desired::tombstones_kept;
-use crate::domain::types::TopicPartition;
-use crate::host::wall_clock_ms;
-use crate::kafka::admin::{describe_broker_configs, effective};
-use crate::kafka::cleaner::{compaction_lag, horizon};
-use crate::kafka::times::look_up;
-use crate::verify::{Ends, VerifyOptions, read_ends};
 
 /// A topic with fewer offsets to copy is not sampled, because even holes alone would take about a second.
 const SAMPLED_FROM: i64 = 2_000;

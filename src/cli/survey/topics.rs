@@ -6,22 +6,22 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::stream;
-
-use super::{Connected, POLICY, Pair, SurveyError, state};
-use crate::coordinator::{Earlier, Pairing, Upstream};
-use crate::domain::error_chain::chain;
-use crate::domain::failback::turns::{Listed, Turn};
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::topics::desired::{
+use truemirror_coordinator::{Earlier, Pairing, Upstream};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failback::turns::{Listed, Turn};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::topics::desired::{
     Creation, Policy, SourceConfigs, Step, Wanted, belongs_to_its_owner, creation, may_be_mirrored,
     next_step, refused_for,
 };
-use crate::kafka::admin::{
+use truemirror_kafka::admin::source_topic::SourceTopic;
+use truemirror_kafka::admin::{
     AdminError, Configs, Creatable, NewTopic, creatable_topic, describe_configs, topic_configs,
 };
-use crate::kafka::cluster::{Side, TopicMetadata};
-use crate::kafka::source_topic::SourceTopic;
-use crate::wire::error_code::ErrorCode;
+use truemirror_kafka::cluster::{Side, TopicMetadata};
+use truemirror_wire::error_code::ErrorCode;
+
+use super::{Connected, POLICY, Pair, SurveyError, state};
 
 /// Topics of one DescribeConfigs.
 const DESCRIBED_AT_ONCE: usize = 100;
@@ -31,17 +31,17 @@ const VALIDATED_AT_ONCE: usize = 4;
 
 /// One topic of the mirror.
 #[derive(Debug)]
-pub(in crate::cli) struct Topic {
+pub struct Topic {
     /// Partitions at the source.
-    pub(in crate::cli) partitions: i32,
-    pub(in crate::cli) plan: TopicPlan,
+    pub partitions: i32,
+    pub plan: TopicPlan,
     /// A switch has left its write fence at the destination. `run` takes it over.
-    pub(in crate::cli) has_write_fence: bool,
+    pub(crate) has_write_fence: bool,
 }
 
 /// The plan for a topic.
 #[derive(Debug)]
-pub(in crate::cli) enum TopicPlan {
+pub enum TopicPlan {
     /// Create and hold the topic.
     Create {
         source: SourceConfigs,
@@ -81,15 +81,15 @@ impl Topic {
     }
 
     /// True if `run` would mirror the topic, and commit group offsets for it.
-    pub(in crate::cli) fn is_mirrored(&self) -> bool {
+    pub(crate) fn is_mirrored(&self) -> bool {
         matches!(self.plan, TopicPlan::Create { .. } | TopicPlan::Keep { .. })
     }
 }
 
-pub(in crate::cli) type MirrorTopics = BTreeMap<Arc<str>, Topic>;
+pub type MirrorTopics = BTreeMap<Arc<str>, Topic>;
 
 /// The topics that `run` would copy, at the latest when it may create them.
-pub(in crate::cli) fn to_be_copied(topics: &MirrorTopics) -> Vec<Arc<str>> {
+pub(crate) fn to_be_copied(topics: &MirrorTopics) -> Vec<Arc<str>> {
     let copied = topics.iter().filter(|(_, topic)| {
         topic.is_mirrored() || matches!(topic.plan, TopicPlan::Uncreatable(_))
     });
@@ -97,7 +97,7 @@ pub(in crate::cli) fn to_be_copied(topics: &MirrorTopics) -> Vec<Arc<str>> {
 }
 
 /// Plans every topic that the mirror's filter matches.
-pub(in crate::cli) async fn plan_topics(
+pub(crate) async fn plan_topics(
     pair: &Pair<'_>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
 ) -> MirrorTopics {
@@ -208,7 +208,7 @@ pub(in crate::cli) async fn plan_topics(
 }
 
 /// The state topic of the source, and the mirror's pair in it.
-pub(in crate::cli) async fn source_states(pair: &Pair<'_>) -> (Upstream, Option<Pairing>) {
+pub(crate) async fn source_states(pair: &Pair<'_>) -> (Upstream, Option<Pairing>) {
     let (upstream, topic) = (Upstream::default(), pair.config.state.topic.as_str());
     if let Ok(states) = state::read(&pair.config.state, pair.source).await
         && states.is_loaded()
@@ -225,7 +225,7 @@ pub(in crate::cli) async fn source_states(pair: &Pair<'_>) -> (Upstream, Option<
     (upstream, Some(pairing))
 }
 
-pub(in crate::cli) fn count(topic: &TopicMetadata) -> i32 {
+pub(crate) fn count(topic: &TopicMetadata) -> i32 {
     i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
 }
 

@@ -10,21 +10,21 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 use tokio::time::{MissedTickBehavior, interval};
+use truemirror_config::{Config, Mirror};
+use truemirror_coordinator::{Earlier, ReadModel};
+use truemirror_domain::records::align::Shared;
+use truemirror_domain::topics::desired::may_be_mirrored;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::{Cluster, ClusterError, Topics};
+use truemirror_kafka::network::connect::BadAddress;
+use truemirror_verify::{
+    Progress, ProgressView, VerifyError, VerifyOptions, VerifyReport, verify_with_history,
+};
 
 use super::ConfigArgs;
 use super::mirrors::{Endpoint, UnknownMirror, selected};
 use super::selection::{Selection, topic_list};
 use super::survey;
-use crate::config::{Config, Mirror};
-use crate::coordinator::{Earlier, ReadModel};
-use crate::domain::records::align::Shared;
-use crate::domain::topics::desired::may_be_mirrored;
-use crate::domain::types::TopicPartition;
-use crate::kafka::cluster::{Cluster, ClusterError, Topics};
-use crate::kafka::connect::BadAddress;
-use crate::verify::{
-    Progress, ProgressView, VerifyError, VerifyOptions, VerifyReport, verify_with_history,
-};
 
 /// Refresh interval of the progress bar.
 const BAR_INTERVAL: Duration = Duration::from_millis(200);

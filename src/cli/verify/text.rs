@@ -2,10 +2,10 @@
 
 use comfy_table::ContentArrangement;
 use indicatif::{DecimalBytes, HumanCount};
+use truemirror_verify::{Difference, LogRange, Outcome, PartitionReport, VerifyReport};
 
 use super::Verified;
-use crate::cli::output::plain_table;
-use crate::verify::{Difference, LogRange, Outcome, PartitionReport, VerifyReport};
+use crate::output::plain_table;
 
 /// Tables with more rows leave out equal partitions.
 const ALL_ROWS: usize = 30;
@@ -189,8 +189,9 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use truemirror_domain::types::ProducerId;
+
     use super::*;
-    use crate::domain::types::ProducerId;
 
     fn part(partition: i32, lag_offsets: i64, outcome: Outcome) -> PartitionReport {
         let range = |end| Some(LogRange { start: 0, end });

@@ -198,24 +198,25 @@ impl AclChanges {
     }
 }
 
+/// ALLOW READ on the literal topic for `User:u`.
+#[cfg(any(test, feature = "testing"))]
+pub fn example_rule(topic: &str) -> AclRule {
+    AclRule {
+        resource_type: ResourceType::Topic,
+        resource_name: topic.into(),
+        pattern_type: PatternType::Literal,
+        principal: "User:u".into(),
+        host: "*".into(),
+        operation: Operation::Read,
+        permission: Permission::Allow,
+    }
+}
+
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use proptest::prelude::*;
 
-    use super::*;
-
-    /// ALLOW READ on the literal topic for `User:u`.
-    pub(crate) fn rule(topic: &str) -> AclRule {
-        AclRule {
-            resource_type: ResourceType::Topic,
-            resource_name: topic.into(),
-            pattern_type: PatternType::Literal,
-            principal: "User:u".into(),
-            host: "*".into(),
-            operation: Operation::Read,
-            permission: Permission::Allow,
-        }
-    }
+    use super::{example_rule as rule, *};
 
     /// A rule per character.
     fn rules(topics: &str) -> BTreeSet<AclRule> {

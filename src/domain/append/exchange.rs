@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::domain::types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
+use crate::types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 
 /// For this long, requests may still arrive from a process that has ended or has lost its partitions.
 pub const DRAIN: Duration = Duration::from_millis(500);

@@ -47,14 +47,14 @@ mod recovery;
 
 use std::collections::VecDeque;
 
-use self::filling::FillStep;
 pub use exchange::{
     AppendConfig, AppendFailure, Comparison, DRAIN, Effect, EndRead, FillResponse,
     PRODUCER_EXPIRATION, ProducerEntry, Response, ResumeCause, Send, Span,
 };
 pub use producer::{is_of_truemirror, producer_id};
 
-use crate::domain::types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
+use self::filling::FillStep;
+use crate::types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
@@ -176,7 +176,7 @@ impl AppendMachine {
     }
 
     /// The epoch of our producer that the leader knows; 0 if it does not know the producer.
-    pub(crate) fn producer_epoch(&self) -> ProducerEpoch {
+    pub fn producer_epoch(&self) -> ProducerEpoch {
         self.epoch
     }
 
@@ -246,12 +246,12 @@ impl AppendMachine {
     }
 
     /// True if the broker knows our producer, and does not forget it soon. It then refuses every batch that does not follow.
-    pub(crate) fn is_producer_known(&self, now_ms: i64) -> bool {
+    pub fn is_producer_known(&self, now_ms: i64) -> bool {
         self.known && !self.is_old(self.last_timestamp, now_ms)
     }
 
     /// True if the next batch goes alone and follows an append of this machine. The broker refuses it if another process has appended since.
-    pub(crate) fn continues_own_append(&self, now_ms: i64) -> bool {
+    pub fn continues_own_append(&self, now_ms: i64) -> bool {
         self.confirmed && self.in_flight.is_empty() && self.is_producer_known(now_ms)
     }
 
@@ -294,7 +294,7 @@ impl AppendMachine {
     }
 
     /// As [`AppendMachine::append`], but the batch is sent with acks=all. A hole behind it then needs no check of the log.
-    pub(crate) fn append_replicated(&mut self, batch: &Span, now_ms: i64) -> Result<Send, Effect> {
+    pub fn append_replicated(&mut self, batch: &Span, now_ms: i64) -> Result<Send, Effect> {
         let send = self.append(batch, now_ms)?;
         if let Some(sent) = self.in_flight.back_mut() {
             sent.acks_all = true;
@@ -590,6 +590,3 @@ impl AppendMachine {
 
 #[cfg(test)]
 mod model;
-
-renamed!(FillAnswer = FillResponse);
-renamed!(Answer = Response);

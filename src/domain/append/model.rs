@@ -20,7 +20,7 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use super::*;
-use crate::domain::rng::Rng;
+use crate::rng::Rng;
 
 const OURS: ProducerId = ProducerId(1 << 62);
 const FOREIGN: ProducerId = ProducerId(-1);
@@ -849,7 +849,8 @@ fn run(seed: u64, faults: Faults) -> bool {
 
 /// Runs this weather's share of the schedules.
 fn schedules(name: &str, faults: Faults) {
-    let first: u64 = option_env!("TRUEMIRROR_SEED")
+    let first: u64 = std::env::var("TRUEMIRROR_SEED")
+        .ok()
         .and_then(|seed| seed.parse().ok())
         .unwrap_or(1);
     let failed = (first..first + SCHEDULES_EACH)

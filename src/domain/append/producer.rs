@@ -1,6 +1,6 @@
 //! Computes our producer ids. Must not depend on the batches that carry them.
 
-use crate::domain::types::{ProducerId, TopicPartition};
+use crate::types::{ProducerId, TopicPartition};
 
 /// All our producer ids are at least this large.
 const FIRST_ID: i64 = 1 << 62;

@@ -9,13 +9,13 @@
 //! move, releases the partition and joins again without it. Then the same rules assign it to the new owner. The second computation has the
 //! same result as the first, because the choice of partitions that a member keeps depends only on the partition itself.
 
-pub(crate) mod offers;
-pub(crate) mod spacing;
+pub mod offers;
+pub mod spacing;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
-use crate::domain::types::{BrokerId, TopicPartition};
+use crate::types::{BrokerId, TopicPartition};
 
 /// Stands for the state topic in [`Work`], whatever its configured name.
 pub const STATE_TOPIC: &str = "__mirror_state";
@@ -764,7 +764,7 @@ mod tests {
     }
 
     #[test]
-    fn fifty_thousand_partitions_take_a_moment() {
+    fn fifty_thousand_partitions_are_shared_evenly() {
         let work: Vec<_> = (0..50_000)
             .map(|n| piece(&format!("topic-{}", n % 500), n / 500, Some(n * 7 % 12)))
             .collect();
@@ -772,17 +772,14 @@ mod tests {
             .zip(0..)
             .map(|(id, broker)| member(id, (broker % 2 == 0).then_some(broker), -1, &[]))
             .collect();
-        let begin = tokio::time::Instant::now();
+
         let first = assign(&members, &work);
-        let fresh = begin.elapsed();
+
         members = holding(&members, &first.target, 1);
         members.pop();
-        let begin = tokio::time::Instant::now();
+
         let second = assign(&members, &work);
-        eprintln!(
-            "50,000 partitions, 12 members: fresh {fresh:?}, again {:?}",
-            begin.elapsed()
-        );
+
         check_sizes(&first.target, 50_000);
         check_sizes(&second.target, 50_000);
         assert_eq!(moves(&members[..2], &second.target), 0);

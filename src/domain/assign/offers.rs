@@ -8,36 +8,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Assignment, Member, Work, assign, assign_within};
-use crate::domain::state_topic::route;
-use crate::domain::types::{BrokerId, TopicPartition};
+use crate::state_topic::route;
+use crate::types::{BrokerId, TopicPartition};
 
 /// The work that a member can do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Offer {
-    pub(crate) state_topic: Arc<str>,
-    pub(crate) state_partitions: i32,
+pub struct Offer {
+    pub state_topic: Arc<str>,
+    pub state_partitions: i32,
     /// The topics of each mirror; `None` if they are unknown or not sent.
-    pub(crate) mirrors: BTreeMap<Arc<str>, Option<Vec<OfferedTopic>>>,
+    pub mirrors: BTreeMap<Arc<str>, Option<Vec<OfferedTopic>>>,
 }
 
 /// A topic of a mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct OfferedTopic {
-    pub(crate) name: Arc<str>,
+pub struct OfferedTopic {
+    pub name: Arc<str>,
     /// The destination's leader of each partition.
-    pub(crate) leaders: Vec<Option<BrokerId>>,
+    pub leaders: Vec<Option<BrokerId>>,
     /// False if the mirror has stopped or refused the topic. Another mirror may have it.
-    pub(crate) is_active: bool,
+    pub is_active: bool,
 }
 
 /// Offers by member id. Members of earlier versions have none.
-pub(crate) type Offers = BTreeMap<Arc<str>, Offer>;
+pub type Offers = BTreeMap<Arc<str>, Offer>;
 
 type Ids = BTreeSet<Arc<str>>;
 
 impl Offer {
     /// The offer of a process that does not know its topics yet.
-    pub(crate) fn new<'m>(
+    pub fn new<'m>(
         state_topic: &str,
         state_partitions: i32,
         mirrors: impl Iterator<Item = &'m str>,
@@ -59,7 +59,7 @@ impl Offer {
 
     /// The part of this offer that member `id` sends. A group whose members have the same mirrors needs no topics. Leaders matter only if a
     /// member runs beside a broker.
-    pub(crate) fn sent(&self, id: &str, group: &Offers, needs_leaders: bool) -> Self {
+    pub fn sent(&self, id: &str, group: &Offers, needs_leaders: bool) -> Self {
         let others = || group.iter().filter(|(other, _)| ***other != *id);
         let mirrors = self.mirrors.iter().map(|(name, topics)| {
             let has = |offer: &Self| offer.has(&self.state_topic, name);
@@ -80,7 +80,7 @@ impl Offer {
 
     /// A mirror of this offer and another mirror that need the same state partition, although no member has both. Only one of them gets a
     /// coordinator.
-    pub(crate) fn clash(&self, group: &Offers) -> Option<(Arc<str>, Arc<str>)> {
+    pub fn clash(&self, group: &Offers) -> Option<(Arc<str>, Arc<str>)> {
         let topic = &self.state_topic;
         let sharing = || group.values().filter(|offer| offer.state_topic == *topic);
         self.mirrors.keys().find_map(|ours| {
@@ -104,7 +104,7 @@ struct Shared<'o> {
 }
 
 /// Assigns the work of all mirrors. `own` and `own_work` are those of the group's leader.
-pub(crate) fn assign_offered(
+pub fn assign_offered(
     members: &[Member],
     offers: &Offers,
     own: &Offer,
@@ -213,7 +213,7 @@ fn state_partitions(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::assign::STATE_TOPIC;
+    use crate::assign::STATE_TOPIC;
 
     /// The offer of a process with one mirror, which has a topic of its own name with two partitions.
     fn offer(mirror: &str, state_topic: &str, state_partitions: i32) -> Offer {

@@ -12,7 +12,7 @@ const PER_PARTITION: Duration = Duration::from_micros(100);
 
 /// The shortest time between two checks. New partitions have no owner until the next check. A member that is alone disturbs no other member,
 /// so only the number of its `partitions` limits it.
-pub(crate) fn check_spacing(members: usize, partitions: usize) -> Duration {
+pub fn check_spacing(members: usize, partitions: usize) -> Duration {
     if members != 1 {
         return LONGEST;
     }

@@ -10,12 +10,12 @@
 //!
 //! Most stops write no control record, so `copied_end` equals `log_end`.
 
-use crate::domain::failback::recreate::OnDivergence;
-use crate::domain::records::align::Shared;
-pub use crate::domain::state_topic::round::{Author, Fact, History};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::{LastMirrorEpochsValue, PartitionValue};
-use crate::domain::types::{LeaderEpoch, TopicId};
+use crate::failback::recreate::OnDivergence;
+use crate::records::align::Shared;
+pub use crate::state_topic::round::{Author, Fact, History};
+use crate::state_topic::state::PartitionState;
+use crate::state_topic::values::{LastMirrorEpochsValue, PartitionValue};
+use crate::types::{LeaderEpoch, TopicId};
 
 impl History {
     /// The round of a version that recorded only the log end of its stop. That version ended the log with one control record.
@@ -89,7 +89,7 @@ impl Shared {
 
     /// True if the newest round copied the destination to the source, and was stopped before `offset`. The source's cleaner may have
     /// removed the control record of this stop, or the first records of its clients.
-    pub(crate) fn is_behind_reverse_stop(self, offset: i64) -> bool {
+    pub fn is_behind_reverse_stop(self, offset: i64) -> bool {
         let fact = self.fact.filter(|_| self.from_destination);
         let log_end = fact.and_then(|fact| fact.history.log_end);
         log_end.is_some_and(|end| offset >= self.below.max(end.saturating_sub(1)))

@@ -1,6 +1,6 @@
 //! The way back to a cluster that has an older copy: who wrote which offsets, and the steps of `on_divergence`. Must not change a cluster.
 
 pub mod history;
-pub(crate) mod pair_words;
+pub mod pair_words;
 pub mod recreate;
-pub(crate) mod turns;
+pub mod turns;

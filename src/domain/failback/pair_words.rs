@@ -4,27 +4,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::turns::{Link, Records, Turn};
-use crate::domain::names::abridged;
-use crate::domain::status::PairStatus;
+use crate::names::abridged;
+use crate::status::PairStatus;
 
 /// The most topics that a sentence names.
 const NAMED: usize = 5;
 
 /// The names in the sentences about one mirror.
 #[derive(Clone, Debug)]
-pub(crate) struct Names {
-    pub(crate) mirror: Arc<str>,
-    pub(crate) pair: Arc<str>,
-    pub(crate) state_topic: Arc<str>,
+pub struct Names {
+    pub mirror: Arc<str>,
+    pub pair: Arc<str>,
+    pub state_topic: Arc<str>,
     /// A bootstrap server of the source.
-    pub(crate) source: String,
+    pub source: String,
     /// A bootstrap server of the destination.
-    pub(crate) destination: String,
+    pub destination: String,
 }
 
 impl Names {
     /// Why the mirrors do not take turns, and the remedy.
-    pub(crate) fn fault(&self, link: Link) -> Option<(String, String)> {
+    pub fn fault(&self, link: Link) -> Option<(String, String)> {
         let (mirror, pair, topic) = (&self.mirror, &self.pair, &self.state_topic);
         Some(match link {
             Link::Mutual => return None,
@@ -59,7 +59,7 @@ impl Names {
     }
 
     /// Why the mirror does not copy `topics`, which is a name or a placeholder.
-    pub(crate) fn reason(&self, turn: Turn, topics: &str) -> String {
+    pub fn reason(&self, turn: Turn, topics: &str) -> String {
         let (mirror, pair) = (&self.mirror, &self.pair);
         let start = |mirror: &str| format!("truemirror start --mirror {mirror} --topics {topics}");
         match turn {
@@ -86,7 +86,7 @@ impl Names {
     }
 
     /// Why `truemirror start` must not start a topic.
-    pub(crate) fn refusal(&self) -> String {
+    pub fn refusal(&self) -> String {
         let pair = &self.pair;
         format!(
             "mirror {pair} copies this topic in the other direction, or is beginning or ending its turn; to turn the direction, run \
@@ -95,13 +95,13 @@ impl Names {
         )
     }
 
-    pub(crate) fn sentence(&self, link: Link) -> Option<String> {
+    pub fn sentence(&self, link: Link) -> Option<String> {
         let (fault, remedy) = self.fault(link)?;
         Some(format!("{fault}; {remedy}"))
     }
 
     /// The status, from the records of all topics of both mirrors and the topics that wait for an operator.
-    pub(crate) fn status(
+    pub fn status(
         &self,
         link: Link,
         topics: impl Iterator<Item = (Arc<str>, Records)>,
@@ -185,7 +185,7 @@ impl Names {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::state_topic::values::TopicValue;
+    use crate::state_topic::values::TopicValue;
 
     #[test]
     fn the_status_names_the_active_cluster_and_the_topics_that_wait() {

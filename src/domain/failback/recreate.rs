@@ -18,10 +18,10 @@
 //! A truncation uses the same mark. The topic keeps its id. When the records are removed, the coordinator removes the mark, and all
 //! owners compare both logs again.
 
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::{Divergence, PartitionValue};
-use crate::domain::status::with_command;
-use crate::domain::types::TopicId;
+use crate::state_topic::state::{DesiredState, PartitionState};
+use crate::state_topic::values::{Divergence, PartitionValue};
+use crate::status::with_command;
+use crate::types::TopicId;
 
 /// Reaction to a destination topic that is ahead of its source or differs from it (`mirror.policy.on_divergence`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub enum OnDivergence {
     Fail,
     /// truemirror deletes the topic and copies it from the beginning.
     Recreate,
-    /// truemirror removes the records behind the last common offset, and goes on from there. See [`takeover`](crate::domain::takeover).
+    /// truemirror removes the records behind the last common offset, and goes on from there. See [`takeover`](crate::takeover).
     Truncate,
 }
 
@@ -223,10 +223,6 @@ pub fn begins_anew(
             || stays && !found.differs_in(about)
     })
 }
-
-/// The former name of `Inputs`.
-#[deprecated(since = "0.2.0", note = "renamed")]
-pub type Scene<'a> = Inputs<'a>;
 
 #[cfg(test)]
 mod tests {

@@ -7,13 +7,13 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::{Addition, Claim, MirrorValue, TopicValue};
-use crate::domain::types::TopicId;
+use crate::state_topic::state::DesiredState;
+use crate::state_topic::values::{Addition, Claim, MirrorValue, TopicValue};
+use crate::types::TopicId;
 
 /// The other half of a pair, as the source's state topic shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Link {
+pub enum Link {
     /// The source's state topic is not read.
     Unreadable,
     /// The source has no state topic, or no record of the pair.
@@ -28,7 +28,7 @@ pub(crate) enum Link {
 
 impl Link {
     /// The link of `mirror` to a pair with this record. `destination` is the cluster id of the mirror's destination.
-    pub(crate) fn of(mirror: &str, destination: Option<&str>, pair: Option<&MirrorValue>) -> Self {
+    pub fn of(mirror: &str, destination: Option<&str>, pair: Option<&MirrorValue>) -> Self {
         let Some(pair) = pair else {
             return Self::NeverRan;
         };
@@ -45,15 +45,15 @@ impl Link {
 
 /// The ids of a topic in the listings of both clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Listed {
-    pub(crate) source: TopicId,
+pub struct Listed {
+    pub source: TopicId,
     /// `None` if the destination does not have the topic.
-    pub(crate) destination: Option<TopicId>,
+    pub destination: Option<TopicId>,
 }
 
 /// Whose turn it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub enum Turn {
     /// This mirror has the topic.
     Ours,
     /// This mirror is to claim and start the topic.
@@ -72,31 +72,31 @@ pub(crate) enum Turn {
 
 /// The records of one topic in both state topics.
 #[derive(Clone, Debug)]
-pub(crate) struct Records {
-    pub(crate) link: Link,
-    pub(crate) ours: Option<TopicValue>,
-    pub(crate) theirs: Option<TopicValue>,
+pub struct Records {
+    pub link: Link,
+    pub ours: Option<TopicValue>,
+    pub theirs: Option<TopicValue>,
     /// The last rounds of partition 0, ours and theirs; 0 without a round.
-    pub(crate) rounds: (i32, i32),
+    pub rounds: (i32, i32),
     /// A deleted mirror of our name has stopped the topic, so our turns are lost.
-    pub(crate) was_deleted: bool,
+    pub was_deleted: bool,
 }
 
 impl Records {
     /// Our record, unless it only holds a first claim.
-    pub(crate) fn ours(&self) -> Option<&TopicValue> {
+    pub fn ours(&self) -> Option<&TopicValue> {
         let ours = self.ours.as_ref();
         ours.filter(|ours| ours.claim != Some(Claim::First))
     }
 
     /// True if the pair has the topic or claims it. Nothing may start the topic here then.
-    pub(crate) fn is_theirs(&self) -> bool {
+    pub fn is_theirs(&self) -> bool {
         let theirs = self.theirs.as_ref();
         theirs.is_some_and(|theirs| theirs.is_unfinished() || theirs.claim.is_some())
     }
 
     /// True if the view of the pair is older than our turn.
-    pub(crate) fn is_stale(&self) -> bool {
+    pub fn is_stale(&self) -> bool {
         let both = self.ours().zip(self.theirs.as_ref());
         both.is_some_and(|(ours, theirs)| {
             theirs.is_unfinished() && (1..ours.turn).contains(&theirs.turn)
@@ -104,7 +104,7 @@ impl Records {
     }
 
     /// The number of the next turn. A pair that does not name this mirror counts no turns, so the mirror does not either.
-    pub(crate) fn next_turn(&self) -> i32 {
+    pub fn next_turn(&self) -> i32 {
         let turns = self.ours.iter().chain(&self.theirs).map(|one| one.turn);
         match self.link {
             Link::Mutual | Link::NeverRan => turns.max().unwrap_or(0).saturating_add(1),
@@ -112,7 +112,7 @@ impl Records {
         }
     }
 
-    pub(crate) fn turn(&self, listed: Listed) -> Turn {
+    pub fn turn(&self, listed: Listed) -> Turn {
         let (ours, theirs) = (self.ours(), self.theirs.as_ref());
         let is_new = theirs.is_none() && listed.destination.is_none();
         // A stop records a new topic of the source without a claim.
@@ -182,7 +182,7 @@ impl Records {
     }
 
     /// True if clients use the topic at our source, false at our destination; `None` if the records do not say.
-    pub(crate) fn is_active_at_source(&self) -> Option<bool> {
+    pub fn is_active_at_source(&self) -> Option<bool> {
         let reads = |one: &TopicValue| one.desired != DesiredState::Stopped;
         if let Some(ours) = self.ours().filter(|ours| ours.is_unfinished()) {
             return Some(reads(ours));
@@ -207,10 +207,7 @@ fn is_another(id: TopicId, known: impl Iterator<Item = TopicId>) -> bool {
 
 /// True if this mirror of a mutual pair copies the ACLs, quotas and configs of groups. They belong to a whole cluster, so only the mirror
 /// with more topics does. Each side is a number of topics and a name.
-pub(crate) fn copies_cluster_settings(
-    ours: (usize, &Arc<str>),
-    theirs: (usize, &Arc<str>),
-) -> bool {
+pub fn copies_cluster_settings(ours: (usize, &Arc<str>), theirs: (usize, &Arc<str>)) -> bool {
     ours.0.cmp(&theirs.0).then(theirs.1.cmp(ours.1)).is_gt()
 }
 

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::failover::source_liveness::{RECORDS, SILENT};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::Addition;
+use crate::failover::source_liveness::{RECORDS, SILENT};
+use crate::state_topic::state::PartitionState;
+use crate::state_topic::values::Addition;
 
 /// A source whose listings fail is gone after this time without any response.
-pub(crate) const UNHEARD: Duration = Duration::from_secs(1);
+pub const UNHEARD: Duration = Duration::from_secs(1);
 
 /// The result of listing the source for a stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Listing {
+pub enum Listing {
     /// The number of partitions of each topic that the mirror has or would begin with.
     Topics(BTreeMap<Arc<str>, i32>),
     /// The listing is late or has failed. The source may be alive.
@@ -25,11 +25,7 @@ pub(crate) enum Listing {
 
 impl Listing {
     /// The additions that the stop of a recorded topic must copy first. `state` gives the recorded state of a partition.
-    pub(crate) fn addition(
-        &self,
-        topic: &str,
-        state: impl Fn(i32) -> PartitionState,
-    ) -> Option<Addition> {
+    pub fn addition(&self, topic: &str, state: impl Fn(i32) -> PartitionState) -> Option<Addition> {
         let waits = match self {
             Self::Topics(topics) => {
                 let partitions = topics.get(topic).copied().unwrap_or(0);
@@ -43,7 +39,7 @@ impl Listing {
 }
 
 /// True for a partition whose copy has not begun.
-pub(crate) fn is_new(state: PartitionState) -> bool {
+pub fn is_new(state: PartitionState) -> bool {
     matches!(
         state,
         PartitionState::Unknown | PartitionState::LogTruncation
@@ -52,18 +48,18 @@ pub(crate) fn is_new(state: PartitionState) -> bool {
 
 /// The wait of a stop for new partitions.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wait {
+pub struct Wait {
     /// Time since this process saw the stop.
-    pub(crate) lasted: Duration,
+    pub lasted: Duration,
     /// Time since the last response of the source; `None` before the first.
-    pub(crate) unheard: Option<Duration>,
+    pub unheard: Option<Duration>,
     /// Listings of the source that have failed in a row since the stop.
-    pub(crate) failed_listings: u32,
+    pub failed_listings: u32,
 }
 
 impl Wait {
     /// Why the stop must go on without the new partitions; `None` while it waits. A single failed request proves nothing.
-    pub(crate) fn is_over(self) -> Option<&'static str> {
+    pub fn is_over(self) -> Option<&'static str> {
         let unheard = self.unheard.unwrap_or(Duration::MAX).min(self.lasted);
         if unheard > SILENT || (self.failed_listings > 1 && unheard > UNHEARD) {
             Some("the source does not answer")

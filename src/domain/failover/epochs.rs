@@ -10,8 +10,8 @@
 
 use std::time::Duration;
 
-use crate::domain::state_topic::leader_epochs::Origin;
-use crate::domain::types::{BrokerId, LeaderEpoch};
+use crate::state_topic::leader_epochs::Origin;
+use crate::types::{BrokerId, LeaderEpoch};
 
 /// Elections that a silent source may have had after its last response. Each dying broker causes one.
 const UNSEEN: i32 = 4;
@@ -26,20 +26,20 @@ const STEPS_OF_A_ROUND: usize = 100_000;
 const STEPS_OF_AN_ELECTION: usize = 1_000;
 
 /// No election raises an epoch after this time.
-pub(crate) const RAISING_LIMIT: Duration = Duration::from_secs(15);
+pub const RAISING_LIMIT: Duration = Duration::from_secs(15);
 
 /// A partition of the destination, as the metadata shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Leadership {
-    pub(crate) leader: Option<BrokerId>,
-    pub(crate) epoch: LeaderEpoch,
-    pub(crate) replicas: Vec<BrokerId>,
-    pub(crate) isr: Vec<BrokerId>,
+pub struct Leadership {
+    pub leader: Option<BrokerId>,
+    pub epoch: LeaderEpoch,
+    pub replicas: Vec<BrokerId>,
+    pub isr: Vec<BrokerId>,
 }
 
 /// Why the epoch of a partition cannot rise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Obstacle {
+pub enum Obstacle {
     #[error("the partition has one replica, and an election needs two")]
     OneReplica,
     #[error("the partition has no leader")]
@@ -54,26 +54,26 @@ pub(crate) enum Obstacle {
 
 /// An election of the first replica in `order`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Election {
-    pub(crate) order: Vec<BrokerId>,
+pub struct Election {
+    pub order: Vec<BrokerId>,
     /// The epoch should rise by so much.
-    pub(crate) steps: i32,
+    pub steps: i32,
 }
 
 /// The epoch that the copy needs. `is_current` says that the source has just shown its epoch.
-pub(crate) fn needed(source: LeaderEpoch, is_current: bool) -> LeaderEpoch {
+pub fn needed(source: LeaderEpoch, is_current: bool) -> LeaderEpoch {
     let unseen = if is_current { 0 } else { UNSEEN };
     LeaderEpoch(source.0.max(0).saturating_add(unseen).saturating_add(1))
 }
 
 impl Leadership {
     /// The distance to the `needed` epoch; 0 if the partition has it.
-    pub(crate) fn steps_to(&self, needed: LeaderEpoch) -> i32 {
+    pub fn steps_to(&self, needed: LeaderEpoch) -> i32 {
         needed.0.saturating_sub(self.epoch.0).max(0)
     }
 
     /// Why elections cannot bring the partition to the `needed` epoch.
-    pub(crate) fn obstacle(&self, needed: LeaderEpoch) -> Option<Obstacle> {
+    pub fn obstacle(&self, needed: LeaderEpoch) -> Option<Obstacle> {
         match self.steps_to(needed) {
             0 => None,
             _ if self.replicas.len() < 2 => Some(Obstacle::OneReplica),
@@ -84,13 +84,13 @@ impl Leadership {
     }
 
     /// False if somebody has moved the partition to other brokers. Its order is theirs then.
-    pub(crate) fn has_brokers_of(&self, origin: &Origin) -> bool {
+    pub fn has_brokers_of(&self, origin: &Origin) -> bool {
         self.replicas.len() == origin.replicas.len()
             && origin.replicas.iter().all(|id| self.replicas.contains(id))
     }
 
     /// The next election on the way to the `needed` epoch and back to the first leader. Without `needed`, only the way back.
-    pub(crate) fn next(&self, origin: &Origin, needed: Option<LeaderEpoch>) -> Option<Election> {
+    pub fn next(&self, origin: &Origin, needed: Option<LeaderEpoch>) -> Option<Election> {
         let leader = self.leader.filter(|_| self.has_brokers_of(origin))?;
         let needed = needed.filter(|needed| self.obstacle(*needed).is_none());
         let steps = needed.map_or(0, |needed| self.steps_to(needed));
@@ -113,7 +113,7 @@ impl Leadership {
 impl Election {
     /// How often a request names the partition, in a round of so many `elections`. A KRaft controller decides all entries of a request
     /// from the state before it, so each entry raises the epoch. A controller that counts them once needs more rounds.
-    pub(crate) fn entries(&self, elections: usize) -> usize {
+    pub fn entries(&self, elections: usize) -> usize {
         let share = STEPS_OF_A_ROUND.checked_div(elections).unwrap_or(1);
         let steps = usize::try_from(self.steps).unwrap_or(1);
         steps.min(share).clamp(1, STEPS_OF_AN_ELECTION)
@@ -121,7 +121,7 @@ impl Election {
 }
 
 /// The epochs of a source topic for its record. `seen` has an entry for each partition, negative if the source did not show it.
-pub(crate) fn to_record(
+pub fn to_record(
     recorded: &[LeaderEpoch],
     seen: impl Iterator<Item = LeaderEpoch>,
 ) -> Vec<LeaderEpoch> {
@@ -138,7 +138,7 @@ pub(crate) fn to_record(
 }
 
 /// The epoch that a consumer at the end of the copy sends. `before` is the source's last epoch before its `current` one, with its end.
-pub(crate) fn of_consumer(
+pub fn of_consumer(
     current: LeaderEpoch,
     before: Option<(LeaderEpoch, i64)>,
     copy_end: i64,
@@ -148,7 +148,7 @@ pub(crate) fn of_consumer(
 }
 
 /// A rough estimate of the time in which the epochs of partitions rise by these steps.
-pub(crate) fn time(steps: impl Iterator<Item = i32>) -> Duration {
+pub fn time(steps: impl Iterator<Item = i32>) -> Duration {
     let each = steps.filter(|steps| *steps > 0).map(|steps| {
         Duration::from_micros(50).saturating_mul(steps.unsigned_abs().saturating_add(40))
     });

@@ -6,8 +6,8 @@ use std::iter::Sum;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::failover::source_liveness::{REFUSED, SILENT};
-use crate::domain::types::{ProducerId, TopicPartition};
+use crate::failover::source_liveness::{REFUSED, SILENT};
+use crate::types::{ProducerId, TopicPartition};
 
 /// The forecast for one mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,13 +6,13 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::domain::append::is_of_truemirror;
-use crate::domain::state_topic::round::{Author, Fact};
-use crate::domain::state_topic::source_watch::{LateProducer, SourceWatch, WatchedPartition};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::PartitionValue;
-use crate::domain::topics::desired::{TopicIdentity, sight};
-use crate::domain::types::{ProducerId, TopicId};
+use crate::append::is_of_truemirror;
+use crate::state_topic::round::{Author, Fact};
+use crate::state_topic::source_watch::{LateProducer, SourceWatch, WatchedPartition};
+use crate::state_topic::state::PartitionState;
+use crate::state_topic::values::PartitionValue;
+use crate::topics::desired::{TopicIdentity, sight};
+use crate::types::{ProducerId, TopicId};
 
 /// How long a watch lasts.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -24,7 +24,7 @@ const CLOCK_SKEW_MS: i64 = 60_000;
 const NAMED_PRODUCERS: usize = 5;
 
 /// The watch at `now_ms`. This process has run it for `watched`, by a clock that nobody can set.
-pub(crate) fn aged(known: Option<&SourceWatch>, now_ms: i64, watched: Duration) -> SourceWatch {
+pub fn aged(known: Option<&SourceWatch>, now_ms: i64, watched: Duration) -> SourceWatch {
     let mut watch = known.cloned().unwrap_or_default();
     if known.is_none() || watch.began_ms > now_ms.saturating_add(CLOCK_SKEW_MS) {
         watch.began_ms = now_ms.max(0);
@@ -37,7 +37,7 @@ pub(crate) fn aged(known: Option<&SourceWatch>, now_ms: i64, watched: Duration) 
 }
 
 /// The source lists the topic with this id and so many partitions. All records of a new partition or a new topic came after the stop.
-pub(crate) fn listed(watch: &mut SourceWatch, topic_id: TopicId, partitions: usize) {
+pub fn listed(watch: &mut SourceWatch, topic_id: TopicId, partitions: usize) {
     let is_first = watch.partitions.is_empty();
     if sight(watch.topic_id, Some(topic_id), 0) != TopicIdentity::Same {
         watch.partitions.clear();
@@ -49,21 +49,21 @@ pub(crate) fn listed(watch: &mut SourceWatch, topic_id: TopicId, partitions: usi
 }
 
 /// The source topic is deleted, and its records with it. The watch goes on: a producer can create the topic again.
-pub(crate) fn deleted(watch: &mut SourceWatch) {
+pub fn deleted(watch: &mut SourceWatch) {
     for partition in &mut watch.partitions {
         *partition = WatchedPartition::at(partition.end);
     }
 }
 
 /// Rotates sorted `logs` so that they begin at `first`. Rounds with a time limit then reach every log.
-pub(crate) fn go_on_at<T, K: Ord>(logs: &mut [T], first: Option<&K>, name: impl Fn(&T) -> &K) {
+pub fn go_on_at<T, K: Ord>(logs: &mut [T], first: Option<&K>, name: impl Fn(&T) -> &K) {
     let before = logs.partition_point(|log| Some(name(log)) < first);
     logs.rotate_left(before);
 }
 
 /// What a later mirror does with a partition that this mirror has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Successor {
+pub enum Successor {
     /// The state topics show none. A way back can exist all the same.
     Unseen,
     /// A way back has compared both logs and copies. It notices a record of another writer only at its next append.
@@ -76,7 +76,7 @@ pub(crate) enum Successor {
 
 impl Successor {
     /// `newest` is the newest round in both state topics. `state` is the partition in the state topic of the source.
-    pub(crate) fn of(newest: Option<Fact>, state: Option<&PartitionValue>) -> Self {
+    pub fn of(newest: Option<Fact>, state: Option<&PartitionValue>) -> Self {
         let Some(Fact { history, author }) = newest else {
             return Self::Unseen;
         };
@@ -100,20 +100,20 @@ impl Successor {
 
 /// The reads that one partition needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Look {
+pub struct Look {
     /// The partition after the look, without the results of the reads.
     next: WatchedPartition,
     /// The offsets to count.
-    pub(crate) range: Range<i64>,
+    pub range: Range<i64>,
     /// The range lies below the baseline, so its records are no alarm.
-    pub(crate) is_old_tail: bool,
+    pub is_old_tail: bool,
     /// A way back copies, and no record is counted. If the last batch of the range is a copy, the range needs no further read.
-    pub(crate) expects_copies: bool,
+    pub expects_copies: bool,
 }
 
 impl Look {
     /// The look at a log that ends at `end`. `tail_start` is the end of the copy, if the source was silent at the stop.
-    pub(crate) fn new(
+    pub fn new(
         known: WatchedPartition,
         end: i64,
         successor: Successor,
@@ -142,12 +142,12 @@ impl Look {
     }
 
     /// The offsets from the first counted record on. If a copy stands at their start, a way back has removed the counted records.
-    pub(crate) fn counted(&self) -> Option<Range<i64>> {
+    pub fn counted(&self) -> Option<Range<i64>> {
         (self.next.records > 0).then_some(self.next.first_offset..self.next.end)
     }
 
     /// The partition after the reads.
-    pub(crate) fn result(&self, sample: &Sample) -> WatchedPartition {
+    pub fn result(&self, sample: &Sample) -> WatchedPartition {
         if self.expects_copies && sample.late().next().is_none() {
             // The end stays, because this view of the way back can be older than a record of another writer below the last copy.
             return WatchedPartition::at(self.range.start);
@@ -168,34 +168,34 @@ impl Look {
 
 /// A batch of the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Written {
-    pub(crate) producer_id: ProducerId,
-    pub(crate) transactional: bool,
-    pub(crate) first_offset: i64,
+pub struct Written {
+    pub producer_id: ProducerId,
+    pub transactional: bool,
+    pub first_offset: i64,
     /// 0 for a control batch.
-    pub(crate) records: i64,
+    pub records: i64,
 }
 
 /// The results of the reads of a [`Look`]. A long range is read only at both ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sample {
+pub struct Sample {
     /// The producer of the first batch in [`Look::counted`].
-    pub(crate) first_counted: Option<ProducerId>,
-    pub(crate) head: Vec<Written>,
+    pub first_counted: Option<ProducerId>,
+    pub head: Vec<Written>,
     /// The offsets between head and tail.
-    pub(crate) unread: i64,
-    pub(crate) tail: Vec<Written>,
+    pub unread: i64,
+    pub tail: Vec<Written>,
 }
 
 impl Sample {
     /// The batches with records of other writers than truemirror.
-    pub(crate) fn late(&self) -> impl Iterator<Item = &Written> {
+    pub fn late(&self) -> impl Iterator<Item = &Written> {
         let all = self.head.iter().chain(&self.tail);
         all.filter(|batch| batch.records > 0 && !is_of_truemirror(batch.producer_id))
     }
 
     /// The records of other writers. Unread offsets count, unless a copy borders on them.
-    pub(crate) fn records(&self) -> i64 {
+    pub fn records(&self) -> i64 {
         let read = self.late().map(|batch| batch.records);
         let read = read.fold(0, i64::saturating_add);
         let mut borders = self.head.last().into_iter().chain(self.tail.first());
@@ -207,7 +207,7 @@ impl Sample {
 }
 
 /// Adds the producers of a sample to the watch, and returns the ids whose `transactional.id` is missing.
-pub(crate) fn add_producers(watch: &mut SourceWatch, sample: &Sample) -> Vec<ProducerId> {
+pub fn add_producers(watch: &mut SourceWatch, sample: &Sample) -> Vec<ProducerId> {
     let mut unnamed = Vec::new();
     for batch in sample.late().filter(|batch| batch.producer_id.0 >= 0) {
         let is_it = |known: &LateProducer| known.producer_id == batch.producer_id;
@@ -231,7 +231,7 @@ pub(crate) fn add_producers(watch: &mut SourceWatch, sample: &Sample) -> Vec<Pro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::state_topic::round::History;
+    use crate::state_topic::round::History;
 
     const OURS: i64 = 1 << 62;
     const DAY_MS: i64 = 86_400_000;

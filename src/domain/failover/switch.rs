@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::source_liveness::SILENT;
-use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep};
-use crate::domain::types::TopicPartition;
+use crate::state_topic::switch::{SwitchOptions, SwitchStep};
+use crate::types::TopicPartition;
 
 /// The time for the transactions that are open at the check to end, and for the copy to reach them.
 const CATCH_UP: Duration = Duration::from_secs(5);
@@ -25,20 +25,20 @@ const SETTLE: Duration = Duration::from_millis(250);
 
 /// The ends of one partition. All are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ends {
+pub struct Ends {
     /// The last stable offset of the source.
-    pub(crate) stable: i64,
+    pub stable: i64,
     /// The log end of the source's leader. It includes records that are not replicated yet.
-    pub(crate) end: i64,
+    pub end: i64,
     /// The high watermark of the destination.
-    pub(crate) copied: i64,
+    pub copied: i64,
 }
 
-pub(crate) type Logs = BTreeMap<TopicPartition, Ends>;
+pub type Logs = BTreeMap<TopicPartition, Ends>;
 
 /// The result of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Event {
+pub enum Event {
     /// All partitions are MIRRORING and have these ends. The requests were sent at `asked_at`.
     Read { asked_at: Duration, logs: Logs },
     /// The rights are there.
@@ -59,7 +59,7 @@ pub(crate) enum Event {
 
 /// The next task of a switch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Task {
+pub enum Task {
     /// Read states and ends now.
     Read,
     /// Read them after a pause.
@@ -73,7 +73,7 @@ pub(crate) enum Task {
 
 /// A switch before its stop. Times count from the start of the switch.
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub struct Progress {
     step: SwitchStep,
     fence: bool,
     timeout: Duration,
@@ -112,7 +112,7 @@ fn unequal((names, ends): (String, &Ends)) -> String {
 
 impl Progress {
     /// Begins, or goes on from the recorded step.
-    pub(crate) fn new(recorded: SwitchStep, options: &SwitchOptions, now: Duration) -> Self {
+    pub fn new(recorded: SwitchStep, options: &SwitchOptions, now: Duration) -> Self {
         Self {
             step: recorded.min(SwitchStep::Quiet),
             fence: options.fence,
@@ -124,17 +124,17 @@ impl Progress {
         }
     }
 
-    pub(crate) fn step(&self) -> SwitchStep {
+    pub fn step(&self) -> SwitchStep {
         self.step
     }
 
     /// Why the step waits.
-    pub(crate) fn reason(&self) -> Option<&str> {
+    pub fn reason(&self) -> Option<&str> {
         self.reason.as_deref()
     }
 
     /// The task when the time is over.
-    pub(crate) fn timed_out(&self) -> Task {
+    pub fn timed_out(&self) -> Task {
         let reason = self.reason.as_ref().map(|reason| format!(": {reason}"));
         Task::GiveUp(format!(
             "the time limit of {:?} has passed at the step \"{}\"{}",
@@ -144,7 +144,7 @@ impl Progress {
         ))
     }
 
-    pub(crate) fn on(&mut self, event: Event, now: Duration) -> Task {
+    pub fn on(&mut self, event: Event, now: Duration) -> Task {
         if !matches!(event, Event::Silent(_)) {
             self.heard_at = now;
         }

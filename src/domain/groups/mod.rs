@@ -1,12 +1,12 @@
 //! Decides which committed offsets and configs of source groups to copy to the destination. Must not read or change them.
 
-pub(crate) mod own_commits;
+pub mod own_commits;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::domain::topics::desired::{Values, Wanted};
+use crate::topics::desired::{Values, Wanted};
 
 /// The kind of a group, for the sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,11 +73,7 @@ pub fn offset_verdict(
 }
 
 /// The changes of a group's configs `here`, at the destination. Of the keys that the source does not have, only `copied` keys are removed.
-pub(crate) fn config_changes(
-    source: &Values,
-    here: &Values,
-    copied: &BTreeSet<Arc<str>>,
-) -> Vec<Wanted> {
+pub fn config_changes(source: &Values, here: &Values, copied: &BTreeSet<Arc<str>>) -> Vec<Wanted> {
     let set = source
         .iter()
         .filter(|(key, value)| here.get(*key) != Some(value));
@@ -90,7 +86,7 @@ pub(crate) fn config_changes(
 
 /// True if a stop moves a copied group to the `start` of a log. With a lower offset `here`, or with none, its consumers would apply
 /// `auto.offset.reset`. If the last commits `are_copied`, a group without an offset has none at the source either.
-pub(crate) fn goes_to_start(here: Option<i64>, start: i64, are_copied: bool) -> bool {
+pub fn goes_to_start(here: Option<i64>, start: i64, are_copied: bool) -> bool {
     here.map_or(!are_copied, |offset| offset < start)
 }
 

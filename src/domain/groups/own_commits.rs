@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::domain::state_topic::group_records::{ANY_OFFSET, OwnCommits};
+use crate::state_topic::group_records::{ANY_OFFSET, OwnCommits};
 
 /// A group is busy after more changes of its offsets without a rest.
 const EXACT_CHANGES: u32 = 3;
@@ -18,11 +18,11 @@ const EXACT_CHANGES: u32 = 3;
 const REST: Duration = Duration::from_secs(3_600);
 
 /// An offset for each of some partitions of a topic.
-pub(crate) type TopicOffsets = BTreeMap<i32, i64>;
+pub type TopicOffsets = BTreeMap<i32, i64>;
 
 /// The commits of one group in one destination topic, as the process knows them.
 #[derive(Clone, Debug)]
-pub(crate) struct Tracker {
+pub struct Tracker {
     /// The record in the state topic.
     record: Option<OwnCommits>,
     /// Partition and offset of our last commits, and of the commits in flight.
@@ -33,7 +33,7 @@ pub(crate) struct Tracker {
 
 impl Tracker {
     /// Starts from the record, and from the offsets that the destination has `here`.
-    pub(crate) fn new(record: Option<&OwnCommits>, here: &TopicOffsets, now: Duration) -> Self {
+    pub fn new(record: Option<&OwnCommits>, here: &TopicOffsets, now: Duration) -> Self {
         let found = here.iter().map(|(partition, offset)| (*partition, *offset));
         let is_ours = |(partition, offset): &(i32, i64)| {
             record.is_some_and(|record| record.has(*partition, *offset))
@@ -48,18 +48,18 @@ impl Tracker {
     }
 
     /// The record that the state topic must have. With another record the tracker is out of date.
-    pub(crate) fn record(&self) -> Option<&OwnCommits> {
+    pub fn record(&self) -> Option<&OwnCommits> {
         self.record.as_ref()
     }
 
     /// True if truemirror may replace this commit by a lower offset.
-    pub(crate) fn has(&self, partition: i32, offset: i64) -> bool {
+    pub fn has(&self, partition: i32, offset: i64) -> bool {
         self.ours.contains(&(partition, offset))
     }
 
     /// Takes the offsets that the destination has `here`, and the offsets that truemirror is about to commit. Returns the record that
     /// must be written before the commit, if the present record does not do.
-    pub(crate) fn intend(
+    pub fn intend(
         &mut self,
         here: &TopicOffsets,
         commits: &TopicOffsets,

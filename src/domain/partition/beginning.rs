@@ -1,7 +1,7 @@
 //! Where the copy of a partition begins: with a prefix, with a gap, or with the next record. Must not fill or remove offsets.
 
 use super::{Logs, State, TimePoint};
-use crate::domain::state_topic::state::PartitionState;
+use crate::state_topic::state::PartitionState;
 
 /// A prefix is removed in steps of this many offsets, which take 6 MB. Brokers free only whole segments, so smaller steps would not help.
 const TRIM_EVERY: i64 = 10_000_000;
@@ -64,7 +64,7 @@ impl<T: TimePoint> State<T> {
     }
 
     /// Like [`State::beginning`], if the state topic says that a gap is filled as a prefix. No group reads the records in front of it.
-    pub(crate) fn beginning_in_gap(&self, cursor: i64, logs: &Logs) -> Beginning {
+    pub fn beginning_in_gap(&self, cursor: i64, logs: &Logs) -> Beginning {
         let mut state = self.clone();
         if let Self::Aligning { unread, .. } = &mut state {
             *unread = true;
@@ -103,7 +103,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::domain::partition::{Stop, Trim};
+    use crate::partition::{Stop, Trim};
 
     fn aligning(unread: bool, end_offset: Option<i64>) -> State<Duration> {
         let prefix = end_offset.map(|end_offset| Prefix {

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use super::scans::Scans;
 use super::stop::TimePoint;
-use crate::domain::append::Span;
-use crate::domain::fill::{FillStage, progress};
-use crate::domain::types::BrokerId;
+use crate::append::Span;
+use crate::fill::{FillStage, progress};
+use crate::types::BrokerId;
 
 /// The pause between two requests for the configs. It is shorter than a tick.
 const OBSERVE_PAUSE: Duration = Duration::from_millis(250);
@@ -35,36 +35,36 @@ const REFUSALS: u32 = 3;
 const REPLICA_LIMIT: Duration = Duration::from_secs(30);
 
 /// Under `segment.ms=1` a broker rolls a segment for a batch that is this much later than its first batch.
-pub(crate) const ROLL_MS: i64 = 2;
+pub const ROLL_MS: i64 = 2;
 
 /// Why the holes behind the horizon get control records.
-pub(crate) const BEHIND_HORIZON: &str = "a bulk fill ends at the first record that has the latest timestamp of the log, lies in the \
+pub const BEHIND_HORIZON: &str = "a bulk fill ends at the first record that has the latest timestamp of the log, lies in the \
     future, or is younger than min.compaction.lag.ms";
 
 /// The result of [`BulkTask::Check`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Checked {
+pub enum Checked {
     Horizon(i64),
     Obstacle(String),
 }
 
 /// The batches that may go into a segment with fillers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Bounds {
-    pub(crate) horizon: i64,
+pub struct Bounds {
+    pub horizon: i64,
     /// The last offset of the source stays for the closing append.
-    pub(crate) source_end: i64,
+    pub source_end: i64,
 }
 
 impl Bounds {
-    pub(crate) fn admit(self, end_offset: i64, max_timestamp: i64) -> bool {
+    pub fn admit(self, end_offset: i64, max_timestamp: i64) -> bool {
         max_timestamp <= self.horizon && end_offset < self.source_end
     }
 }
 
 /// The entries of the queue that may be appended now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Gate {
+pub enum Gate {
     /// All entries, with control records for holes.
     Open,
     Shut,
@@ -78,7 +78,7 @@ pub(crate) enum Gate {
 
 /// The work of a partition, as far as it matters to a bulk fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Work {
+pub enum Work {
     Other,
     /// It copies records, and the state topic has LOG_TRUNCATION.
     Copies,
@@ -87,43 +87,43 @@ pub(crate) enum Work {
 
 /// The facts that decide the next task. `T` is a point in time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BulkInputs<'a, T> {
-    pub(crate) now: T,
+pub struct BulkInputs<'a, T> {
+    pub now: T,
     /// The wall clock.
-    pub(crate) now_ms: i64,
-    pub(crate) work: Work,
-    pub(crate) stage: FillStage,
+    pub now_ms: i64,
+    pub work: Work,
+    pub stage: FillStage,
     /// This process has the lease, and no write of the partition's state is waiting or in flight.
-    pub(crate) may_write: bool,
+    pub may_write: bool,
     /// The method is `"append"`.
-    pub(crate) is_allowed: bool,
+    pub is_allowed: bool,
     /// The holes ahead are worth a bulk fill.
-    pub(crate) is_worthwhile: bool,
+    pub is_worthwhile: bool,
     /// The destination topic is still the mirrored topic.
-    pub(crate) is_same_topic: bool,
+    pub is_same_topic: bool,
     /// The start of the destination's log, or a lower offset.
-    pub(crate) start: i64,
+    pub start: i64,
     /// The end of the acknowledged offsets, if the append machine knows where the log ends.
-    pub(crate) copied: Option<i64>,
+    pub copied: Option<i64>,
     /// No response of the destination is awaited.
-    pub(crate) is_drained: bool,
-    pub(crate) is_replicated: bool,
+    pub is_drained: bool,
+    pub is_replicated: bool,
     /// The end of the log, once a stop has written its control record or the destination has refused it.
-    pub(crate) stopped_end: Option<i64>,
+    pub stopped_end: Option<i64>,
     /// The source's last stable offset.
-    pub(crate) source_end: Option<i64>,
-    pub(crate) has_entries: bool,
+    pub source_end: Option<i64>,
+    pub has_entries: bool,
     /// The first batch of the queue, also behind a hole.
-    pub(crate) next_batch: Option<Span>,
+    pub next_batch: Option<Span>,
     /// The source has no batch to copy behind the queue.
-    pub(crate) is_exhausted: bool,
-    pub(crate) replicas: &'a [BrokerId],
-    pub(crate) isr: &'a [BrokerId],
+    pub is_exhausted: bool,
+    pub replicas: &'a [BrokerId],
+    pub isr: &'a [BrokerId],
 }
 
 /// The next task of a bulk fill.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum BulkTask {
+pub enum BulkTask {
     /// A response or the next tick is awaited.
     Wait,
     /// Find the horizon, or an obstacle.
@@ -159,7 +159,7 @@ enum Request<T> {
 
 /// The bulk fill of one partition. `T` is a point in time.
 #[derive(Debug)]
-pub(crate) struct Bulk<T> {
+pub struct Bulk<T> {
     /// The partition copies under LOG_TRUNCATION.
     is_wanted: bool,
     /// Why control records fill the holes.
@@ -194,7 +194,7 @@ struct Run<T> {
 }
 
 impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self {
             is_wanted: false,
             obstacle: None,
@@ -203,33 +203,33 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     }
 
     /// Forgets the fill. The obstacle stays, because it explains the control records.
-    pub(crate) fn end(&mut self) {
+    pub fn end(&mut self) {
         (self.is_wanted, self.run) = (false, None);
     }
 
     /// Says before the first record whether the partition may need a bulk fill.
-    pub(crate) fn set_wanted(&mut self, is_wanted: bool) {
+    pub fn set_wanted(&mut self, is_wanted: bool) {
         self.is_wanted = is_wanted;
     }
 
-    pub(crate) fn is_wanted(&self) -> bool {
+    pub fn is_wanted(&self) -> bool {
         self.is_wanted
     }
 
-    pub(crate) fn is_running(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.run.is_some()
     }
 
-    pub(crate) fn obstacle(&self) -> Option<&str> {
+    pub fn obstacle(&self) -> Option<&str> {
         self.obstacle.as_deref()
     }
 
-    pub(crate) fn gate(&self) -> Gate {
+    pub fn gate(&self) -> Gate {
         self.run.as_ref().map_or(Gate::Open, |run| run.gate)
     }
 
     /// True if a stop may write its next control record now.
-    pub(crate) fn may_fence(&self) -> bool {
+    pub fn may_fence(&self) -> bool {
         self.run.as_ref().is_some_and(|run| {
             run.work == Work::Stops
                 && run.is_confirmed
@@ -238,24 +238,24 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     }
 
     /// True if a stop leaves the segments with fillers without a control record at their end.
-    pub(crate) fn may_end_empty(&self) -> bool {
+    pub fn may_end_empty(&self) -> bool {
         self.run.as_ref().is_some_and(|run| {
             (run.work, run.stage) == (Work::Stops, FillStage::Filling) && run.has_compaction_lag
         })
     }
 
     /// A broker whose replica is not in sync.
-    pub(crate) fn absent_broker(&self) -> Option<BrokerId> {
+    pub fn absent_broker(&self) -> Option<BrokerId> {
         self.run.as_ref()?.absent.map(|(broker, _)| broker)
     }
 
-    pub(crate) fn is_stuck(&self) -> bool {
+    pub fn is_stuck(&self) -> bool {
         let scans = self.run.as_ref().and_then(|run| run.scans.as_ref());
         scans.is_some_and(Scans::is_stuck)
     }
 
     /// Sets the [gate](Self::gate), and returns the next task.
-    pub(crate) fn next(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
+    pub fn next(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
         let has_fillers = inputs.stage.needs_cleaner();
         if inputs.work == Work::Other || inputs.work == Work::Stops && !has_fillers {
             self.run = None;
@@ -286,7 +286,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     }
 
     /// Takes the response to [`BulkTask::Check`]. True if it is an obstacle.
-    pub(crate) fn checked(&mut self, found: Result<Checked, String>, now: T) -> bool {
+    pub fn checked(&mut self, found: Result<Checked, String>, now: T) -> bool {
         let Some(run) = self.run.as_mut() else {
             return false;
         };
@@ -313,12 +313,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     }
 
     /// Takes the response to [`BulkTask::Observe`]: `min.compaction.lag.ms`, if the brokers show the configs of the stage.
-    pub(crate) fn observed(
-        &mut self,
-        stage: FillStage,
-        lag_ms: Result<Option<i64>, String>,
-        now: T,
-    ) {
+    pub fn observed(&mut self, stage: FillStage, lag_ms: Result<Option<i64>, String>, now: T) {
         if let Some(run) = self.run.as_mut().filter(|run| run.stage == stage) {
             run.has_compaction_lag |= matches!(lag_ms, Ok(Some(1..)));
             run.responded(lag_ms.map(|lag| lag.is_some()), now + OBSERVE_PAUSE);
@@ -326,7 +321,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     }
 
     /// Takes the response to a scan. True if the replica is stuck from now on.
-    pub(crate) fn scanned(
+    pub fn scanned(
         &mut self,
         broker: BrokerId,
         clean_below: Result<i64, String>,
@@ -338,7 +333,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     }
 
     /// The destination has refused a batch. The topic may be compacted again, so its config is observed anew. True for the last try.
-    pub(crate) fn refused(&mut self, message: &str) -> bool {
+    pub fn refused(&mut self, message: &str) -> bool {
         let Some(run) = self.run.as_mut() else {
             return false;
         };
@@ -358,7 +353,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     }
 
     /// The progress of the fill, or its wait.
-    pub(crate) fn reason(&self, now: T) -> Option<String> {
+    pub fn reason(&self, now: T) -> Option<String> {
         let run = self.run.as_ref().filter(|_| self.is_wanted)?;
         let wait = match (run.stage, run.goal, run.work) {
             (FillStage::Cleaning, _, _) if run.scans.is_some() => {
@@ -639,7 +634,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
 mod tests {
     use super::BulkTask::{Check, FenceAgain, Mirror, Observe, Scan, Wait, Write};
     use super::*;
-    use crate::domain::fill::FillStage::{Cleaning, Closing, Filling};
+    use crate::fill::FillStage::{Cleaning, Closing, Filling};
 
     type Inputs = BulkInputs<'static, Duration>;
 

@@ -10,15 +10,15 @@ use super::retry::RetryPolicy;
 use super::stop::StopInputs;
 use super::undecided::Undecided;
 use super::waits::{HeldBack, Incomparable, Trim};
-use crate::domain::append::AppendMachine;
-use crate::domain::failback::recreate::OnDivergence;
-use crate::domain::shard::PartitionWrite;
-use crate::domain::topics::desired::TopicEntry;
-use crate::domain::types::{TopicId, TopicPartition};
+use crate::append::AppendMachine;
+use crate::failback::recreate::OnDivergence;
+use crate::shard::PartitionWrite;
+use crate::topics::desired::TopicEntry;
+use crate::types::{TopicId, TopicPartition};
 
 /// A cause for a change of a partition's state. `T` is a point in time.
 #[derive(Clone, Debug)]
-pub(crate) enum Event<T> {
+pub enum Event<T> {
     /// The partition belongs to this process. Its topic may have failed, recovered or been replaced.
     Assigned { is_replaced: bool },
     /// The group gives the partition to another process.
@@ -85,27 +85,27 @@ pub(crate) enum Event<T> {
 
 /// The time of an event, and the facts that hold at this time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Now<'a, T> {
-    pub(crate) time: T,
-    pub(crate) mirror: &'a str,
-    pub(crate) name: &'a TopicPartition,
-    pub(crate) retry: &'a RetryPolicy,
-    pub(crate) on_divergence: OnDivergence,
-    pub(crate) recorded: &'a Recorded,
-    pub(crate) machine: &'a AppendMachine,
-    pub(crate) topic: Option<&'a TopicEntry>,
-    pub(crate) destination_topic_id: TopicId,
+pub struct Now<'a, T> {
+    pub time: T,
+    pub mirror: &'a str,
+    pub name: &'a TopicPartition,
+    pub retry: &'a RetryPolicy,
+    pub on_divergence: OnDivergence,
+    pub recorded: &'a Recorded,
+    pub machine: &'a AppendMachine,
+    pub topic: Option<&'a TopicEntry>,
+    pub destination_topic_id: TopicId,
     /// The recorded failure is about an earlier destination topic.
-    pub(crate) is_failure_outdated: bool,
+    pub is_failure_outdated: bool,
     /// False while the mirror begins or ends.
-    pub(crate) may_start: bool,
+    pub may_start: bool,
     /// The log may have fillers that consumers can see, or may soon get them.
-    pub(crate) fills_in_bulk: bool,
+    pub fills_in_bulk: bool,
 }
 
 /// The work that follows an event, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Effect<T> {
+pub enum Effect<T> {
     /// Queue a write to the state topic.
     Write(PartitionWrite),
     /// Replace the append machine, and drop the queue and all responses.
@@ -152,7 +152,7 @@ pub(crate) enum Effect<T> {
 
 /// A change that operators should see.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Report<T> {
+pub enum Report<T> {
     Mirroring { offset: i64 },
     Resting,
     NextProducerId { generation: i32 },
@@ -162,20 +162,20 @@ pub(crate) enum Report<T> {
 
 /// A new failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct FailureReport<T> {
-    pub(crate) kind: &'static str,
-    pub(crate) failure: Failure<T>,
+pub struct FailureReport<T> {
+    pub kind: &'static str,
+    pub failure: Failure<T>,
     /// Failures in a row before this failure.
-    pub(crate) attempt: u32,
+    pub attempt: u32,
     /// The log has this reason already, or an earlier attempt.
-    pub(crate) is_repeated: bool,
+    pub is_repeated: bool,
     /// The mirror's coordinator applies `on_divergence`, and reports it.
-    pub(crate) is_repaired: bool,
+    pub is_repaired: bool,
 }
 
 /// Why a stop does not copy the last records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Shortfall {
+pub enum Shortfall {
     SourceGone,
     NeverMirroring,
     /// The source did not send the offsets behind its last stable offset.

@@ -1,7 +1,7 @@
 //! Why a partition is FAILED, and what ends the failure. Must not end it.
 
 use super::TimePoint;
-use crate::domain::partition::retry::RetryPolicy;
+use crate::partition::retry::RetryPolicy;
 
 /// The cause of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

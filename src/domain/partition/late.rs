@@ -11,14 +11,14 @@ use std::time::Duration;
 use super::stop::TimePoint;
 
 /// After the end of its lease, a process continues its own appends for this time. A group coordinator moves to another broker within it.
-pub(crate) const LEASE_GRACE: Duration = Duration::from_secs(60);
+pub const LEASE_GRACE: Duration = Duration::from_secs(60);
 
 /// No request arrives later than this after the event that left it behind. It includes [`LEASE_GRACE`].
 const LATEST_ARRIVAL: Duration = Duration::from_secs(120);
 
 /// The requests for a partition that may still be under way. `T` is a point in time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LateRequests<T> {
+pub struct LateRequests<T> {
     /// When this process took the partition over. `None` for the first owner of a round.
     taken_over_at: Option<T>,
     /// The first high watermark that the source has named since.
@@ -35,19 +35,19 @@ pub(crate) struct LateRequests<T> {
 
 /// The facts at the end of a stop.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LogAtStop<T> {
-    pub(crate) now: T,
+pub struct LogAtStop<T> {
+    pub now: T,
     /// The end of the destination's log.
-    pub(crate) end: i64,
+    pub end: i64,
     /// The broker checks the sequence of our producer's next batch, and does not forget the producer soon.
-    pub(crate) is_producer_known: bool,
+    pub is_producer_known: bool,
     /// When a process last vanished from the group. It may be frozen or cut off.
-    pub(crate) member_lost_at: Option<T>,
+    pub member_lost_at: Option<T>,
 }
 
 impl<T: TimePoint> LateRequests<T> {
     /// For the owner that has begun the round.
-    pub(crate) fn of_first_owner() -> Self {
+    pub fn of_first_owner() -> Self {
         Self {
             taken_over_at: None,
             source_end: None,
@@ -59,39 +59,39 @@ impl<T: TimePoint> LateRequests<T> {
     }
 
     /// For a process that gets the partition `now`.
-    pub(crate) fn of_next_owner(now: T) -> Self {
+    pub fn of_next_owner(now: T) -> Self {
         Self {
             taken_over_at: Some(now),
             ..Self::of_first_owner()
         }
     }
 
-    pub(crate) fn source_ends_at(&mut self, high_watermark: i64) {
+    pub fn source_ends_at(&mut self, high_watermark: i64) {
         self.source_end.get_or_insert(high_watermark);
     }
 
     /// A request with the offsets below `end` is sent.
-    pub(crate) fn sent(&mut self, end: i64, now: T) {
+    pub fn sent(&mut self, end: i64, now: T) {
         let highest = self.unacknowledged.map_or(end, |(sent, _)| sent.max(end));
         self.unacknowledged = Some((highest, now));
     }
 
     /// The destination has acknowledged the offsets below `end`.
-    pub(crate) fn acknowledged(&mut self, end: i64) {
+    pub fn acknowledged(&mut self, end: i64) {
         self.has_appended |= self.unacknowledged.is_some();
         self.unacknowledged.take_if(|(sent, _)| *sent <= end);
     }
 
-    pub(crate) fn batch_lost(&mut self, now: T) {
+    pub fn batch_lost(&mut self, now: T) {
         self.batch_lost_at = Some(now);
     }
 
-    pub(crate) fn filler_lost(&mut self, now: T) {
+    pub fn filler_lost(&mut self, now: T) {
         self.filler_lost_at = Some(now);
     }
 
     /// True if a request can still land at the end of this log.
-    pub(crate) fn can_land(&self, log: &LogAtStop<T>) -> bool {
+    pub fn can_land(&self, log: &LogAtStop<T>) -> bool {
         let is_recent = |at: Option<T>| at.is_some_and(|at| log.now < at + LATEST_ARRIVAL);
         let is_new_owner = is_recent(self.taken_over_at);
         let own_batch_fits = self

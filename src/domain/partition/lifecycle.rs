@@ -6,14 +6,14 @@ use super::recorded::{Desired, write_failed, write_state};
 use super::state::{After, Inputs, Next, State};
 use super::stop::{Goal, Stop, StopInputs, Task, TimePoint};
 use super::waits::Trim;
-use crate::domain::failback::recreate::{OnDivergence, divergence};
-use crate::domain::failover::source_liveness;
-use crate::domain::fill::FillStage;
-use crate::domain::shard::PartitionWrite;
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::Divergence;
-use crate::domain::status::with_command;
-use crate::domain::topics::desired::TopicGate;
+use crate::failback::recreate::{OnDivergence, divergence};
+use crate::failover::source_liveness;
+use crate::fill::FillStage;
+use crate::shard::PartitionWrite;
+use crate::state_topic::state::{DesiredState, PartitionState};
+use crate::state_topic::values::Divergence;
+use crate::status::with_command;
+use crate::topics::desired::TopicGate;
 
 /// The reason of a partition whose topic truemirror recreates because another partition of the topic differs.
 const WAITS_FOR_RECREATION: &str = "the destination topic is being deleted and created anew, because another partition of the topic differs \
@@ -28,7 +28,7 @@ type Effects<T> = Vec<Effect<T>>;
 
 /// The state of a partition in the process that owns it. `T` is a point in time.
 #[derive(Debug)]
-pub(crate) struct Lifecycle<T> {
+pub struct Lifecycle<T> {
     state: State<T>,
     /// `None` until the state topic was read.
     desired: Option<Desired>,
@@ -48,7 +48,7 @@ impl<T> Now<'_, T> {
 }
 
 impl<T: TimePoint> Lifecycle<T> {
-    pub(crate) fn new(jitter: f64) -> Self {
+    pub fn new(jitter: f64) -> Self {
         Self {
             state: State::Unknown,
             desired: None,
@@ -58,24 +58,24 @@ impl<T: TimePoint> Lifecycle<T> {
         }
     }
 
-    pub(crate) fn state(&self) -> &State<T> {
+    pub fn state(&self) -> &State<T> {
         &self.state
     }
 
-    pub(crate) fn desired(&self) -> Option<Desired> {
+    pub fn desired(&self) -> Option<Desired> {
         self.desired
     }
 
-    pub(crate) fn attempts(&self) -> u32 {
+    pub fn attempts(&self) -> u32 {
         self.attempts
     }
 
-    pub(crate) fn differs_from(&self) -> Option<i64> {
+    pub fn differs_from(&self) -> Option<i64> {
         self.differs_from
     }
 
     /// Handles an event. An event that does not fit the state changes nothing.
-    pub(crate) fn on(&mut self, event: Event<T>, now: &Now<'_, T>) -> Effects<T> {
+    pub fn on(&mut self, event: Event<T>, now: &Now<'_, T>) -> Effects<T> {
         let recorded = now.recorded.value();
         match (event, &mut self.state) {
             (Event::Assigned { is_replaced }, _) => return self.assigned(is_replaced, now),
@@ -627,7 +627,7 @@ fn write_without_attempts<T>(state: PartitionState) -> Effect<T> {
 
 impl<T> Lifecycle<T> {
     /// Lets a stop that has written its control record write another.
-    pub(crate) fn fence_again(&mut self) {
+    pub fn fence_again(&mut self) {
         if let State::Stopping {
             stop: stop @ Stop::Replicate { .. },
             ..
@@ -638,10 +638,10 @@ impl<T> Lifecycle<T> {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl<T> Lifecycle<T> {
     /// For tests that begin in the middle of a partition's work.
-    pub(crate) fn set_state(&mut self, state: State<T>) {
+    pub fn set_state(&mut self, state: State<T>) {
         self.state = state;
     }
 }
@@ -651,12 +651,12 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::domain::append::{AppendConfig, AppendMachine};
-    use crate::domain::partition::Recorded;
-    use crate::domain::partition::retry::RetryPolicy;
-    use crate::domain::state_topic::values::PartitionValue;
-    use crate::domain::topics::desired::TopicEntry;
-    use crate::domain::types::{ProducerId, TopicId, TopicPartition};
+    use crate::append::{AppendConfig, AppendMachine};
+    use crate::partition::Recorded;
+    use crate::partition::retry::RetryPolicy;
+    use crate::state_topic::values::PartitionValue;
+    use crate::topics::desired::TopicEntry;
+    use crate::types::{ProducerId, TopicId, TopicPartition};
 
     /// Handles an event at second 10 in `state`. Returns the shown state and the effects.
     fn on(

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::domain::records::align::AlignFailure;
+use crate::records::align::AlignFailure;
 
 /// The ends of the source's log, exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl Logs {
     }
 
     /// True if [`Logs::found_start`] would fail. The source's start may have risen since its last answer, so it must be read again first.
-    pub(crate) fn seems_cut(&self, start: i64) -> bool {
+    pub fn seems_cut(&self, start: i64) -> bool {
         let mut logs = *self;
         logs.found_start(start).is_err()
     }

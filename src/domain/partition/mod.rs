@@ -29,24 +29,17 @@ mod undecided;
 mod waits;
 
 pub use beginning::{Beginning, Prefix};
-pub(crate) use bulk::{
-    BEHIND_HORIZON, Bounds, Bulk, BulkInputs, BulkTask, Checked, Gate, ROLL_MS, Work,
-};
-pub(crate) use events::{Effect, Event, FailureReport, Now, Report, Shortfall};
+pub use bulk::{BEHIND_HORIZON, Bounds, Bulk, BulkInputs, BulkTask, Checked, Gate, ROLL_MS, Work};
+pub use events::{Effect, Event, FailureReport, Now, Report, Shortfall};
 pub use failure::{Cause, Failure, Recovery};
-pub(crate) use late::{LEASE_GRACE, LateRequests, LogAtStop};
-pub(crate) use lifecycle::Lifecycle;
+pub use late::{LEASE_GRACE, LateRequests, LogAtStop};
+pub use lifecycle::Lifecycle;
 pub use logs::{Logs, SourceEnds};
-pub(crate) use progress::{Motion, Progress};
+pub use progress::{Motion, Progress};
 pub use reading::Reading;
-pub(crate) use recorded::{Desired, Recorded, write_state};
+pub use recorded::{Desired, Recorded, write_state};
 pub use state::{After, Inputs, Next, State};
 pub use stop::{CatchUp, Goal, Stop, StopInputs, Task, TimePoint, TimePoint as Moment};
-pub(crate) use turn_failures::{TurnFailures, TurnResult};
+pub use turn_failures::{TurnFailures, TurnResult};
 pub use undecided::{Hidden, Transactions, Undecided};
 pub use waits::{HeldBack, Incomparable, Trim};
-
-renamed!(Life<T> = State<T>);
-renamed!(Scene = Inputs);
-renamed!(StopScene<T> = StopInputs<T>);
-renamed!(WayOut<T> = Recovery<T>);

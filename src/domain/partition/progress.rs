@@ -11,7 +11,7 @@ const REPEATED_AFTER: Duration = Duration::from_secs(600);
 
 /// The last time at which a partition advanced, or had nothing to wait for.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Progress<T> {
+pub struct Progress<T> {
     high_watermark: Option<i64>,
     at: T,
     warned_at: Option<T>,
@@ -19,13 +19,13 @@ pub(crate) struct Progress<T> {
 
 /// News for the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Motion<T> {
+pub enum Motion<T> {
     StandsStill { since: T },
     GoesOn,
 }
 
 impl<T: TimePoint> Progress<T> {
-    pub(crate) fn new(now: T) -> Self {
+    pub fn new(now: T) -> Self {
         Self {
             high_watermark: None,
             at: now,
@@ -33,12 +33,12 @@ impl<T: TimePoint> Progress<T> {
         }
     }
 
-    pub(crate) fn stands_still(&self) -> bool {
+    pub fn stands_still(&self) -> bool {
         self.warned_at.is_some()
     }
 
     /// Takes the destination's high watermark, and whether the partition waits for anything.
-    pub(crate) fn update(
+    pub fn update(
         &mut self,
         now: T,
         high_watermark: Option<i64>,

@@ -1,6 +1,6 @@
 //! The next offset to read at the source, and the problem there. Must not read.
 
-use crate::domain::types::LeaderEpoch;
+use crate::types::LeaderEpoch;
 
 /// From this many consecutive responses without a batch on, something is wrong. Fewer can happen when other partitions take all the room of a
 /// response.
@@ -129,11 +129,11 @@ impl Reading {
         self.problem = Problem::Batch { kind, reason };
     }
 
-    pub(crate) fn found_fillers(&mut self) {
+    pub fn found_fillers(&mut self) {
         self.problem = Problem::Fillers;
     }
 
-    pub(crate) fn is_at_fillers(&self) -> bool {
+    pub fn is_at_fillers(&self) -> bool {
         self.problem == Problem::Fillers
     }
 

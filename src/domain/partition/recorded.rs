@@ -1,25 +1,25 @@
 //! A partition in the state topic: its desired state, its recorded state, and the next write. Must not send the write.
 
-use crate::domain::shard::PartitionWrite;
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::{DataLoss, PartitionValue, TopicValue};
-use crate::domain::types::TopicId;
+use crate::shard::PartitionWrite;
+use crate::state_topic::state::{DesiredState, PartitionState};
+use crate::state_topic::values::{DataLoss, PartitionValue, TopicValue};
+use crate::types::TopicId;
 
 /// The state that the state topic wants for a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Desired {
+pub struct Desired {
     /// The state that the operator wants.
-    pub(crate) state: DesiredState,
+    pub state: DesiredState,
     /// The id of the destination topic, while truemirror recreates or truncates this topic.
-    pub(crate) recreating: Option<TopicId>,
+    pub recreating: Option<TopicId>,
     /// An ACL denies writes to the topic.
-    pub(crate) write_denied: bool,
+    pub write_denied: bool,
     /// The stop of the topic waits for new partitions of the source.
-    pub(crate) stop_waits: bool,
+    pub stop_waits: bool,
 }
 
 impl Desired {
-    pub(crate) fn of(topic: &TopicValue, recorded: PartitionState) -> Self {
+    pub fn of(topic: &TopicValue, recorded: PartitionState) -> Self {
         Self {
             state: topic.desired_of(recorded),
             recreating: topic.recreating,
@@ -31,33 +31,33 @@ impl Desired {
 
 /// A partition's state in the state topic, as far as this process knows it, and the next write.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Recorded {
+pub struct Recorded {
     value: PartitionValue,
     queued: Option<PartitionWrite>,
     is_writing: bool,
 }
 
 impl Recorded {
-    pub(crate) fn value(&self) -> &PartitionValue {
+    pub fn value(&self) -> &PartitionValue {
         &self.value
     }
 
-    pub(crate) fn is_writing(&self) -> bool {
+    pub fn is_writing(&self) -> bool {
         self.is_writing
     }
 
     /// True if no write is queued or in flight.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub fn is_settled(&self) -> bool {
         !self.is_writing && self.queued.is_none()
     }
 
     /// True if the state topic has `state`, and no write will change it.
-    pub(crate) fn is_settled_at(&self, state: PartitionState) -> bool {
+    pub fn is_settled_at(&self, state: PartitionState) -> bool {
         self.value.state == state && self.is_settled()
     }
 
     /// True if the partition has never been mirrored in this topic, so that no consumer expects its records there yet.
-    pub(crate) fn is_new(&self) -> bool {
+    pub fn is_new(&self) -> bool {
         let state = match self.value.state {
             PartitionState::Failed => self.value.previous_state,
             state => state,
@@ -69,23 +69,23 @@ impl Recorded {
     }
 
     /// The known losses of the copy, written or not.
-    pub(crate) fn data_loss(&self) -> DataLoss {
+    pub fn data_loss(&self) -> DataLoss {
         let queued = self.queued.as_ref().and_then(|write| write.doubts);
         queued.unwrap_or(self.value.doubts)
     }
 
     /// True if the state topic may lack a known gap.
-    pub(crate) fn may_lack_gap(&self) -> bool {
+    pub fn may_lack_gap(&self) -> bool {
         self.data_loss().gap.is_some() && !self.is_settled()
     }
 
     /// A later write replaces a write that has not been sent.
-    pub(crate) fn queue(&mut self, write: PartitionWrite) {
+    pub fn queue(&mut self, write: PartitionWrite) {
         self.queued = Some(write.in_place_of(self.queued.take().unwrap_or_default()));
     }
 
     /// False for known losses. If they were written again, a loss would return that an operator has just acknowledged.
-    pub(crate) fn queue_data_loss(&mut self, all: DataLoss) -> bool {
+    pub fn queue_data_loss(&mut self, all: DataLoss) -> bool {
         let is_new = all != self.data_loss();
         if is_new {
             self.queued.get_or_insert_default().doubts = Some(all);
@@ -94,7 +94,7 @@ impl Recorded {
     }
 
     /// Takes the queued write for a request.
-    pub(crate) fn begin_write(&mut self) -> Option<PartitionWrite> {
+    pub fn begin_write(&mut self) -> Option<PartitionWrite> {
         let mut write = self.queued.take()?;
         // These losses count as known from now on. New losses are added to them and written next.
         self.value.doubts = write.doubts.unwrap_or(self.value.doubts);
@@ -103,7 +103,7 @@ impl Recorded {
         Some(write)
     }
 
-    pub(crate) fn accepted(&mut self, write: &PartitionWrite, state_epoch: i32) {
+    pub fn accepted(&mut self, write: &PartitionWrite, state_epoch: i32) {
         self.is_writing = false;
         if let Ok(value) = self.value.after(write) {
             self.value = PartitionValue {
@@ -114,7 +114,7 @@ impl Recorded {
     }
 
     /// Only the losses of a refused write are written again, on top of the state that is [read](Self::read) next.
-    pub(crate) fn refused(&mut self, write: &PartitionWrite) {
+    pub fn refused(&mut self, write: &PartitionWrite) {
         let later = self.queued.take().and_then(|later| later.doubts);
         self.queued = later.or(write.doubts).map(|doubts| PartitionWrite {
             doubts: Some(doubts),
@@ -123,12 +123,12 @@ impl Recorded {
     }
 
     /// No coordinator has responded, so the write is queued again.
-    pub(crate) fn postponed(&mut self, write: PartitionWrite) {
+    pub fn postponed(&mut self, write: PartitionWrite) {
         self.is_writing = false;
         self.queued = Some(self.queued.take().unwrap_or_default().in_place_of(write));
     }
 
-    pub(crate) fn read(&mut self, value: PartitionValue) {
+    pub fn read(&mut self, value: PartitionValue) {
         self.is_writing = false;
         self.value = value;
     }
@@ -145,7 +145,7 @@ pub(super) fn write_failed(reason: &str, attempts: Option<u32>) -> PartitionWrit
 }
 
 /// A write that only changes the state.
-pub(crate) fn write_state(state: PartitionState) -> PartitionWrite {
+pub fn write_state(state: PartitionState) -> PartitionWrite {
     PartitionWrite {
         state: Some(state),
         ..PartitionWrite::default()

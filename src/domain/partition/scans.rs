@@ -6,8 +6,8 @@ use std::ops::{Range, Sub};
 use std::time::Duration;
 
 use super::stop::TimePoint;
-use crate::domain::fill::progress;
-use crate::domain::types::BrokerId;
+use crate::fill::progress;
+use crate::types::BrokerId;
 
 /// The pause after a scan without progress.
 const SCAN_PAUSE: Duration = Duration::from_secs(2);

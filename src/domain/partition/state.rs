@@ -6,7 +6,7 @@ use super::beginning::Prefix;
 use super::failure::{Failure, Recovery};
 use super::stop::{Stop, TimePoint};
 use super::waits::{HeldBack, Incomparable, Trim};
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
+use crate::state_topic::state::{DesiredState, PartitionState};
 
 /// A change of the source's leader that takes longer than this is written as EPOCH_FENCING.
 const FENCING_LASTS: Duration = Duration::from_secs(1);
@@ -250,7 +250,7 @@ impl<T: TimePoint> State<T> {
 
     /// Decides the next step from the desired and the recorded state.
     pub fn next(&self, inputs: &Inputs) -> Next {
-        use crate::domain::state_topic::state::PartitionState as S;
+        use crate::state_topic::state::PartitionState as S;
         let works = matches!(self, Self::Aligning { .. } | Self::Copying { .. });
         match (inputs.desired, inputs.recorded) {
             (DesiredState::Stopped, S::Stopped) => Next::Rest,

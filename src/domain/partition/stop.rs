@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::logs::SourceEnds;
 use super::undecided::Undecided;
-use crate::domain::failover::source_liveness;
+use crate::failover::source_liveness;
 
 /// The pause before the source is asked again that did not answer.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -313,7 +313,7 @@ impl<T: TimePoint> Stop<T> {
     }
 
     /// The append machine has finished all its work at `end`. If the fence has this offset, the machine has only checked the log.
-    pub(crate) fn checked(&mut self, end: i64) {
+    pub fn checked(&mut self, end: i64) {
         if *self == (Self::Fence { offset: Some(end) }) {
             *self = Self::Replicate { end };
         }
@@ -362,8 +362,8 @@ impl<T: TimePoint> CatchUp<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::partition::Hidden;
-    use crate::domain::types::ProducerId;
+    use crate::partition::Hidden;
+    use crate::types::ProducerId;
 
     type Change = fn(&mut StopInputs<Duration>);
 

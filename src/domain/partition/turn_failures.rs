@@ -12,7 +12,7 @@ const PAUSE: Duration = Duration::from_secs(60);
 
 /// The result of a turn for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TurnResult {
+pub enum TurnResult {
     /// The log has grown, or has jumped.
     Advanced,
     /// The turn says nothing about the next turn: another process had the broker id, or the owner had other plans.
@@ -25,7 +25,7 @@ pub(crate) enum TurnResult {
 
 /// The failed turns of a partition. `T` is a point in time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TurnFailures<T> {
+pub struct TurnFailures<T> {
     in_a_row: u8,
     paused_until: Option<T>,
 }
@@ -41,12 +41,12 @@ impl<T> Default for TurnFailures<T> {
 
 impl<T: TimePoint> TurnFailures<T> {
     /// The time of the next attempt, while the partition may not lead.
-    pub(crate) fn paused_until(&self, now: T) -> Option<T> {
+    pub fn paused_until(&self, now: T) -> Option<T> {
         self.paused_until.filter(|until| now < *until)
     }
 
     /// True if a pause begins.
-    pub(crate) fn ended(&mut self, result: TurnResult, now: T) -> bool {
+    pub fn ended(&mut self, result: TurnResult, now: T) -> bool {
         self.in_a_row = match result {
             TurnResult::Advanced => 0,
             TurnResult::Void => return false,

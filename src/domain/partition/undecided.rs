@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::domain::types::ProducerId;
+use crate::types::ProducerId;
 
 /// A transaction whose records are not copied. Offsets are the source's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

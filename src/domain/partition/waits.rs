@@ -1,7 +1,7 @@
 //! The waits that only some states of a partition have: for a comparison, a removal or a transaction. Must not ask brokers.
 
 use super::{State, TimePoint};
-use crate::domain::status::OpenTransaction;
+use crate::status::OpenTransaction;
 
 /// Why both logs cannot be compared now. `T` is a point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,8 +96,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::domain::partition::After;
-    use crate::domain::state_topic::state::PartitionState;
+    use crate::partition::After;
+    use crate::state_topic::state::PartitionState;
 
     #[test]
     fn a_pause_and_a_stop_await_the_removal_of_the_state_before() {

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 
-use crate::domain::types::{BatchHeader, ProducerId};
+use crate::types::{BatchHeader, ProducerId};
 
 /// The aborted transactions of one response. Pass all its batches in order.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ impl Aborted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::types::{LeaderEpoch, ProducerEpoch};
+    use crate::types::{LeaderEpoch, ProducerEpoch};
 
     fn header(offsets: std::ops::RangeInclusive<i64>, producer_id: i64, flags: i16) -> BatchHeader {
         let last_offset_delta = i32::try_from(offsets.end() - offsets.start()).unwrap();

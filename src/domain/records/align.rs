@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::domain::state_topic::round::Fact;
-use crate::domain::types::ProducerId;
+use crate::state_topic::round::Fact;
+use crate::types::ProducerId;
 
 /// Number of offsets to compare at the end of a destination log when a partition resumes.
 pub const COMPARED_OFFSETS: i64 = 1_000;
@@ -33,7 +33,7 @@ pub struct Shared {
     pub below: i64,
     /// The newest round copied the destination to the source.
     pub from_destination: bool,
-    /// The newest round between both topics. See [`history`](crate::domain::failback::history).
+    /// The newest round between both topics. See [`history`](crate::failback::history).
     pub fact: Option<Fact>,
     /// The mirror has compared the destination's log up to this offset, and is its only writer from there on.
     pub adopted_below: Option<i64>,
@@ -313,8 +313,6 @@ pub fn first_difference<R>(
         .position(|(ours, theirs)| !same(ours, theirs));
     differing.or_else(|| (source.len() != destination.len()).then_some(shorter))
 }
-
-renamed!(FirstLook = InitialCheck);
 
 #[cfg(test)]
 mod tests {

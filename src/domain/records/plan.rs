@@ -4,8 +4,8 @@
 
 use thiserror::Error;
 
-use crate::domain::records::aborted::Aborted;
-use crate::domain::types::{BatchHeader, LeaderEpoch};
+use crate::records::aborted::Aborted;
+use crate::types::{BatchHeader, LeaderEpoch};
 
 /// One batch of a Fetch response.
 #[derive(Clone, Copy, Debug)]
@@ -109,7 +109,7 @@ fn has_holes(batch: &BatchHeader) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::types::{ProducerEpoch, ProducerId};
+    use crate::types::{ProducerEpoch, ProducerId};
 
     fn batch(base_offset: i64, count: i32) -> BatchHeader {
         BatchHeader {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Draft, Refusal, Shard};
-use crate::domain::access::acls::AclRule;
-use crate::domain::state_topic::values::{CopiedAclValue, StateKey, StateValue};
+use crate::access::acls::AclRule;
+use crate::state_topic::values::{CopiedAclValue, StateKey, StateValue};
 
 impl Shard {
     /// The recorded ACLs of a mirror.

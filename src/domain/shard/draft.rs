@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::{Shard, topic_key};
-use crate::domain::state_topic::values::{
+use crate::state_topic::values::{
     LastMirrorEpochsValue, MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord,
     StateValue, TopicValue,
 };

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::Draft;
-use crate::domain::state_topic::values::{Origin, Raise};
-use crate::domain::types::LeaderEpoch;
+use crate::state_topic::values::{Origin, Raise};
+use crate::types::LeaderEpoch;
 
 /// A change of the leader epochs in the record of a topic.
 #[derive(Clone, Debug)]
-pub(crate) enum EpochChange {
+pub enum EpochChange {
     /// The source has shown these epochs.
     Source(Vec<LeaderEpoch>),
     /// All partitions have their last records.
@@ -21,12 +21,7 @@ pub(crate) enum EpochChange {
 
 impl Draft<'_> {
     /// Changes the leader epochs in the record of a topic. A change does not apply to a stop that a start has ended.
-    pub(crate) fn change_epochs(
-        &mut self,
-        mirror: &Arc<str>,
-        topic: &Arc<str>,
-        change: EpochChange,
-    ) {
+    pub fn change_epochs(&mut self, mirror: &Arc<str>, topic: &Arc<str>, change: EpochChange) {
         self.update_topic(mirror, topic, |new| {
             let epochs = &mut new.leader_epochs;
             match change {
@@ -48,9 +43,9 @@ impl Draft<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::shard::{Shard, TopicChange};
-    use crate::domain::state_topic::values::TopicValue;
-    use crate::domain::types::BrokerId;
+    use crate::shard::{Shard, TopicChange};
+    use crate::state_topic::values::TopicValue;
+    use crate::types::BrokerId;
 
     #[test]
     fn a_start_ends_the_raise_and_keeps_the_replica_order_to_set_back() {

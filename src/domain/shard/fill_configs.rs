@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use super::Draft;
-use crate::domain::topics::cleaning;
-use crate::domain::topics::desired::{Values, Wanted};
-use crate::domain::types::TopicId;
+use crate::topics::cleaning;
+use crate::topics::desired::{Values, Wanted};
+use crate::types::TopicId;
 
 impl Draft<'_> {
     /// Records the `own` values of a topic before a fill changes them, and returns all values to restore. `None` if the configs of this
     /// destination topic are not truemirror's to change.
-    pub(crate) fn record_fill_configs(
+    pub fn record_fill_configs(
         &mut self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
@@ -30,7 +30,7 @@ impl Draft<'_> {
         Some(restored)
     }
 
-    pub(crate) fn forget_fill_configs(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+    pub fn forget_fill_configs(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.update_topic(mirror, topic, |new| {
             cleaning::forget(&mut new.restored_configs);
         });
@@ -40,8 +40,8 @@ impl Draft<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::shard::Shard;
-    use crate::domain::state_topic::values::TopicValue;
+    use crate::shard::Shard;
+    use crate::state_topic::values::TopicValue;
 
     #[test]
     fn only_the_end_of_the_fill_or_a_stop_removes_its_configs_from_the_record() {

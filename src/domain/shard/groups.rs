@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Draft, Shard};
-use crate::domain::state_topic::group_records::{
+use crate::state_topic::group_records::{
     ANY_OFFSET, Ends, GroupKey, GroupRecords, GroupValue, inherited_topics, keep_lower,
 };
-use crate::domain::state_topic::values::{StateKey, StateValue};
+use crate::state_topic::values::{StateKey, StateValue};
 
 fn state_key(mirror: &Arc<str>, key: GroupKey) -> StateKey {
     let mirror = Arc::clone(mirror);
@@ -31,10 +31,7 @@ impl Shard {
     }
 
     /// The records of a mirror about groups, in the order of their keys.
-    pub(crate) fn group_records(
-        &self,
-        of: &Arc<str>,
-    ) -> impl Iterator<Item = (&GroupKey, &GroupValue)> {
+    pub fn group_records(&self, of: &Arc<str>) -> impl Iterator<Item = (&GroupKey, &GroupValue)> {
         self.group_records_from(of, GroupKey::Inherited { topic: "".into() })
     }
 }
@@ -63,7 +60,7 @@ impl Draft<'_> {
     }
 
     /// The new records of a mirror about groups.
-    pub(crate) fn group_records(&self, mirror: &Arc<str>) -> GroupRecords {
+    pub fn group_records(&self, mirror: &Arc<str>) -> GroupRecords {
         self.group_range(mirror, GroupKey::Inherited { topic: "".into() }, |_| true)
     }
 
@@ -82,7 +79,7 @@ impl Draft<'_> {
 
     /// Writes or removes records about groups. `inherited` are the topics with inherited commits that the caller has seen. Returns false
     /// and writes nothing if these topics have changed since, or if the mirror is being deleted.
-    pub(crate) fn write_groups(
+    pub fn write_groups(
         &mut self,
         mirror: &Arc<str>,
         inherited: &BTreeMap<Arc<str>, Ends>,
@@ -99,7 +96,7 @@ impl Draft<'_> {
     }
 
     /// Records that the copy of a topic starts at `ends`, and that all commits at the destination date from before the copy.
-    pub(crate) fn inherit_commits(&mut self, mirror: &Arc<str>, topic: &Arc<str>, ends: &Ends) {
+    pub fn inherit_commits(&mut self, mirror: &Arc<str>, topic: &Arc<str>, ends: &Ends) {
         let mut lowest = self.inherited(mirror).remove(topic).unwrap_or_default();
         keep_lower(&mut lowest, ends);
         let first = GroupKey::Commits {
@@ -131,7 +128,7 @@ impl Draft<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::state_topic::group_records::{OwnCommits, commits_key, own_commits};
+    use crate::state_topic::group_records::{OwnCommits, commits_key, own_commits};
 
     fn change<T>(shard: &mut Shard, act: impl FnOnce(&mut Draft<'_>) -> T) -> T {
         let mut draft = Draft::new(shard);

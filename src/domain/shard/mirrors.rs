@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Draft, Refusal};
-use crate::domain::failback::history::History;
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::{
+use crate::failback::history::History;
+use crate::state_topic::state::DesiredState;
+use crate::state_topic::values::{
     MirrorValue, StateKey, StateValue, StoppedTopicValue, TopicValue,
 };
 

@@ -18,23 +18,23 @@ mod topics;
 mod turns;
 mod write_fence;
 
-use self::topics::topic_key;
-pub use draft::Draft;
-pub(crate) use epochs::EpochChange;
-pub use partitions::{PartitionWrite, last_mirror};
-pub use refusal::Refusal;
-pub(crate) use stops::StopOptions;
-pub(crate) use switches::Selected;
-pub use topics::TopicChange;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::domain::state_topic::values::{
+pub use draft::Draft;
+pub use epochs::EpochChange;
+pub use partitions::{PartitionWrite, last_mirror};
+pub use refusal::Refusal;
+pub use stops::StopOptions;
+pub use switches::Selected;
+pub use topics::TopicChange;
+
+use self::topics::topic_key;
+use crate::state_topic::values::{
     MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord, StateValue,
     StoppedTopicValue, TopicValue,
 };
-use crate::domain::types::TopicPartition;
+use crate::types::TopicPartition;
 
 /// The values of one state partition, as read from its log.
 ///

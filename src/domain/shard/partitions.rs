@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use super::{Draft, Refusal};
-use crate::domain::failback::history::History;
-use crate::domain::fill::FillStage;
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::{
+use crate::failback::history::History;
+use crate::fill::FillStage;
+use crate::state_topic::state::PartitionState;
+use crate::state_topic::values::{
     DataLoss, Divergence, LastMirrorEpochsValue, MirrorPartition, PartitionValue, StateKey,
     StateValue,
 };
-use crate::domain::types::LeaderEpoch;
+use crate::types::LeaderEpoch;
 
 /// A change of one partition. `None` keeps the current value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -193,7 +193,7 @@ pub fn last_mirror(epoch: LeaderEpoch, offset: i64) -> Option<LastMirrorEpochsVa
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::types::TopicId;
+    use crate::types::TopicId;
 
     fn write(state: Option<PartitionState>, fill_stage: Option<FillStage>) -> PartitionWrite {
         PartitionWrite {

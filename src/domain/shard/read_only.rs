@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Draft;
-use crate::domain::state_topic::values::TopicValue;
+use crate::state_topic::values::TopicValue;
 
 impl Draft<'_> {
     /// Records the ACLs of these topics as ours, before their creation. Returns the topics with a record. Leaves out topics that an operator
@@ -42,7 +42,7 @@ impl Draft<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::shard::{Refusal, Shard, TopicChange};
+    use crate::shard::{Refusal, Shard, TopicChange};
 
     #[test]
     fn a_rule_is_ours_until_it_is_forgotten_whatever_else_is_remembered() {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::domain::state_topic::state::PartitionState;
+use crate::state_topic::state::PartitionState;
 
 /// Why a request was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::Draft;
-use crate::domain::state_topic::source_watch::SourceWatch;
+use crate::state_topic::source_watch::SourceWatch;
 
 impl Draft<'_> {
     /// Records a watch that was computed from the topic's record with `state_epoch`. False if a command has changed the record since.
-    pub(crate) fn record_watch(
+    pub fn record_watch(
         &mut self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
@@ -23,7 +23,7 @@ impl Draft<'_> {
     }
 
     /// Ends the watch of a topic if it has an alarm.
-    pub(crate) fn acknowledge_late_writes(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+    pub fn acknowledge_late_writes(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.update_topic(mirror, topic, |new| {
             if new.late_writes().is_some() {
                 new.source_watch = new.source_watch.as_ref().map(SourceWatch::ended);

@@ -3,24 +3,24 @@
 use std::sync::Arc;
 
 use super::{Draft, Refusal, TopicChange};
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::{Addition, Raise, StateKey, TopicValue};
+use crate::state_topic::state::DesiredState;
+use crate::state_topic::values::{Addition, Raise, StateKey, TopicValue};
 
 /// The parts of a stop request that hold for each of its topics.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct StopOptions {
+pub struct StopOptions {
     /// The offset of the state topic at which the sender has checked the request.
-    pub(crate) seen_offset: Option<i64>,
-    pub(crate) dry_run: bool,
+    pub seen_offset: Option<i64>,
+    pub dry_run: bool,
     /// The request is for all topics of the mirror.
-    pub(crate) is_for_all: bool,
+    pub is_for_all: bool,
     /// Raises the leader epochs above those of the source before the topic is writable.
-    pub(crate) raise_epochs: bool,
+    pub raise_epochs: bool,
 }
 
 impl Draft<'_> {
     /// Stops a topic. With [`Addition::Topic`] the topic needs no record yet. A paused topic gets no additions: its copy ends where it is.
-    pub(crate) fn stop_topic(
+    pub fn stop_topic(
         &mut self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
@@ -56,7 +56,7 @@ impl Draft<'_> {
 
     /// Ends the wait of a stop for new partitions. `exists` says that the mirror has created or accepted the destination topic. Otherwise
     /// a new topic loses its record, because there is nothing to stop.
-    pub(crate) fn end_additions(&mut self, mirror: &Arc<str>, topic: &Arc<str>, exists: bool) {
+    pub fn end_additions(&mut self, mirror: &Arc<str>, topic: &Arc<str>, exists: bool) {
         match self.topic(mirror, topic).and_then(|old| old.stop_adds) {
             Some(Addition::Topic) if !exists => self.forget_topic(mirror, topic),
             Some(_) | None => self.update_topic(mirror, topic, |new| new.stop_adds = None),
@@ -64,7 +64,7 @@ impl Draft<'_> {
     }
 
     /// Records an unknown topic as stopped if all topics of the mirror are. True if it did.
-    pub(crate) fn leave_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+    pub fn leave_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let is_stopped = |value: &TopicValue| value.desired == DesiredState::Stopped;
         let mut names = self.shard.topics_of(mirror).map(|(name, _)| name);
         let leaves = self.topic(mirror, topic).is_none()
@@ -81,7 +81,7 @@ impl Draft<'_> {
     }
 
     /// True if the mirror has a stopped topic whose name `fits`, in the log or in this draft.
-    pub(crate) fn has_stopped_topic(&self, mirror: &Arc<str>, fits: impl Fn(&str) -> bool) -> bool {
+    pub fn has_stopped_topic(&self, mirror: &Arc<str>, fits: impl Fn(&str) -> bool) -> bool {
         let logged = self.shard.topics_of(mirror).map(|(name, _)| name);
         let drafted = self.latest.keys().filter_map(|key| match key {
             StateKey::Topic { topic, .. } => Some(topic),
@@ -97,7 +97,7 @@ impl Draft<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::shard::Shard;
+    use crate::shard::Shard;
 
     const NOW: StopOptions = StopOptions {
         seen_offset: None,

@@ -3,33 +3,33 @@
 use std::sync::Arc;
 
 use super::{Draft, StopOptions};
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
-use crate::domain::state_topic::values::TopicValue;
+use crate::state_topic::state::DesiredState;
+use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
+use crate::state_topic::values::TopicValue;
 
 /// The record of a switch has the names of its topics, and must fit into a batch of the state topic.
 const NAME_BYTES: usize = 200_000;
 
 /// The topics that a request for a switch selects.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Selected {
+pub struct Selected {
     /// The switch to follow; 0 if none runs or begins.
-    pub(crate) id: i32,
-    pub(crate) was_running: bool,
+    pub id: i32,
+    pub was_running: bool,
     /// The topics to switch, sorted.
-    pub(crate) topics: Vec<Arc<str>>,
+    pub topics: Vec<Arc<str>>,
     /// The topics that were stopped before.
-    pub(crate) stopped: Vec<Arc<str>>,
+    pub stopped: Vec<Arc<str>>,
 }
 
 impl Draft<'_> {
     /// The running or the last switch of a mirror.
-    pub(crate) fn switch(&self, mirror: &Arc<str>) -> Option<&SwitchValue> {
+    pub fn switch(&self, mirror: &Arc<str>) -> Option<&SwitchValue> {
         self.mirror(mirror)?.switch.as_deref()
     }
 
     /// Begins a switch of the topics that are meant, or finds the switch that has them. A mirror runs one switch at a time.
-    pub(crate) fn begin_switch(
+    pub fn begin_switch(
         &mut self,
         mirror: &Arc<str>,
         options: SwitchOptions,
@@ -81,7 +81,7 @@ impl Draft<'_> {
     }
 
     /// Writes the record of a switch that is still at the step `from`. False if it is not.
-    pub(crate) fn advance_switch(
+    pub fn advance_switch(
         &mut self,
         mirror: &Arc<str>,
         from: SwitchStep,
@@ -99,7 +99,7 @@ impl Draft<'_> {
     ///
     /// The record of the switch comes first: it is the decision. If only a part of the records reaches the log, the next coordinator
     /// repeats the call from [`SwitchStep::Stop`].
-    pub(crate) fn stop_switch(
+    pub fn stop_switch(
         &mut self,
         mirror: &Arc<str>,
         from: SwitchStep,
@@ -133,8 +133,8 @@ impl Draft<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::shard::{Shard, TopicChange};
-    use crate::domain::state_topic::values::StateKey;
+    use crate::shard::{Shard, TopicChange};
+    use crate::state_topic::values::StateKey;
 
     const STOP: StopOptions = StopOptions {
         seen_offset: None,

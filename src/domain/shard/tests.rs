@@ -8,13 +8,13 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::*;
-use crate::domain::access::acls::tests::rule;
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::state::PartitionState::{
+use crate::access::acls::example_rule as rule;
+use crate::state_topic::state::DesiredState;
+use crate::state_topic::state::PartitionState::{
     self, Failed, LogTruncation, Mirroring, Paused, Pausing, Stopped, Stopping, Unknown,
 };
-use crate::domain::state_topic::values::{CoordinatorValue, DataLoss, Divergence};
-use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
+use crate::state_topic::values::{CoordinatorValue, DataLoss, Divergence};
+use crate::types::{LeaderEpoch, TopicId, TopicPartition};
 
 fn key(index: i32) -> MirrorPartition {
     MirrorPartition {

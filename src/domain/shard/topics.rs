@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::{Draft, Refusal};
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::{Raise, StateKey, StateValue, TopicValue};
-use crate::domain::topics::cleaning;
-use crate::domain::topics::desired::Wanted;
-use crate::domain::types::TopicId;
+use crate::state_topic::state::DesiredState;
+use crate::state_topic::values::{Raise, StateKey, StateValue, TopicValue};
+use crate::topics::cleaning;
+use crate::topics::desired::Wanted;
+use crate::types::TopicId;
 
 pub(super) fn topic_key(mirror: &Arc<str>, topic: &Arc<str>) -> StateKey {
     StateKey::Topic {

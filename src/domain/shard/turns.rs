@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::{Draft, Refusal, TopicChange};
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::{Claim, TopicValue};
+use crate::state_topic::state::DesiredState;
+use crate::state_topic::values::{Claim, TopicValue};
 
 impl Draft<'_> {
     /// Records the pair of a recorded mirror.
-    pub(crate) fn name_pair(&mut self, mirror: &Arc<str>, pair: Option<Arc<str>>) {
+    pub fn name_pair(&mut self, mirror: &Arc<str>, pair: Option<Arc<str>>) {
         if let Some(mut value) = self.mirror(mirror).filter(|old| old.pair != pair).cloned() {
             value.pair = pair;
             self.put_mirror(mirror, value);
@@ -16,11 +16,7 @@ impl Draft<'_> {
     }
 
     /// Claims a topic, which stays stopped. Returns its record; `None` if the mirror has the topic already, or is deleted.
-    pub(crate) fn claim_topic(
-        &mut self,
-        mirror: &Arc<str>,
-        topic: &Arc<str>,
-    ) -> Option<TopicValue> {
+    pub fn claim_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         self.mirror(mirror).filter(|mirror| !mirror.deleting)?;
         match self.topic(mirror, topic).map(TopicValue::is_unfinished) {
             Some(true) => return None,
@@ -41,7 +37,7 @@ impl Draft<'_> {
 
     /// Starts a claimed topic with this `turn`. Withdraws the claim without a turn, or if the record is not at `state_epoch` any more.
     /// True if the topic is started.
-    pub(crate) fn settle_claim(
+    pub fn settle_claim(
         &mut self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
@@ -64,7 +60,7 @@ impl Draft<'_> {
     }
 
     /// Starts a topic that the mirror still has, within the same turn. False if the topic needs a claim.
-    pub(crate) fn start_within_turn(
+    pub fn start_within_turn(
         &mut self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
@@ -97,7 +93,7 @@ impl Draft<'_> {
     }
 
     /// Like [`Draft::remember_topic`]. Refuses a hold that comes after the end of a turn: the pair may have the topic by now.
-    pub(crate) fn remember_within_turn(
+    pub fn remember_within_turn(
         &mut self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
@@ -118,9 +114,9 @@ impl Draft<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::failback::turns::{Link, Listed, Records, Turn};
-    use crate::domain::shard::Shard;
-    use crate::domain::types::TopicId;
+    use crate::failback::turns::{Link, Listed, Records, Turn};
+    use crate::shard::Shard;
+    use crate::types::TopicId;
 
     /// One mirror of the model.
     #[derive(Default)]

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Draft;
-use crate::domain::state_topic::values::TopicValue;
-use crate::domain::topics::write_fence::FenceChange;
+use crate::state_topic::values::TopicValue;
+use crate::topics::write_fence::FenceChange;
 
 impl Draft<'_> {
     /// The new records of all topics of a mirror that the log has.
-    pub(crate) fn all_topics(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
+    pub fn all_topics(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
         let names = self.shard.topics_of(mirror).map(|(name, _)| name);
         names
             .filter_map(|name| Some((Arc::clone(name), self.topic(mirror, name)?.clone())))
@@ -17,7 +17,7 @@ impl Draft<'_> {
     }
 
     /// Changes the records of topics, and returns the new records. Leaves out an unknown topic, and a topic whose stop came first.
-    pub(crate) fn change_fences(
+    pub fn change_fences(
         &mut self,
         mirror: &Arc<str>,
         changes: Vec<(Arc<str>, FenceChange)>,

@@ -7,10 +7,10 @@ use std::sync::Arc;
 pub(crate) const ANY_OFFSET: i64 = -1;
 
 /// An end offset for each of some partitions of a topic.
-pub(crate) type Ends = BTreeMap<i32, i64>;
+pub type Ends = BTreeMap<i32, i64>;
 
 /// The records of one mirror.
-pub(crate) type GroupRecords = BTreeMap<GroupKey, GroupValue>;
+pub type GroupRecords = BTreeMap<GroupKey, GroupValue>;
 
 /// The key of a record, without its mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -57,7 +57,7 @@ pub struct OwnCommits {
 
 impl OwnCommits {
     /// The record of a group that has committed `offsets` before a copy began at `ends`.
-    pub(crate) fn inherited(offsets: impl IntoIterator<Item = (i32, i64)>, ends: &Ends) -> Self {
+    pub fn inherited(offsets: impl IntoIterator<Item = (i32, i64)>, ends: &Ends) -> Self {
         let mut own = Self::default();
         for (partition, offset) in offsets {
             own.offsets.insert((partition, offset));
@@ -70,14 +70,14 @@ impl OwnCommits {
     }
 
     /// True if truemirror may replace this commit.
-    pub(crate) fn has(&self, partition: i32, offset: i64) -> bool {
+    pub fn has(&self, partition: i32, offset: i64) -> bool {
         self.offsets.contains(&(partition, offset))
             || self.offsets.contains(&(partition, ANY_OFFSET))
     }
 }
 
 /// Adds `more` to `ends`. Of two ends of a partition the lower end stays.
-pub(crate) fn keep_lower(ends: &mut Ends, more: &Ends) {
+pub fn keep_lower(ends: &mut Ends, more: &Ends) {
     for (partition, end) in more {
         let known = ends.entry(*partition).or_insert(*end);
         *known = (*known).min(*end);
@@ -85,7 +85,7 @@ pub(crate) fn keep_lower(ends: &mut Ends, more: &Ends) {
 }
 
 /// The topics with inherited commits, each with the ends of its logs.
-pub(crate) fn inherited_topics(records: &GroupRecords) -> BTreeMap<Arc<str>, Ends> {
+pub fn inherited_topics(records: &GroupRecords) -> BTreeMap<Arc<str>, Ends> {
     let first = records.iter().map_while(|record| match record {
         (GroupKey::Inherited { topic }, GroupValue::Inherited(ends)) => {
             Some((Arc::clone(topic), ends.clone()))
@@ -96,7 +96,7 @@ pub(crate) fn inherited_topics(records: &GroupRecords) -> BTreeMap<Arc<str>, End
 }
 
 /// The key of a group's commits in a topic.
-pub(crate) fn commits_key(topic: &Arc<str>, group: &Arc<str>) -> GroupKey {
+pub fn commits_key(topic: &Arc<str>, group: &Arc<str>) -> GroupKey {
     GroupKey::Commits {
         topic: Arc::clone(topic),
         group: Arc::clone(group),
@@ -104,7 +104,7 @@ pub(crate) fn commits_key(topic: &Arc<str>, group: &Arc<str>) -> GroupKey {
 }
 
 /// The recorded commits of a group in a topic.
-pub(crate) fn own_commits<'r>(
+pub fn own_commits<'r>(
     records: &'r GroupRecords,
     topic: &Arc<str>,
     group: &Arc<str>,
@@ -116,7 +116,7 @@ pub(crate) fn own_commits<'r>(
 }
 
 /// All recorded commits, each with its topic and its group.
-pub(crate) fn all_commits(
+pub fn all_commits(
     records: &GroupRecords,
 ) -> impl Iterator<Item = (&Arc<str>, &Arc<str>, &OwnCommits)> {
     records.iter().filter_map(|record| match record {
@@ -126,7 +126,7 @@ pub(crate) fn all_commits(
 }
 
 /// The keys of the copied configs, by group.
-pub(crate) fn copied_configs(records: &GroupRecords) -> BTreeMap<Arc<str>, BTreeSet<Arc<str>>> {
+pub fn copied_configs(records: &GroupRecords) -> BTreeMap<Arc<str>, BTreeSet<Arc<str>>> {
     let copied = records.iter().filter_map(|record| match record {
         (GroupKey::Configs { group }, GroupValue::Configs(keys)) => {
             Some((Arc::clone(group), keys.clone()))

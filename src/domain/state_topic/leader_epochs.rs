@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::domain::types::{BrokerId, LeaderEpoch};
+use crate::types::{BrokerId, LeaderEpoch};
 
 /// The leader epochs of a source topic, and the progress of a stop that raises those of the copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub struct Origin {
 
 impl LeaderEpochs {
     /// True while the topic must not be given to its clients.
-    pub(crate) fn are_awaited(&self) -> bool {
+    pub fn are_awaited(&self) -> bool {
         matches!(self.raise, Raise::Wanted | Raise::Due)
     }
 }

@@ -1,10 +1,10 @@
 //! The content of the state topic. Must not know its encoding.
 
-pub(crate) mod group_records;
-pub(crate) mod leader_epochs;
-pub(crate) mod round;
+pub mod group_records;
+pub mod leader_epochs;
+pub mod round;
 pub mod route;
-pub(crate) mod source_watch;
+pub mod source_watch;
 pub mod state;
-pub(crate) mod switch;
+pub mod switch;
 pub mod values;

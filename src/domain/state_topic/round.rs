@@ -1,6 +1,6 @@
-//! One round of a mirror on a partition, as the state topic records it. Must not judge rounds: [`history`](crate::domain::failback::history) does.
+//! One round of a mirror on a partition, as the state topic records it. Must not judge rounds: [`history`](crate::failback::history) does.
 
-use crate::domain::types::{LeaderEpoch, TopicId};
+use crate::types::{LeaderEpoch, TopicId};
 
 /// One round of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

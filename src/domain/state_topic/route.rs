@@ -1,6 +1,6 @@
 //! Finds the state partition of a name, as in KIP-1279. Must not know the coordinators.
 
-use crate::domain::types::TopicPartition;
+use crate::types::TopicPartition;
 
 /// Java's `String.hashCode`: over UTF-16 code units, wrapping.
 fn java_hash(text: &str) -> i32 {

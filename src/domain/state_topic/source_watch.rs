@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::domain::types::{ProducerId, TopicId};
+use crate::types::{ProducerId, TopicId};
 
 /// The watch on a source topic, from the end of its stop until the next start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,7 +73,7 @@ pub struct LateWrites {
 
 impl LateWrites {
     /// The remedy. Its command lacks mirror and topic.
-    pub(crate) const REMEDY: &str = "move the producers to the destination; if the source stays in use on purpose, truemirror recover \
+    pub const REMEDY: &str = "move the producers to the destination; if the source stays in use on purpose, truemirror recover \
                                      acknowledges this";
 }
 
@@ -92,7 +92,7 @@ impl fmt::Display for LateWrites {
 
 impl SourceWatch {
     /// The alarm of this watch, if it has one.
-    pub(crate) fn late_writes(&self) -> Option<LateWrites> {
+    pub fn late_writes(&self) -> Option<LateWrites> {
         let records = self.partitions.iter().map(|one| one.records);
         let records = records.fold(0, i64::saturating_add);
         (records > 0).then(|| LateWrites {
@@ -102,7 +102,7 @@ impl SourceWatch {
     }
 
     /// This watch after its end.
-    pub(crate) fn ended(&self) -> Self {
+    pub fn ended(&self) -> Self {
         Self {
             began_ms: self.began_ms,
             is_over: true,

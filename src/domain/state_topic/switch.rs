@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The ends of the reasons of a switch whose topic another command has changed.
-pub(crate) const IS_PAUSED: &str = "is paused; resume it first";
-pub(crate) const WAS_STOPPED: &str = "was stopped by another command";
+pub const IS_PAUSED: &str = "is paused; resume it first";
+pub const WAS_STOPPED: &str = "was stopped by another command";
 
 /// A step of a switch, in their order. A switch can be given up before [`SwitchStep::Stop`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +36,7 @@ pub enum SwitchStep {
 
 impl SwitchStep {
     /// All steps. The index is the stored number.
-    pub(crate) const ALL: [Self; 10] = [
+    pub const ALL: [Self; 10] = [
         Self::Check,
         Self::Quiet,
         Self::Records,
@@ -49,16 +49,16 @@ impl SwitchStep {
         Self::GivenUp,
     ];
 
-    pub(crate) fn index(self) -> usize {
+    pub fn index(self) -> usize {
         Self::ALL.iter().take_while(|step| **step != self).count()
     }
 
-    pub(crate) fn is_over(self) -> bool {
+    pub fn is_over(self) -> bool {
         matches!(self, Self::Done | Self::GivenUp)
     }
 
     /// The step for operators.
-    pub(crate) fn words(self, fence: bool) -> &'static str {
+    pub fn words(self, fence: bool) -> &'static str {
         match self {
             Self::Check => "check",
             Self::Quiet if fence => "deny writes at the source",
@@ -113,7 +113,7 @@ pub struct SwitchValue {
 
 impl SwitchValue {
     /// True if the switch runs and needs the write fence of this topic.
-    pub(crate) fn has(&self, topic: &str) -> bool {
+    pub fn has(&self, topic: &str) -> bool {
         self.step < SwitchStep::Done
             && self
                 .topics
@@ -121,18 +121,18 @@ impl SwitchValue {
                 .is_ok()
     }
 
-    pub(crate) fn time_of(&self, step: SwitchStep) -> Duration {
+    pub fn time_of(&self, step: SwitchStep) -> Duration {
         self.took.get(step.index()).copied().unwrap_or_default()
     }
 
     /// The time of all steps.
-    pub(crate) fn time(&self) -> Duration {
+    pub fn time(&self) -> Duration {
         let all = self.took.iter().copied();
         all.fold(Duration::ZERO, Duration::saturating_add)
     }
 
     /// Adds time to the current step.
-    pub(crate) fn spend(&mut self, time: Duration) {
+    pub fn spend(&mut self, time: Duration) {
         self.took.resize(SwitchStep::ALL.len(), Duration::ZERO);
         if let Some(took) = self.took.get_mut(self.step.index()) {
             *took = took.saturating_add(time);
@@ -140,7 +140,7 @@ impl SwitchValue {
     }
 
     /// The sentence about a running switch.
-    pub(crate) fn words(&self) -> Option<String> {
+    pub fn words(&self) -> Option<String> {
         let step = self.step.words(self.options.fence);
         let reason = self.reason.as_ref().map(|reason| format!(": {reason}"));
         let words = format!(

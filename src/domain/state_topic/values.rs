@@ -6,17 +6,17 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::domain::access::acls::AclRule;
-use crate::domain::fill::FillStage;
-pub use crate::domain::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
-pub use crate::domain::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
-use crate::domain::state_topic::round::History;
-pub use crate::domain::state_topic::source_watch::{
+use crate::access::acls::AclRule;
+use crate::fill::FillStage;
+pub use crate::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
+pub use crate::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
+use crate::state_topic::round::History;
+pub use crate::state_topic::source_watch::{
     LateProducer, LateWrites, SourceWatch, WatchedPartition,
 };
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-pub use crate::domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
-use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
+use crate::state_topic::state::{DesiredState, PartitionState};
+pub use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
+use crate::types::{LeaderEpoch, TopicId, TopicPartition};
 
 /// Required configs of the state topic.
 const CONFIGS: [(&str, &str); 2] = [
@@ -252,7 +252,7 @@ impl Divergence {
 
 impl PartitionValue {
     /// The state for operators. A partition whose gap has empty records is not ready for consumers.
-    pub(crate) fn shown_state(&self) -> PartitionState {
+    pub fn shown_state(&self) -> PartitionState {
         match (self.state, self.fill_stage) {
             (PartitionState::Mirroring | PartitionState::EpochFencing, FillStage::Prefix) => {
                 PartitionState::LogTruncation
@@ -300,7 +300,7 @@ pub struct TopicValue {
     /// The id of a destination topic that truemirror deletes and creates again.
     pub recreating: Option<TopicId>,
     /// The ACL that denies Write to the destination topic is ours, or truemirror is about to create it. See
-    /// [`read_only`](crate::domain::topics::read_only).
+    /// [`read_only`](crate::topics::read_only).
     pub write_denied: bool,
     /// The write fences of switches.
     pub write_fences: WriteFences,
@@ -357,7 +357,7 @@ pub enum Addition {
 
 impl TopicValue {
     /// The desired state of a partition with this recorded state. While a stop waits for additions, partitions without a copy go on.
-    pub(crate) fn desired_of(&self, recorded: PartitionState) -> DesiredState {
+    pub fn desired_of(&self, recorded: PartitionState) -> DesiredState {
         match (self.stop_adds, recorded) {
             (
                 Some(_),
@@ -368,12 +368,12 @@ impl TopicValue {
     }
 
     /// The records that the source got after the stop, until their alarm ends.
-    pub(crate) fn late_writes(&self) -> Option<LateWrites> {
+    pub fn late_writes(&self) -> Option<LateWrites> {
         self.source_watch.as_ref()?.late_writes()
     }
 
     /// True unless the topic is paused, stopped or being recreated.
-    pub(crate) fn is_copied(&self) -> bool {
+    pub fn is_copied(&self) -> bool {
         self.desired == DesiredState::Mirroring && self.recreating.is_none()
     }
 
@@ -383,7 +383,7 @@ impl TopicValue {
     }
 
     /// True for a partition that was added while the topic was mirrored. Consumers of the copy may read it from its first offset on.
-    pub(crate) fn has_added(&self, partition: i32) -> bool {
+    pub fn has_added(&self, partition: i32) -> bool {
         !self.restored_configs.is_empty()
             && self
                 .first_partitions
@@ -391,7 +391,7 @@ impl TopicValue {
     }
 
     /// True until the configs are held for a new copy: the topic has belonged to its clients.
-    pub(crate) fn was_with_clients(&self) -> bool {
+    pub fn was_with_clients(&self) -> bool {
         self.restored_configs.is_empty() || self.last_round_made
     }
 
@@ -514,8 +514,6 @@ pub struct StateRecord {
     /// The value; `None` removes the key.
     pub value: Option<StateValue>,
 }
-
-renamed!(Doubts = DataLoss);
 
 #[cfg(test)]
 mod tests {

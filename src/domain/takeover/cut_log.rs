@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::types::{BrokerId, LeaderEpoch};
+use crate::types::{BrokerId, LeaderEpoch};
 
 /// A partition's part of a follower's Fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

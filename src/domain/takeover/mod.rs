@@ -22,14 +22,8 @@ mod uploads;
 mod model;
 
 pub use self::cut_log::{CutLog, FollowerRequest, FollowerResponse};
-pub(crate) use self::placement::{
-    RealBroker, is_added, is_stray, largest_rack, obeys_cordon, without_us,
-};
-pub(crate) use self::served_log::{Demand, Served, ServedLog, Unserved};
-pub(crate) use self::steps::without_isr;
+pub use self::placement::{RealBroker, is_added, is_stray, largest_rack, obeys_cordon, without_us};
+pub use self::served_log::{Demand, Served, ServedLog, Unserved};
+pub use self::steps::without_isr;
 pub use self::steps::{AbortReason, Aim, Shown, Step, next};
-pub(crate) use self::uploads::{Tiering, Uncuttable, Uploads};
-
-renamed!(Asked = FollowerRequest);
-renamed!(Answer = FollowerResponse);
-renamed!(Surprise = AbortReason);
+pub use self::uploads::{Tiering, Uncuttable, Uploads};

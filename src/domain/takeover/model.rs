@@ -13,8 +13,8 @@ use std::fmt::Debug;
 use std::ops::Range;
 
 use super::*;
-use crate::domain::rng::Rng;
-use crate::domain::types::{BrokerId, LeaderEpoch};
+use crate::rng::Rng;
+use crate::types::{BrokerId, LeaderEpoch};
 
 const US: BrokerId = BrokerId(9);
 const REAL: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];

@@ -7,45 +7,45 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::domain::types::BrokerId;
+use crate::types::BrokerId;
 
 /// The level of `metadata.version` 4.3-IV0.
 const CORDONS_FROM: i16 = 30;
 
 /// A registered broker other than truemirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct RealBroker {
-    pub(crate) id: BrokerId,
-    pub(crate) rack: Option<Arc<str>>,
-    pub(crate) is_fenced: bool,
+pub struct RealBroker {
+    pub id: BrokerId,
+    pub rack: Option<Arc<str>>,
+    pub is_fenced: bool,
 }
 
 /// True if the controllers obey a cordon at this finalized `metadata.version`. Below it they accept the cordon and ignore it.
-pub(crate) fn obeys_cordon(metadata_version: Option<i16>) -> bool {
+pub fn obeys_cordon(metadata_version: Option<i16>) -> bool {
     metadata_version.is_some_and(|level| level >= CORDONS_FROM)
 }
 
 /// The rack for truemirror, from the racks of the unfenced brokers. In the largest rack a fenced broker has its turn after all of them.
-pub(crate) fn largest_rack(racks: &[Option<Arc<str>>]) -> Option<Arc<str>> {
+pub fn largest_rack(racks: &[Option<Arc<str>>]) -> Option<Arc<str>> {
     let size = |rack: &Option<Arc<str>>| racks.iter().filter(|other| *other == rack).count();
     racks.iter().min_by_key(|rack| Reverse(size(rack)))?.clone()
 }
 
 /// True if the controller can have placed this partition on truemirror. A takeover puts truemirror first, and the controller does that
 /// only with a broker that was unfenced without a cordon: `was_open`.
-pub(crate) fn is_stray(us: BrokerId, replicas: &[BrokerId], was_open: bool) -> bool {
+pub fn is_stray(us: BrokerId, replicas: &[BrokerId], was_open: bool) -> bool {
     replicas.contains(&us) && (was_open || replicas.first() != Some(&us))
 }
 
 /// True if a takeover can have added truemirror to these replicas: it is first, and one more than the topic needs. `fewest` is the smallest
 /// number of replicas among the topic's partitions without truemirror. A real broker also has partitions that do not look like this.
-pub(crate) fn is_added(us: BrokerId, replicas: &[BrokerId], fewest: Option<usize>) -> bool {
+pub fn is_added(us: BrokerId, replicas: &[BrokerId], fewest: Option<usize>) -> bool {
     replicas.first() == Some(&us) && replicas.len() > fewest.unwrap_or(1)
 }
 
 /// The replicas of a stray partition with a real broker in place of truemirror, if one is free. An unfenced broker is best, then one in a
 /// rack with few replicas. `turn` spreads partitions over equal brokers.
-pub(crate) fn without_us(
+pub fn without_us(
     us: BrokerId,
     replicas: &[BrokerId],
     brokers: &[RealBroker],

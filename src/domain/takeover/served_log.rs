@@ -11,14 +11,14 @@ use std::ops::Range;
 use thiserror::Error;
 
 use super::cut_log::FollowerRequest;
-use crate::domain::types::{BrokerId, LeaderEpoch};
+use crate::types::{BrokerId, LeaderEpoch};
 
 /// The most chunks in a log: one that the followers append, and the next one.
 const CHUNKS: usize = 2;
 
 /// Why the followers do not get all of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub(crate) enum Unserved {
+pub enum Unserved {
     #[error(
         "the log of broker {broker} ends at the unexpected offset {offset}: stop the program that writes to it"
     )]
@@ -37,7 +37,7 @@ pub(crate) enum Unserved {
 
 /// The response to a follower. All but the first two carry the high watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Served<C> {
+pub enum Served<C> {
     NotLeader,
     /// The follower must ask for the start of the log, and empty its own log.
     OutOfRange,
@@ -50,7 +50,7 @@ pub(crate) enum Served<C> {
 
 /// Whether a log takes a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Demand {
+pub enum Demand {
     /// It takes a chunk whose batches have this leader epoch.
     Now(LeaderEpoch),
     Later,
@@ -80,7 +80,7 @@ struct Stride<C> {
 
 /// The log of one partition that truemirror is to lead, or leads. `C` is a chunk.
 #[derive(Clone, Debug)]
-pub(crate) struct ServedLog<C> {
+pub struct ServedLog<C> {
     /// The epoch of the leader before us.
     followed: LeaderEpoch,
     /// The epoch in which we lead. A follower names it first.
@@ -97,7 +97,7 @@ pub(crate) struct ServedLog<C> {
 
 impl<C: Clone> ServedLog<C> {
     /// A log for chunks behind `end`, where the logs of all `replicas` end. `followed` is the current epoch of their leader.
-    pub(crate) fn new(end: i64, replicas: &[BrokerId], followed: LeaderEpoch) -> Self {
+    pub fn new(end: i64, replicas: &[BrokerId], followed: LeaderEpoch) -> Self {
         let follower = Follower {
             has_fetched: false,
             at: end,
@@ -117,13 +117,13 @@ impl<C: Clone> ServedLog<C> {
     }
 
     /// Makes a new log empty, with its start at `start`.
-    pub(crate) fn jump(&mut self, start: i64) {
+    pub fn jump(&mut self, start: i64) {
         self.add(self.high_watermark..start, None);
         self.end_feed();
     }
 
     /// Adds a chunk. Its first batch begins at the start of `offsets`, and its last batch ends at their end.
-    pub(crate) fn push(&mut self, offsets: Range<i64>, chunk: C) {
+    pub fn push(&mut self, offsets: Range<i64>, chunk: C) {
         self.add(offsets, Some(chunk));
     }
 
@@ -140,7 +140,7 @@ impl<C: Clone> ServedLog<C> {
         self.strides.push_back(Stride { end, chunk });
     }
 
-    pub(crate) fn demand(&self) -> Demand {
+    pub fn demand(&self) -> Demand {
         match self.leads_in {
             _ if !self.is_fed => Demand::Never,
             Some(epoch) if self.is_open() && self.strides.len() < CHUNKS => Demand::Now(epoch),
@@ -149,13 +149,13 @@ impl<C: Clone> ServedLog<C> {
     }
 
     /// No more chunks come. The followers still get all that the log has.
-    pub(crate) const fn end_feed(&mut self) {
+    pub const fn end_feed(&mut self) {
         self.is_fed = false;
     }
 
     /// Begins no further jump or chunk. All followers still get the strides that one of them has got, so that their logs are equal. Fails
     /// for this `reason` if the gate is shut, or if the jump has not begun.
-    pub(crate) fn finish(&mut self, reason: Unserved) {
+    pub fn finish(&mut self, reason: Unserved) {
         let sent = self.followers.values().map(|follower| follower.sent_to);
         let sent = sent.max().unwrap_or(self.high_watermark);
         let is_unsent_jump = |stride: &Stride<C>| stride.chunk.is_none() && stride.end > sent;
@@ -167,18 +167,18 @@ impl<C: Clone> ServedLog<C> {
     }
 
     /// Ends the lead: from now on no follower gets a response of a leader.
-    pub(crate) fn fail(&mut self, reason: Unserved) {
+    pub fn fail(&mut self, reason: Unserved) {
         self.failure.get_or_insert(reason);
         self.strides.clear();
         self.end_feed();
     }
 
-    pub(crate) const fn high_watermark(&self) -> i64 {
+    pub const fn high_watermark(&self) -> i64 {
         self.high_watermark
     }
 
     /// `Ok` when all followers have all of the log, and know that it is replicated. `None` while the log is served.
-    pub(crate) fn outcome(&self) -> Option<Result<(), Unserved>> {
+    pub fn outcome(&self) -> Option<Result<(), Unserved>> {
         let knows = |follower: &Follower| follower.knows == Some(self.high_watermark);
         let is_done = !self.is_fed && self.strides.is_empty() && self.followers.values().all(knows);
         self.failure.map(Err).or_else(|| is_done.then_some(Ok(())))
@@ -195,7 +195,7 @@ impl<C: Clone> ServedLog<C> {
     }
 
     /// Takes note of a request, once. Frees the chunks that all followers have.
-    pub(crate) fn fetched(&mut self, broker: BrokerId, requested: FollowerRequest) {
+    pub fn fetched(&mut self, broker: BrokerId, requested: FollowerRequest) {
         let (epoch, offset) = (requested.leader_epoch, requested.offset);
         if self.failure.is_some() || epoch <= self.followed {
             return;
@@ -224,7 +224,7 @@ impl<C: Clone> ServedLog<C> {
 
     /// Answers a request that [`ServedLog::fetched`] has seen. Can be called again while the result is `NothingNew`. Gives a chunk only if
     /// the response `has_room`.
-    pub(crate) fn answer(
+    pub fn answer(
         &mut self,
         broker: BrokerId,
         requested: FollowerRequest,
@@ -260,7 +260,7 @@ impl<C: Clone> ServedLog<C> {
     }
 
     /// The start and the end of the log, for a follower that got `OutOfRange`. Any other follower could lose records by a response.
-    pub(crate) fn start_for(&self, broker: BrokerId, epoch: LeaderEpoch) -> Option<i64> {
+    pub fn start_for(&self, broker: BrokerId, epoch: LeaderEpoch) -> Option<i64> {
         let follower = self.follower(broker, epoch)?;
         let jump = self.strides.front().filter(|first| first.chunk.is_none())?;
         (follower.sent_to == jump.end).then_some(jump.end)

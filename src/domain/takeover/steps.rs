@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::domain::types::BrokerId;
+use crate::types::BrokerId;
 
 /// The replicas of a partition, as the cluster shows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,11 +98,7 @@ pub fn next(us: BrokerId, is_fenced: bool, shown: Shown<'_>, aim: Aim) -> Step {
 
 /// The step for a partition with an empty ISR. Kafka waits for an `eligible` leader replica (KIP-966), or else for the `last_known`
 /// leader. Clients may have written records that only such a broker has. `None` if the cluster names no broker.
-pub(crate) fn without_isr(
-    us: BrokerId,
-    eligible: &[BrokerId],
-    last_known: &[BrokerId],
-) -> Option<Step> {
+pub fn without_isr(us: BrokerId, eligible: &[BrokerId], last_known: &[BrokerId]) -> Option<Step> {
     let complete = if eligible.is_empty() {
         last_known
     } else {

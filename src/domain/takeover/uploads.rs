@@ -5,11 +5,11 @@
 
 use thiserror::Error;
 
-use crate::domain::topics::desired::Values;
+use crate::topics::desired::Values;
 
 /// How a topic uses tiered storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tiering {
+pub enum Tiering {
     /// All records are local.
     Off,
     /// The leaders upload closed segments.
@@ -22,7 +22,7 @@ pub(crate) enum Tiering {
 
 impl Tiering {
     /// Reads the effective configs of a topic.
-    pub(crate) fn of(configs: &Values) -> Self {
+    pub fn of(configs: &Values) -> Self {
         let is_on = |key| {
             let value = configs.get(key);
             value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
@@ -41,17 +41,17 @@ impl Tiering {
 
 /// The offsets that one replica reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Uploads {
-    pub(crate) log_start: i64,
+pub struct Uploads {
+    pub log_start: i64,
     /// The first offset of its local segments.
-    pub(crate) local_start: i64,
+    pub local_start: i64,
     /// The last uploaded offset; -1 if there is none, or if the broker has not looked since its start.
-    pub(crate) last_uploaded: i64,
+    pub last_uploaded: i64,
 }
 
 /// Why a log with tiered storage cannot be cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub(crate) enum Uncuttable {
+pub enum Uncuttable {
     #[error("the brokers have uploaded it up to offset {0}, and cannot remove uploaded records")]
     Uploaded(i64),
     #[error("the brokers do not say up to which offset they have uploaded it")]
@@ -60,7 +60,7 @@ pub(crate) enum Uncuttable {
 
 impl Uploads {
     /// Checks that all offsets from `from` on are only local.
-    pub(crate) fn allow_cut(self, from: i64, tiering: Tiering) -> Result<(), Uncuttable> {
+    pub fn allow_cut(self, from: i64, tiering: Tiering) -> Result<(), Uncuttable> {
         // A broker deletes a local segment only after its upload.
         let proven = match self.local_start > self.log_start {
             true => self.local_start.saturating_sub(1),

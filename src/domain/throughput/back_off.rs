@@ -84,7 +84,7 @@ impl BackOff {
     }
 
     /// Notes the producers that can feel the load of the broker.
-    pub(crate) fn beside(&mut self, producers: Producers) {
+    pub fn beside(&mut self, producers: Producers) {
         match producers {
             Producers::Absent => self.strain = 0,
             // When a probe is late, the producers have already waited. So the lane begins slowly, and punctual probes speed it up.

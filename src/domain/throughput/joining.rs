@@ -8,22 +8,22 @@ const BROKER_BATCH: Duration = Duration::from_micros(100);
 
 /// The facts about a partition of which several small batches wait.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Facts {
+pub struct Facts {
     /// More batches follow, so throughput matters more than the delay of these.
-    pub(crate) has_backlog: bool,
+    pub has_backlog: bool,
     /// The partition's leader at the destination has a request to work on.
-    pub(crate) is_destination_busy: bool,
+    pub is_destination_busy: bool,
     /// The destination brokers that take batches of the mirror.
-    pub(crate) brokers: usize,
-    pub(crate) workers: usize,
+    pub brokers: usize,
+    pub workers: usize,
     /// The jobs that run or wait.
-    pub(crate) jobs: usize,
+    pub jobs: usize,
     /// The CPU time for joining a batch of this codec.
-    pub(crate) batch_cost: Duration,
+    pub batch_cost: Duration,
 }
 
 /// True if the partition waits for a worker to join its batches. Otherwise its next batch is sent as it is.
-pub(crate) fn joins(facts: &Facts) -> bool {
+pub fn joins(facts: &Facts) -> bool {
     let times =
         |time: Duration, count| time.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));
     let workers_are_faster =
@@ -35,14 +35,14 @@ pub(crate) fn joins(facts: &Facts) -> bool {
 
 /// The CPU time for joining a batch, over the last jobs. Zero before the first job.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Cost {
+pub struct Cost {
     time: Duration,
     batches: u32,
 }
 
 impl Cost {
     /// Adds a job. The earlier jobs lose an eighth of their weight.
-    pub(crate) fn add(&mut self, time: Duration, batches: usize) {
+    pub fn add(&mut self, time: Duration, batches: usize) {
         // In 64ths, so that small numbers lose weight too.
         let batches = u32::try_from(batches)
             .unwrap_or(u32::MAX)
@@ -51,7 +51,7 @@ impl Cost {
         self.batches = (self.batches - self.batches / 8).saturating_add(batches);
     }
 
-    pub(crate) fn of_batch(&self) -> Duration {
+    pub fn of_batch(&self) -> Duration {
         self.time.checked_div(self.batches).unwrap_or_default()
     }
 }

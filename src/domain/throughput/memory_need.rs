@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::fetch_sizes::{BYTES_PER_MILLISECOND, millis};
-use crate::domain::memory::BACKLOG_SIXTEENTHS;
+use crate::memory::BACKLOG_SIXTEENTHS;
 
 const MIB: usize = 1 << 20;
 
@@ -15,21 +15,17 @@ const STEP_BYTES: usize = 32 * MIB;
 
 /// A link on which `limits.memory` slows a backlog down.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct MemoryNeed {
+pub struct MemoryNeed {
     /// No backlog reaches this rate: each round trip moves the memory at most once.
-    pub(crate) bytes_per_second: usize,
+    pub bytes_per_second: usize,
     /// The limit and its effect.
-    pub(crate) found: String,
+    pub found: String,
     /// The setting that removes the effect.
-    pub(crate) remedy: String,
+    pub remedy: String,
 }
 
 /// `None` if a source at `round_trip` needs no more than `limit_bytes`, which the `mirrors` of the process share evenly.
-pub(crate) fn memory_need(
-    round_trip: Duration,
-    limit_bytes: usize,
-    mirrors: usize,
-) -> Option<MemoryNeed> {
+pub fn memory_need(round_trip: Duration, limit_bytes: usize, mirrors: usize) -> Option<MemoryNeed> {
     let (millis, mirrors) = (millis(round_trip), mirrors.max(1));
     let wanted_bytes = millis.saturating_mul(BYTES_PER_MILLISECOND);
     let in_flight_bytes = (limit_bytes / mirrors / 16).saturating_mul(BACKLOG_SIXTEENTHS);

@@ -2,8 +2,8 @@
 
 pub mod back_off;
 pub mod fetch_sizes;
-pub(crate) mod joining;
+pub mod joining;
 pub mod lag;
-pub(crate) mod memory_need;
-pub(crate) mod other_producers;
+pub mod memory_need;
+pub mod other_producers;
 pub mod rate_limit;

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::domain::types::BrokerId;
+use crate::types::BrokerId;
 
 /// The most partitions of a look. A longer ListOffsets request would itself delay the broker's clients.
-pub(crate) const SAMPLE: usize = 500;
+pub const SAMPLE: usize = 500;
 
 /// The intervals of the looks at a broker: after the first look, while it has no producers, and after a look has found some.
 const SECOND_CHECK_AFTER: Duration = Duration::from_millis(20);
@@ -21,7 +21,7 @@ const RIGHT_CHECK_EVERY: Duration = Duration::from_secs(600);
 
 /// The producers that can feel the load of a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Producers {
+pub enum Producers {
     /// The looks prove that there are none.
     Absent,
     /// They write to another broker, or the looks cannot rule them out.
@@ -33,7 +33,7 @@ pub(crate) enum Producers {
 
 /// The looks at the partitions that one broker leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Looks {
+pub struct Looks {
     /// The sum of their high watermarks at the last look.
     end: Option<i64>,
     found: Producers,
@@ -42,12 +42,12 @@ pub(crate) struct Looks {
 
 impl Looks {
     /// True if a look is due. The look then counts as begun.
-    pub(crate) fn begin(&mut self, now: Duration) -> bool {
+    pub fn begin(&mut self, now: Duration) -> bool {
         begin(&mut self.check_at, now)
     }
 
     /// Notes the sum of the high watermarks, and whether it covers all partitions.
-    pub(crate) fn ended(&mut self, end: i64, is_complete: bool, now: Duration) {
+    pub fn ended(&mut self, end: i64, is_complete: bool, now: Duration) {
         let (found, pause) = match self.end.replace(end) {
             None => (Producers::Possible, SECOND_CHECK_AFTER),
             Some(before) if before != end => (Producers::Present, SHARED_CHECK_EVERY),
@@ -58,7 +58,7 @@ impl Looks {
         self.check_at = now.saturating_add(pause);
     }
 
-    pub(crate) fn found(&self) -> Producers {
+    pub fn found(&self) -> Producers {
         self.found
     }
 }
@@ -73,7 +73,7 @@ fn begin(due_at: &mut Duration, now: Duration) -> bool {
 
 /// The findings of a mirror about other producers at the destination.
 #[derive(Debug, Default)]
-pub(crate) struct OtherProducers {
+pub struct OtherProducers {
     looks: BTreeMap<BrokerId, Looks>,
     /// The principal may describe all topics; `None` before the first response.
     sees_all_topics: Option<bool>,
@@ -81,17 +81,17 @@ pub(crate) struct OtherProducers {
 }
 
 impl OtherProducers {
-    pub(crate) fn looks(&mut self, leader: BrokerId) -> &mut Looks {
+    pub fn looks(&mut self, leader: BrokerId) -> &mut Looks {
         self.looks.entry(leader).or_default()
     }
 
     /// True if a check of the right to describe all topics is due. The check then counts as begun.
-    pub(crate) fn begin_right_check(&mut self, now: Duration) -> bool {
+    pub fn begin_right_check(&mut self, now: Duration) -> bool {
         begin(&mut self.right_check_at, now)
     }
 
     /// Notes the result of that check, or `None` without a response. True if the right is newly known to be missing.
-    pub(crate) fn right_checked(&mut self, sees_all_topics: Option<bool>, now: Duration) -> bool {
+    pub fn right_checked(&mut self, sees_all_topics: Option<bool>, now: Duration) -> bool {
         let Some(sees_all_topics) = sees_all_topics else {
             self.right_check_at = now.saturating_add(CHECK_EVERY);
             return false;
@@ -102,11 +102,7 @@ impl OtherProducers {
     }
 
     /// The producers that can feel the load of `broker`. `leaders` lead partitions that are not mirrored.
-    pub(crate) fn at(
-        &self,
-        broker: BrokerId,
-        leaders: impl IntoIterator<Item = BrokerId>,
-    ) -> Producers {
+    pub fn at(&self, broker: BrokerId, leaders: impl IntoIterator<Item = BrokerId>) -> Producers {
         let mut producers = match self.sees_all_topics {
             Some(true) => Producers::Absent,
             Some(false) | None => Producers::Possible,

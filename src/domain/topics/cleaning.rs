@@ -8,19 +8,19 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::fill::FillStage;
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::PartitionValue;
-use crate::domain::topics::desired::{HeldRule, Values, Wanted};
+use crate::fill::FillStage;
+use crate::state_topic::state::{DesiredState, PartitionState};
+use crate::state_topic::values::PartitionValue;
+use crate::topics::desired::{HeldRule, Values, Wanted};
 
-pub(crate) const POLICY: &str = "cleanup.policy";
+pub const POLICY: &str = "cleanup.policy";
 const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
 const COMPACTION_LAG: &str = "min.compaction.lag.ms";
 const SEGMENT_MS: &str = "segment.ms";
 const DELETE_DELAY: &str = "file.delete.delay.ms";
 
 /// The configs that a stage sets or relies on. A fill of an earlier version has set `min.compaction.lag.ms` too.
-pub(crate) const KEYS: [&str; 5] = [
+pub const KEYS: [&str; 5] = [
     POLICY,
     DIRTY_RATIO,
     COMPACTION_LAG,
@@ -29,7 +29,7 @@ pub(crate) const KEYS: [&str; 5] = [
 ];
 
 /// Why no bulk fill can begin, if the operator has excluded one of the [`KEYS`].
-pub(crate) fn excluded_key(config_exclude: impl Fn(&str) -> bool) -> Option<String> {
+pub fn excluded_key(config_exclude: impl Fn(&str) -> bool) -> Option<String> {
     let key = KEYS.into_iter().find(|key| config_exclude(key))?;
     Some(format!(
         "mirror.topics.config_exclude names {key}, which truemirror must set for the cleaner"
@@ -55,7 +55,7 @@ const BACKOFF: &str = "log.cleaner.backoff.ms";
 const LONGEST_BACKOFF_MS: i64 = 300_000;
 
 /// The time for which the cleaner keeps every record of a topic with these values in force.
-pub(crate) fn compaction_lag_ms(in_force: &Values) -> i64 {
+pub fn compaction_lag_ms(in_force: &Values) -> i64 {
     in_force
         .get(COMPACTION_LAG)
         .and_then(|lag| lag.parse().ok())
@@ -63,7 +63,7 @@ pub(crate) fn compaction_lag_ms(in_force: &Values) -> i64 {
 }
 
 /// The values that a stage needs.
-pub(crate) fn stage_configs(stage: FillStage) -> &'static [(&'static str, &'static str)] {
+pub fn stage_configs(stage: FillStage) -> &'static [(&'static str, &'static str)] {
     match stage {
         FillStage::None | FillStage::Prefix => &[],
         // A compacted topic refuses records without a key. A segment that began near the end of the fill could be too young to roll.
@@ -93,7 +93,7 @@ fn is_value(key: &str, wanted: &str, found: &str) -> bool {
 }
 
 /// True if the values in force are those of the stage.
-pub(crate) fn is_in_force(stage: FillStage, in_force: &Values) -> bool {
+pub fn is_in_force(stage: FillStage, in_force: &Values) -> bool {
     stage_configs(stage).iter().all(|(key, wanted)| {
         let found = in_force.get(*key);
         found.is_some_and(|found| is_value(key, wanted, found))
@@ -102,7 +102,7 @@ pub(crate) fn is_in_force(stage: FillStage, in_force: &Values) -> bool {
 
 /// The stage whose configs a topic needs: the earliest stage of its partitions. A partition that stands still must not keep the cleaner
 /// off, so it counts as `Cleaning`. Each partition comes with whether it has the leaders that it needs.
-pub(crate) fn topic_stage<'p>(
+pub fn topic_stage<'p>(
     desired: DesiredState,
     partitions: impl IntoIterator<Item = (&'p PartitionValue, bool)>,
 ) -> FillStage {
@@ -122,13 +122,13 @@ pub(crate) fn topic_stage<'p>(
 }
 
 /// True if a topic with these values to restore may have the configs of a stage.
-pub(crate) fn is_recorded(restored: &[Wanted]) -> bool {
+pub fn is_recorded(restored: &[Wanted]) -> bool {
     let is_known = |key: &&str| restored.iter().any(|(known, _)| **known == **key);
     ADDED_KEYS.iter().all(is_known)
 }
 
-/// True for a config that only `sync::fill_configs` may change now.
-pub(crate) fn is_reserved(restored: &[Wanted], key: &str) -> bool {
+/// True for a config that only `sync::configs::bulk_fill` may change now.
+pub fn is_reserved(restored: &[Wanted], key: &str) -> bool {
     KEYS.contains(&key) && is_recorded(restored)
 }
 
@@ -147,7 +147,7 @@ pub(crate) fn forget(restored: &mut Vec<Wanted>) {
 }
 
 /// Keeps the recorded keys of the stages in `new` values, which may have been computed before a fill began.
-pub(crate) fn keep(old: &[Wanted], new: &mut Vec<Wanted>) {
+pub fn keep(old: &[Wanted], new: &mut Vec<Wanted>) {
     if is_recorded(old) {
         record(new, |key| restored_value(old, key));
     }
@@ -161,7 +161,7 @@ fn restored_value(restored: &[Wanted], key: &str) -> Option<Arc<str>> {
 /// The changes that give a topic with these `own` values the configs of a stage. Keys that the stage does not set get their usual values.
 ///
 /// Without a stage, all added keys are set: the record forgets them next, and `own` can be outdated.
-pub(crate) fn changes(stage: FillStage, own: &Values, restored: &[Wanted]) -> Vec<Wanted> {
+pub fn changes(stage: FillStage, own: &Values, restored: &[Wanted]) -> Vec<Wanted> {
     let changes = KEYS.into_iter().filter_map(|key| {
         let of_stage = stage_configs(stage).iter().find(|(one, _)| *one == key);
         let wanted: Option<Arc<str>> = match of_stage {
@@ -180,7 +180,7 @@ pub(crate) fn changes(stage: FillStage, own: &Values, restored: &[Wanted]) -> Ve
 }
 
 /// Why a broker with these configs would not remove fillers.
-pub(crate) fn cleaner_fault(configs: &Values) -> Option<String> {
+pub fn cleaner_fault(configs: &Values) -> Option<String> {
     let value = |key: &str| configs.get(key).map(|value| &**value);
     let number = |key: &str| value(key).and_then(|value| value.parse::<i64>().ok());
     if value(ENABLE).is_some_and(|value| value.eq_ignore_ascii_case("false")) {
@@ -198,7 +198,7 @@ pub(crate) fn cleaner_fault(configs: &Values) -> Option<String> {
 
 /// The recent times in which a topic had the configs of `Closing`. Times count from any fixed moment.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Rolls {
+pub struct Rolls {
     times: VecDeque<Range<Duration>>,
     /// The last of the times goes on.
     is_open: bool,
@@ -206,7 +206,7 @@ pub(crate) struct Rolls {
 
 impl Rolls {
     /// The stage whose configs to set now: `Cleaning` in place of a `Closing` that has used up its time.
-    pub(crate) fn limit(&mut self, stage: FillStage, now: Duration) -> FillStage {
+    pub fn limit(&mut self, stage: FillStage, now: Duration) -> FillStage {
         if let Some(last) = self.times.back_mut().filter(|_| self.is_open) {
             last.end = now;
         }

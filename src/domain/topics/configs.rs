@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::topics::cleaning::is_reserved;
-use crate::domain::topics::desired::{
+use crate::topics::cleaning::is_reserved;
+use crate::topics::desired::{
     HeldRule, SourceConfigs, Values, Wanted, held_configs, missing_holds,
 };
 
@@ -40,7 +40,7 @@ pub fn acts_otherwise(key: &str, value: &str, default: Option<&str>) -> bool {
 }
 
 /// True if `stop` changes a held config by setting it to `restored`. The broker's default (`None`) counts as Kafka's default.
-pub(crate) fn differs_from_held(key: &str, restored: Option<&str>) -> bool {
+pub fn differs_from_held(key: &str, restored: Option<&str>) -> bool {
     let acting = ACTING.iter().find(|(acting, _)| *acting == key);
     let Some(later) = restored.or_else(|| acting.map(|(_, usual)| *usual)) else {
         return false;

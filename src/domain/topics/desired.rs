@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::records::align::Shared;
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::PartitionValue;
-use crate::domain::topics::drill::is_of_drill;
-use crate::domain::topics::rescue::is_rescue_topic;
-use crate::domain::types::{BrokerId, TopicId, TopicPartition};
+use crate::records::align::Shared;
+use crate::state_topic::state::PartitionState;
+use crate::state_topic::values::PartitionValue;
+use crate::topics::drill::is_of_drill;
+use crate::topics::rescue::is_rescue_topic;
+use crate::types::{BrokerId, TopicId, TopicPartition};
 
 /// The topics of one mirror, for the data path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -437,8 +437,6 @@ pub fn sight(known: TopicId, found: Option<TopicId>, missed: u32) -> TopicIdenti
         Some(found) => TopicIdentity::Recreated { known, found },
     }
 }
-
-renamed!(Sight = TopicIdentity);
 
 #[cfg(test)]
 mod tests {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::domain::topics::rescue::shortened;
+use crate::topics::rescue::shortened;
 
 /// How the names of all topics of drills begin.
-pub(crate) const PREFIX: &str = "truemirror-drill-";
+pub const PREFIX: &str = "truemirror-drill-";
 
 /// The most characters of a canary topic: the name of its state topic is a little longer.
 const LONGEST: usize = 240;

@@ -1,9 +1,9 @@
 //! The topics and configs that the destination must have. Must not change a cluster.
 
-pub(crate) mod cleaning;
+pub mod cleaning;
 pub mod configs;
 pub mod desired;
 pub mod drill;
 pub mod read_only;
 pub mod rescue;
-pub(crate) mod write_fence;
+pub mod write_fence;

@@ -10,9 +10,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::TopicValue;
+use crate::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use crate::state_topic::state::DesiredState;
+use crate::state_topic::values::TopicValue;
 
 /// Protection against other writers (`mirror.read_only`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -150,16 +150,11 @@ pub fn denied_of_cluster(allowed: i32) -> Vec<Operation> {
         .collect()
 }
 
-renamed!(Wish = AclAction);
-
-// The released name.
-pub use self::acl_action as wish;
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::access::acls;
-    use crate::domain::types::TopicId;
+    use crate::access::acls;
+    use crate::types::TopicId;
 
     #[test]
     fn a_rule_is_recognised_by_all_its_fields() {
@@ -171,7 +166,7 @@ mod tests {
         assert_eq!(topic_of(&rule(&topic)), Some(&topic));
         let one = rule(&topic);
         for other in [
-            acls::tests::rule("t"),
+            acls::example_rule("t"),
             AclRule {
                 pattern_type: PatternType::Prefixed,
                 ..one.clone()

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::domain::types::LONGEST_NAME;
+use crate::types::LONGEST_NAME;
 
 /// Text between the name of a topic and the time in the name of its rescue topic.
 const DIVERGED: &str = ".diverged.";

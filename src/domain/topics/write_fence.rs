@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::read_only::rule;
-use crate::domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::TopicValue;
+use crate::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use crate::state_topic::state::{DesiredState, PartitionState};
+use crate::state_topic::values::TopicValue;
 
 /// The principal of all users.
-pub(crate) const EVERYBODY: &str = "User:*";
+pub const EVERYBODY: &str = "User:*";
 
 /// The ACL that denies Write on a topic to one principal.
-pub(crate) fn denial(topic: &Arc<str>, principal: &Arc<str>) -> AclRule {
+pub fn denial(topic: &Arc<str>, principal: &Arc<str>) -> AclRule {
     AclRule {
         principal: Arc::clone(principal),
         ..rule(topic)
@@ -24,24 +24,24 @@ pub(crate) fn denial(topic: &Arc<str>, principal: &Arc<str>) -> AclRule {
 }
 
 /// True for an ACL of [`denial`].
-pub(crate) fn is_denial(rule: &AclRule) -> bool {
+pub fn is_denial(rule: &AclRule) -> bool {
     *rule == denial(&rule.resource_name, &rule.principal)
 }
 
 /// True while the mirror has recorded a fence at its destination as its own, and has not removed the ACL for all users yet.
-pub(crate) fn is_taking_over(topic: &TopicValue) -> bool {
+pub fn is_taking_over(topic: &TopicValue) -> bool {
     let mut denied = topic.write_fences.denied.iter();
     denied.any(|principal| &**principal == EVERYBODY)
 }
 
 /// True if the mirror may take a fence over. The stop of such a topic has not removed its ACLs yet.
-pub(crate) fn may_take_over(topic: &TopicValue) -> bool {
+pub fn may_take_over(topic: &TopicValue) -> bool {
     topic.desired_of(PartitionState::Unknown) != DesiredState::Stopped
 }
 
 /// A change of the record of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum FenceChange {
+pub enum FenceChange {
     /// The mirror is about to create the fence with this id at its source.
     Set(i64),
     /// The fence at the source is gone, or belongs to another mirror.
@@ -58,7 +58,7 @@ pub(crate) enum FenceChange {
 
 impl FenceChange {
     /// Changes the record. False if a stop came first: nobody would remove the ACLs.
-    pub(crate) fn apply(self, topic: &mut TopicValue) -> bool {
+    pub fn apply(self, topic: &mut TopicValue) -> bool {
         match self {
             Self::Set(_) if topic.desired == DesiredState::Stopped => return false,
             Self::Adopt(_) | Self::Replace(..) if !may_take_over(topic) => return false,
@@ -84,7 +84,7 @@ impl FenceChange {
 
 /// The state of a recorded fence at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FenceState {
+pub enum FenceState {
     /// A mirror into the source has taken the fence over. Only its record is left to remove.
     Taken,
     /// The fence belongs to a running switch.
@@ -96,7 +96,7 @@ pub(crate) enum FenceState {
 }
 
 impl FenceState {
-    pub(crate) fn of(desired: DesiredState, is_switching: bool, is_taken: bool) -> Self {
+    pub fn of(desired: DesiredState, is_switching: bool, is_taken: bool) -> Self {
         match desired {
             _ if is_taken => Self::Taken,
             DesiredState::Stopped => Self::Standing,
@@ -108,16 +108,16 @@ impl FenceState {
 
 /// The principals that a cluster's ACLs allow to write to a topic, without truemirror's own.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Writers {
+pub struct Writers {
     /// The named principals. Leaves out a principal that an administrator has denied already.
-    pub(crate) named: Vec<Arc<str>>,
+    pub named: Vec<Arc<str>>,
     /// An ACL allows all users to write. No DENY keeps them out and lets truemirror in.
-    pub(crate) has_wildcard: bool,
+    pub has_wildcard: bool,
 }
 
 /// The ACLs of a cluster, by resource.
 #[derive(Debug, Default)]
-pub(crate) struct ClusterAcls {
+pub struct ClusterAcls {
     by_topic: BTreeMap<Arc<str>, Vec<AclRule>>,
     /// On a prefix of topics, or on all topics.
     wide: Vec<AclRule>,
@@ -125,7 +125,7 @@ pub(crate) struct ClusterAcls {
 }
 
 impl ClusterAcls {
-    pub(crate) fn new(rules: BTreeSet<AclRule>) -> Self {
+    pub fn new(rules: BTreeSet<AclRule>) -> Self {
         let mut acls = Self::default();
         for rule in rules {
             let name = Arc::clone(&rule.resource_name);
@@ -142,14 +142,14 @@ impl ClusterAcls {
     }
 
     /// The ACLs that apply to a topic.
-    pub(crate) fn on_topic(&self, topic: &str) -> Vec<&AclRule> {
+    pub fn on_topic(&self, topic: &str) -> Vec<&AclRule> {
         let wide = self.wide.iter().filter(|rule| rule.is_about_topic(topic));
         let own = self.by_topic.get(topic).into_iter().flatten();
         own.chain(wide).collect()
     }
 
     /// True if an ACL denies Write on exactly this topic to all users.
-    pub(crate) fn has_fence(&self, topic: &Arc<str>) -> bool {
+    pub fn has_fence(&self, topic: &Arc<str>) -> bool {
         let own = self.by_topic.get(topic);
         own.is_some_and(|rules| rules.contains(&rule(topic)))
     }
@@ -157,7 +157,7 @@ impl ClusterAcls {
     /// The other writers of a topic. Processes can have different principals, and brokers can map names. So besides `configured`, a
     /// principal counts as truemirror's if it may write the state topic and control records, and an ACL grants it such a right by name.
     /// `None` if truemirror may be among the writers, and nothing tells it from them.
-    pub(crate) fn writers(
+    pub fn writers(
         &self,
         topic: &Arc<str>,
         state_topic: &str,

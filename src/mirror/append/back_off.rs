@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
+use truemirror_domain::throughput::back_off::BackOff;
+use truemirror_domain::throughput::other_producers::Producers;
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::network::connection::Connection;
 
-use crate::domain::throughput::back_off::BackOff;
-use crate::domain::throughput::other_producers::Producers;
-use crate::kafka::cluster::Lane;
-use crate::kafka::connection::Connection;
-use crate::mirror::context::Context;
-use crate::mirror::effects::{Effects, Timer};
-use crate::mirror::keys::LaneKey;
-use crate::mirror::response::{Produced, Response};
+use crate::context::Context;
+use crate::effects::{Effects, Timer};
+use crate::keys::LaneKey;
+use crate::response::{Produced, Response};
 
 /// The pause before a ping. The ping then meets the broker at a random point of its work.
 const PAUSE: Duration = Duration::from_millis(10);

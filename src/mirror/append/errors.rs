@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 use tracing::warn;
+use truemirror_domain::append::AppendFailure;
+use truemirror_domain::partition::{Cause, Event};
+use truemirror_domain::types::ProducerId;
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_verify::alignment::writer_at;
+use truemirror_wire::error_code::ErrorCode;
 
-use crate::domain::append::AppendFailure;
-use crate::domain::partition::{Cause, Event};
-use crate::domain::types::ProducerId;
-use crate::kafka::tools::Tools;
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
-use crate::mirror::partition::Partition;
-use crate::mirror::response::PartitionResponse;
-use crate::verify::alignment::writer_at;
-use crate::wire::error_code::ErrorCode;
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::partition::Partition;
+use crate::response::PartitionResponse;
 
 pub(crate) fn failed(
     partition: &mut Partition,

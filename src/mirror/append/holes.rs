@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 use tracing::warn;
+use truemirror_domain::fill::{CONTROL_STEP, spoils_times};
+use truemirror_domain::partition::Cause;
+use truemirror_wire::empties::Empties;
+use truemirror_wire::fillers::FILLER_TIME;
 
-use crate::domain::fill::{CONTROL_STEP, spoils_times};
-use crate::domain::partition::Cause;
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
-use crate::mirror::gaps;
-use crate::mirror::memory::Memory;
-use crate::mirror::partition::{Partition, Queued};
-use crate::mirror::turns;
-use crate::wire::empties::Empties;
-use crate::wire::fillers::FILLER_TIME;
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::gaps;
+use crate::memory::Memory;
+use crate::partition::{Partition, Queued};
+use crate::takeovers as turns;
 
 /// Begins to fill the next hole of a partition, if this process may decide. True for the partition's first hole.
 pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {

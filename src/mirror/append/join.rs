@@ -5,20 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
+use truemirror_domain::append::Span;
+use truemirror_domain::partition::Gate;
+use truemirror_domain::throughput::joining::{Cost, Facts, joins};
+use truemirror_domain::types::{BrokerId, Codec};
+use truemirror_host::workers::{self, Pool};
+use truemirror_wire::batch::RawBatch;
+use truemirror_wire::join::join;
 
 use super::lane::ProduceLane;
-use crate::domain::append::Span;
-use crate::domain::partition::Gate;
-use crate::domain::throughput::joining::{Cost, Facts, joins};
-use crate::domain::types::{BrokerId, Codec};
-use crate::host::workers::{self, Pool};
-use crate::mirror::effects::{Effects, Step};
-use crate::mirror::keys::{LaneKey, PartitionKey};
-use crate::mirror::memory::{Held, Memory};
-use crate::mirror::partition::{Entry, Partition, Partitions, Queued};
-use crate::mirror::response::{Joined, Response};
-use crate::wire::batch::RawBatch;
-use crate::wire::join::join;
+use crate::effects::{Effects, Step};
+use crate::keys::{LaneKey, PartitionKey};
+use crate::memory::{Held, Memory};
+use crate::partition::{Entry, Partition, Partitions, Queued};
+use crate::response::{Joined, Response};
 
 /// The maximum size of a joined batch. It has room for all of a partition's batches in a Fetch response, and is below the brokers' default of
 /// `max.message.bytes`.
@@ -353,11 +353,12 @@ impl Joiner {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::types::LeaderEpoch;
+    use truemirror_wire::encode::{BatchOptions, encode_raw_batch};
+    use truemirror_wire::records::Record;
+
     use super::*;
-    use crate::domain::types::LeaderEpoch;
-    use crate::mirror::tests::Harness;
-    use crate::wire::encode::{BatchOptions, encode_raw_batch};
-    use crate::wire::records::Record;
+    use crate::tests::Harness;
 
     /// Queues a batch with a record of this size.
     fn queue(harness: &mut Harness, key: PartitionKey, codec: Codec, bytes: usize) {

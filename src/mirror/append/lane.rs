@@ -3,18 +3,18 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use tracing::debug;
+use truemirror_config::Acks;
+use truemirror_domain::error_chain::chain;
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::network::connect::ConnectError;
+use truemirror_kafka::network::connection::Connection;
 
 use super::back_off::LaneBackOff;
-use crate::config::Acks;
-use crate::domain::error_chain::chain;
-use crate::kafka::cluster::Lane;
-use crate::kafka::connect::ConnectError;
-use crate::kafka::connection::Connection;
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
-use crate::mirror::keys::{LaneKey, PartitionKey};
-use crate::mirror::partition::{Entry, Partition};
-use crate::mirror::response::{Produced, Response};
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::keys::{LaneKey, PartitionKey};
+use crate::partition::{Entry, Partition};
+use crate::response::{Produced, Response};
 
 /// The maximum number of Produce requests in flight on one lane. It is enough for every partition's batches in flight, and for requests of
 /// other partitions in between.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::debug;
+use truemirror_domain::append::{AppendMachine, Response, ResumeCause};
 
-use crate::domain::append::{AppendMachine, Response, ResumeCause};
-use crate::mirror::context::Context;
-use crate::mirror::effects::{Effects, Timer};
-use crate::mirror::partition::{Partition, Partitions};
+use crate::context::Context;
+use crate::effects::{Effects, Timer};
+use crate::partition::{Partition, Partitions};
 
 /// After a change of leaders, the old leader's responses are awaited for this time.
 const OLD_LEADER_GRACE: Duration = Duration::from_secs(2);

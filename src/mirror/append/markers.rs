@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use tokio::time::Instant;
-
-use crate::domain::append::FillResponse;
-use crate::domain::types::{ProducerEpoch, ProducerId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::connection::RequestError;
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
-use crate::mirror::keys::{MarkerLane, Tag};
-use crate::mirror::ownership::Permit;
-use crate::mirror::partition::{Partition, Partitions};
-use crate::mirror::response::Response;
-use crate::wire::api::txn_markers::{
+use truemirror_domain::append::FillResponse;
+use truemirror_domain::types::{ProducerEpoch, ProducerId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::network::connection::RequestError;
+use truemirror_wire::api::txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use crate::wire::error_code::ErrorCode;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::keys::{MarkerLane, Tag};
+use crate::ownership::Permit;
+use crate::partition::{Partition, Partitions};
+use crate::response::Response;
 
 /// The maximum number of control batches in one request. A broker needs about 0.2 s for them. A single partition may ask for more.
 const MARKERS_PER_REQUEST: i64 = 5_000;
@@ -251,14 +251,15 @@ fn responses(sent: &[Fillers], response: &WriteTxnMarkersResponse) -> Vec<FillRe
 mod tests {
     use std::sync::LazyLock;
 
-    use super::*;
-    use crate::domain::append::AppendFailure;
-    use crate::kafka::connection::UnsupportedVersion;
-    use crate::kafka::group::GroupHandle;
-    use crate::mirror::ownership::{Ownership, Permits};
-    use crate::wire::api::txn_markers::{
+    use truemirror_domain::append::AppendFailure;
+    use truemirror_kafka::membership::GroupHandle;
+    use truemirror_kafka::network::connection::UnsupportedVersion;
+    use truemirror_wire::api::txn_markers::{
         WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
     };
+
+    use super::*;
+    use crate::ownership::{Ownership, Permits};
 
     fn owner_of(index: i32) -> Ownership {
         let (membership, group) = GroupHandle::alone(Duration::from_secs(3600));

@@ -17,6 +17,13 @@ use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
+use truemirror_config::Acks;
+use truemirror_domain::append::{AppendMachine, Response};
+use truemirror_domain::throughput::other_producers::OtherProducers;
+use truemirror_kafka::cluster::Side;
+use truemirror_kafka::network::connect::ConnectError;
+use truemirror_kafka::network::connection::Connection;
+use truemirror_wire::empties::Empties;
 
 pub(super) use self::errors::{failed, foreign_writer_read};
 use self::lane::ProduceLane;
@@ -32,13 +39,6 @@ use super::memory::Memory;
 use super::partition::{Partition, Partitions};
 use super::rate_limit::{RateLimit, SharedPace};
 use super::response::{Joined, OthersResponse, Produced};
-use crate::config::Acks;
-use crate::domain::append::{AppendMachine, Response};
-use crate::domain::throughput::other_producers::OtherProducers;
-use crate::kafka::cluster::Side;
-use crate::kafka::connect::ConnectError;
-use crate::kafka::connection::Connection;
-use crate::wire::empties::Empties;
 
 #[derive(Debug)]
 pub(super) struct Appenders {
@@ -311,10 +311,11 @@ impl Appenders {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::types::BrokerId;
+
     use super::*;
-    use crate::domain::types::BrokerId;
-    use crate::mirror::Mirror;
-    use crate::mirror::tests::{Harness, response};
+    use crate::Mirror;
+    use crate::tests::{Harness, response};
 
     fn draft(harness: &mut Harness, key: LaneKey) {
         let Mirror {

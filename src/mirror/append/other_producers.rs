@@ -4,16 +4,16 @@
 use std::sync::Arc;
 
 use tracing::info;
+use truemirror_domain::throughput::other_producers::{OtherProducers, Producers, SAMPLE};
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::admin::permissions::{DESCRIBE, allowed, lacks};
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::offsets::OffsetKind;
 
-use crate::domain::throughput::other_producers::{OtherProducers, Producers, SAMPLE};
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::Lane;
-use crate::kafka::offsets::OffsetKind;
-use crate::kafka::permissions::{DESCRIBE, allowed, lacks};
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
-use crate::mirror::offsets::read_offsets;
-use crate::mirror::response::{OthersResponse, Response};
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::offsets::read_offsets;
+use crate::response::{OthersResponse, Response};
 
 /// Sends the requests that are due. Returns the producers that can feel the load of `broker`.
 pub(super) fn look(

@@ -6,28 +6,28 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use tracing::debug;
+use truemirror_config::Acks;
+use truemirror_domain::append::{self, AppendMachine};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::network::connection::{Connection, RequestError};
+use truemirror_kafka::records::append::classify;
+use truemirror_wire::api::produce::{
+    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
+};
+use truemirror_wire::batch::{ProducerStamp, rewrite_header};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::schema::RecordSlices;
 
 use super::join::Joiner;
 use super::lane::ProduceLane;
-use crate::config::Acks;
-use crate::domain::append::{self, AppendMachine};
-use crate::domain::error_chain::chain;
-use crate::domain::types::TopicId;
-use crate::kafka::append::classify;
-use crate::kafka::connection::{Connection, RequestError};
-use crate::mirror::bulk::{Encoder, Front, bulk_next};
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
-use crate::mirror::keys::{LaneKey, PartitionKey};
-use crate::mirror::memory::Memory;
-use crate::mirror::partition::{Entry, Partition, Partitions};
-use crate::mirror::response::{BatchOutcome, Produced, Response, SentBatch};
-use crate::wire::api::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
-use crate::wire::batch::{ProducerStamp, rewrite_header};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::RecordSlices;
+use crate::bulk::{Encoder, Front, bulk_next};
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::keys::{LaneKey, PartitionKey};
+use crate::memory::Memory;
+use crate::partition::{Entry, Partition, Partitions};
+use crate::response::{BatchOutcome, Produced, Response, SentBatch};
 
 /// The maximum size of the records in one Produce request. A larger batch goes alone.
 pub(super) const REQUEST_BYTES: usize = 4 * 1024 * 1024;

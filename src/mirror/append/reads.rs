@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 use tokio::time::sleep;
+use truemirror_domain::append::{AppendMachine, Effect, EndRead};
+use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicPartition};
+use truemirror_kafka::admin::{AdminError, describe_broker_configs};
+use truemirror_kafka::cluster::{Cluster, Lane, Topics};
+use truemirror_kafka::offsets::{OffsetKind, describe_producers, list_offsets};
+use truemirror_kafka::records::append::entry_of;
 
-use crate::domain::append::{AppendMachine, Effect, EndRead};
-use crate::domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicPartition};
-use crate::kafka::admin::{AdminError, describe_broker_configs};
-use crate::kafka::append::entry_of;
-use crate::kafka::cluster::{Cluster, Lane, Topics};
-use crate::kafka::offsets::{OffsetKind, describe_producers, list_offsets};
-use crate::mirror::context::Context;
-use crate::mirror::effects::{Effects, Step};
-use crate::mirror::keys::{PartitionKey, Tag};
-use crate::mirror::offsets::{READ_TIMEOUT, read_offsets};
-use crate::mirror::partition::{Partition, Partitions};
-use crate::mirror::response::{PartitionResponse, Response};
+use crate::context::Context;
+use crate::effects::{Effects, Step};
+use crate::keys::{PartitionKey, Tag};
+use crate::offsets::{READ_TIMEOUT, read_offsets};
+use crate::partition::{Partition, Partitions};
+use crate::response::{PartitionResponse, Response};
 
 /// The pause between requests to a destination that does not respond.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);

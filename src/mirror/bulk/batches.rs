@@ -4,15 +4,15 @@
 use std::sync::Arc;
 
 use tracing::warn;
+use truemirror_domain::partition::{Bounds, Gate};
+use truemirror_domain::types::BrokerId;
+use truemirror_wire::fillers::FillOptions;
 
 use super::encoder::{Encoder, Encoding};
-use crate::domain::partition::{Bounds, Gate};
-use crate::domain::types::BrokerId;
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
-use crate::mirror::memory::Memory;
-use crate::mirror::partition::{Entry, Partition, Queued};
-use crate::wire::fillers::FillOptions;
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::memory::Memory;
+use crate::partition::{Entry, Partition, Queued};
 
 /// The maximum number of entries in one batch. A queue without holes is searched this far for each request.
 const ENTRIES: usize = 4_096;

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use truemirror_domain::partition::{BEHIND_HORIZON, Checked};
+use truemirror_domain::topics::cleaning::excluded_key;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::offsets::times::look_up;
+use truemirror_kafka::records::cleaner::{compaction_lag, horizon, obstacle};
+use truemirror_wire::fillers::FILLER_TIME;
 
-use crate::domain::partition::{BEHIND_HORIZON, Checked};
-use crate::domain::topics::cleaning::excluded_key;
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cleaner::{compaction_lag, horizon, obstacle};
-use crate::kafka::cluster::Cluster;
-use crate::kafka::times::look_up;
-use crate::mirror::context::Context;
-use crate::mirror::keys::Tag;
-use crate::mirror::response::BulkResponse;
-use crate::wire::fillers::FILLER_TIME;
+use crate::context::Context;
+use crate::keys::Tag;
+use crate::response::BulkResponse;
 
 /// The partitions of a topic whose horizons are searched at the same time.
 const AT_ONCE: usize = 16;

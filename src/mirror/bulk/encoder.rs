@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::domain::partition::Gate;
-use crate::domain::types::BrokerId;
-use crate::host::workers::{self, Pool};
-use crate::mirror::effects::{Effects, Step};
-use crate::mirror::keys::PartitionKey;
-use crate::mirror::memory::{Held, Memory};
-use crate::mirror::partition::{Entry, Partition, Partitions};
-use crate::mirror::response::Response;
-use crate::wire::fillers::{FillOptions, Filled, Part, WORK_BYTES, fill};
+use truemirror_domain::partition::Gate;
+use truemirror_domain::types::BrokerId;
+use truemirror_host::workers::{self, Pool};
+use truemirror_wire::fillers::{FillOptions, Filled, Part, WORK_BYTES, fill};
+
+use crate::effects::{Effects, Step};
+use crate::keys::PartitionKey;
+use crate::memory::{Held, Memory};
+use crate::partition::{Entry, Partition, Partitions};
+use crate::response::Response;
 
 fn part(entry: &Entry) -> Part {
     match entry {
@@ -144,9 +145,10 @@ impl Encoder {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::types::LeaderEpoch;
+
     use super::*;
-    use crate::domain::types::LeaderEpoch;
-    use crate::mirror::tests::Harness;
+    use crate::tests::Harness;
 
     fn next(
         encoder: &mut Encoder,

@@ -1,4 +1,4 @@
-//! The bulk fill of holes in the first copy of a compacted topic: sends the requests of [`Bulk`](crate::domain::partition::Bulk), and passes
+//! The bulk fill of holes in the first copy of a compacted topic: sends the requests of [`Bulk`](truemirror_domain::partition::Bulk), and passes
 //! it their responses. Must not decide, nor change a config: the mirror's coordinator derives the configs from the recorded stages.
 
 mod batches;
@@ -13,6 +13,10 @@ use futures::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{info, warn};
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::partition::{BulkTask, Checked};
+use truemirror_domain::types::BrokerId;
+use truemirror_kafka::records::cleaner::{Scan, first_filler, shows};
 
 pub(super) use self::batches::{Front, bulk_next, refused};
 use self::check::{Candidate, check, known_obstacle};
@@ -23,10 +27,6 @@ use super::keys::{PartitionKey, Tag};
 use super::offsets::READ_TIMEOUT;
 use super::partition::{Partition, Partitions};
 use super::response::{BulkResponse, Response};
-use crate::domain::fill::FillStage;
-use crate::domain::partition::{BulkTask, Checked};
-use crate::domain::types::BrokerId;
-use crate::kafka::cleaner::{Scan, first_filler, shows};
 
 /// The maximum number of scans at the same time. Each scan decompresses the batches that it reads.
 const SCANS: usize = 2;

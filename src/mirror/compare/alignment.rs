@@ -7,16 +7,16 @@ use std::sync::Arc;
 use futures::FutureExt;
 use tokio::time::Instant;
 use tracing::debug;
+use truemirror_domain::append::{Comparison, producer_id};
+use truemirror_domain::partition::{Event, Incomparable};
+use truemirror_verify::alignment::{Alignment, Request, align_within};
+use truemirror_verify::bounds::read_bounds;
 
-use crate::domain::append::{Comparison, producer_id};
-use crate::domain::partition::{Event, Incomparable};
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
-use crate::mirror::keys::{FetcherKey, Tag};
-use crate::mirror::partition::{Partition, Partitions};
-use crate::mirror::response::Response;
-use crate::verify::alignment::{Alignment, Request, align_within};
-use crate::verify::bounds::read_bounds;
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::keys::{FetcherKey, Tag};
+use crate::partition::{Partition, Partitions};
+use crate::response::Response;
 
 /// The maximum number of comparisons at the same time for one pair of leaders. Each comparison reads up to 1 MiB from both sides. The limit
 /// is for each pair, so that a slow broker does not delay the comparisons of others.
@@ -28,7 +28,7 @@ const EMPTY_AT_ONCE: usize = 1_000;
 /// A copy that was stopped while it was empty also reads the ends of the other partitions of its topic.
 const STOPPED_EMPTY_AT_ONCE: usize = 16;
 
-/// The reason of a partition whose topic is [outdated](crate::domain::topics::desired::TopicSet::outdated).
+/// The reason of a partition whose topic is [outdated](truemirror_domain::topics::desired::TopicSet::outdated).
 const NOT_LISTED: &str = "both clusters have not listed the topic since its start";
 
 #[derive(Debug, Default)]

@@ -7,15 +7,15 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, warn};
+use truemirror_domain::partition::Cause;
+use truemirror_domain::records::verification::Allowance;
+use truemirror_verify::{LogRange, Outcome, PartitionReport, Sample, VerifyOptions};
 
-use crate::domain::partition::Cause;
-use crate::domain::records::verification::Allowance;
-use crate::mirror::context::Context;
-use crate::mirror::effects::{Effects, TICK};
-use crate::mirror::keys::Tag;
-use crate::mirror::partition::{Partition, Partitions};
-use crate::mirror::response::Response;
-use crate::verify::{LogRange, Outcome, PartitionReport, Sample, VerifyOptions};
+use crate::context::Context;
+use crate::effects::{Effects, TICK};
+use crate::keys::Tag;
+use crate::partition::{Partition, Partitions};
+use crate::response::Response;
 
 /// The size that one response of a broker should have.
 const FETCH_BYTES: i32 = 256 << 10;
@@ -190,10 +190,11 @@ fn evaluate(
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::state_topic::state::PartitionState;
+    use truemirror_verify::Difference;
+
     use super::*;
-    use crate::domain::state_topic::state::PartitionState;
-    use crate::mirror::tests::Harness;
-    use crate::verify::Difference;
+    use crate::tests::Harness;
 
     #[tokio::test(start_paused = true)]
     async fn a_difference_outlasts_a_second_read_that_fails() {

@@ -5,18 +5,18 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_domain::memory::Overhead;
+use truemirror_domain::throughput::fetch_sizes::Distance;
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::records::fetcher::{FetchOutcome, Fetcher};
 
 use super::entry_bytes;
 use super::request::{Request, may_fetch};
-use crate::domain::memory::Overhead;
-use crate::domain::throughput::fetch_sizes::Distance;
-use crate::kafka::cluster::Lane;
-use crate::kafka::fetcher::{FetchOutcome, Fetcher};
-use crate::mirror::context::Context;
-use crate::mirror::keys::{FetcherKey, PartitionKey};
-use crate::mirror::memory::Memory;
-use crate::mirror::partition::Partitions;
-use crate::mirror::response::Requested;
+use crate::context::Context;
+use crate::keys::{FetcherKey, PartitionKey};
+use crate::memory::Memory;
+use crate::partition::Partitions;
+use crate::response::Requested;
 
 /// The partitions that have their turn in a request. A broker looks at each of them, even if the response is full.
 const PARTITIONS_PER_REQUEST: usize = 32;

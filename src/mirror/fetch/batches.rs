@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use tracing::warn;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::records::plan::{Action, Seen, plan};
+use truemirror_domain::types::{BrokerId, ProducerId};
+use truemirror_wire::batch::{BatchError, BatchErrorKind, RawBatch};
 
 use super::recoder::{Part, Recoder};
 use super::request::delay;
 use super::transactions;
-use crate::domain::error_chain::chain;
-use crate::domain::records::plan::{Action, Seen, plan};
-use crate::domain::types::{BrokerId, ProducerId};
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
-use crate::mirror::memory::Held;
-use crate::mirror::partition::{Partition, Queued};
-use crate::wire::batch::{BatchError, BatchErrorKind, RawBatch};
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::memory::Held;
+use crate::partition::{Partition, Queued};
 
 /// Queues the batches that consumers of the source see, and holes for the offsets at which they see no record.
 pub(super) fn queue(

@@ -13,6 +13,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::debug;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::{Lane, Side};
+use truemirror_kafka::records::fetcher::{FetchOutcome, Fetched, Fetcher};
+use truemirror_wire::error_code::ErrorCode;
 
 use self::backlog::Backlog;
 use self::recoder::Recoder;
@@ -25,11 +30,6 @@ use super::memory::Memory;
 use super::partition::{Entry, Partition, Partitions};
 use super::rate_limit::{RateLimit, SharedPace};
 use super::response::{FetchEnd, Recoded, Requested};
-use crate::domain::error_chain::chain;
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::{Lane, Side};
-use crate::kafka::fetcher::{FetchOutcome, Fetched, Fetcher};
-use crate::wire::error_code::ErrorCode;
 
 /// The pause of a fetcher after an early response that brought nothing.
 const EMPTY_PAUSE: Duration = Duration::from_millis(50);

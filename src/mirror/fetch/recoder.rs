@@ -5,18 +5,19 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::domain::error_chain::chain;
-use crate::domain::types::{BrokerId, LeaderEpoch};
-use crate::host::workers::{self, Pool};
-use crate::mirror::context::Context;
-use crate::mirror::effects::{Effects, Step};
-use crate::mirror::keys::PartitionKey;
-use crate::mirror::memory::{Held, Memory};
-use crate::mirror::partition::{Entry, Hole, Partition, Partitions, Queued};
-use crate::mirror::response::{Recoded, Response};
-use crate::wire::batch::RawBatch;
-use crate::wire::recode::{Piece, RecodeError, RecodeLimits, recode};
-use crate::wire::records::RecordsError;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::types::{BrokerId, LeaderEpoch};
+use truemirror_host::workers::{self, Pool};
+use truemirror_wire::batch::RawBatch;
+use truemirror_wire::recode::{Piece, RecodeError, RecodeLimits, recode};
+use truemirror_wire::records::RecordsError;
+
+use crate::context::Context;
+use crate::effects::{Effects, Step};
+use crate::keys::PartitionKey;
+use crate::memory::{Held, Memory};
+use crate::partition::{Entry, Hole, Partition, Partitions, Queued};
+use crate::response::{Recoded, Response};
 
 /// A batch is expected to decompress to this many times its size, at most.
 const RATIO: usize = 8;
@@ -330,12 +331,12 @@ fn unreadable(error: Option<&RecodeError>) -> String {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use truemirror_domain::types::{BatchHeader, Codec};
+    use truemirror_wire::encode::{BatchOptions, encode_raw_batch};
+    use truemirror_wire::records::Record;
 
     use super::*;
-    use crate::domain::types::{BatchHeader, Codec};
-    use crate::mirror::tests::{Harness, response};
-    use crate::wire::encode::{BatchOptions, encode_raw_batch};
-    use crate::wire::records::Record;
+    use crate::tests::{Harness, response};
 
     /// A batch from `base_offset` on, with records of `bytes` at `offsets`.
     fn batch(base_offset: i64, offsets: &[i64], bytes: usize) -> RawBatch {

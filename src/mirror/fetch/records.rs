@@ -5,25 +5,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::debug;
+use truemirror_domain::append::AppendMachine;
+use truemirror_domain::partition::{Cause, Event, SourceEnds};
+use truemirror_domain::types::LeaderEpoch;
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::records::fetcher::Fetched;
+use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::fillers::has_fillers;
 
 use super::recoder::Recoder;
 use super::request::{delay, delay_by};
 use super::{batches, transactions};
-use crate::domain::append::AppendMachine;
-use crate::domain::partition::{Cause, Event, SourceEnds};
-use crate::domain::types::LeaderEpoch;
-use crate::kafka::cluster::Lane;
-use crate::kafka::fetcher::Fetched;
-use crate::kafka::reader::{ReadOptions, VisibleReader};
-use crate::mirror::context::Context;
-use crate::mirror::effects::{Effects, Step};
-use crate::mirror::keys::FetcherKey;
-use crate::mirror::memory::Held;
-use crate::mirror::offsets::{READ_TIMEOUT, read_log};
-use crate::mirror::partition::Partition;
-use crate::mirror::response::PartitionResponse;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::fillers::has_fillers;
+use crate::context::Context;
+use crate::effects::{Effects, Step};
+use crate::keys::FetcherKey;
+use crate::memory::Held;
+use crate::offsets::{READ_TIMEOUT, read_log};
+use crate::partition::Partition;
+use crate::response::PartitionResponse;
 
 /// The pause between two fetches of the fillers of another mirror. Each fetch decompresses a large batch.
 const FILLERS_PAUSE: Duration = Duration::from_secs(2);

@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_domain::failover::source_liveness;
+use truemirror_kafka::cluster::contact::Contact;
+use truemirror_kafka::cluster::{Cluster, Lane, Topics};
+use truemirror_kafka::records::fetch_session::{FetchLimits, Wanted};
+use truemirror_kafka::records::fetcher::{FetchError, Fetcher};
 
-use crate::domain::failover::source_liveness;
-use crate::kafka::cluster::{Cluster, Lane, Topics};
-use crate::kafka::contact::Contact;
-use crate::kafka::fetch_session::{FetchLimits, Wanted};
-use crate::kafka::fetcher::{FetchError, Fetcher};
-use crate::mirror::context::Context;
-use crate::mirror::effects::{Effects, Timer};
-use crate::mirror::keys::{FetcherKey, Isolation, PartitionKey};
-use crate::mirror::memory::Memory;
-use crate::mirror::partition::{Partition, Partitions};
-use crate::mirror::response::{FetchEnd, Requested, Response};
+use crate::context::Context;
+use crate::effects::{Effects, Timer};
+use crate::keys::{FetcherKey, Isolation, PartitionKey};
+use crate::memory::Memory;
+use crate::partition::{Partition, Partitions};
+use crate::response::{FetchEnd, Requested, Response};
 
 /// The pause after a fetch that the source's leader could not serve.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);

@@ -2,14 +2,15 @@
 //!
 //! A fetch is read_committed, so the source sends nothing from its last stable offset on. Only a stop reads further.
 
-use crate::domain::error_chain::chain;
-use crate::domain::records::aborted::Aborted;
-use crate::domain::types::{BatchHeader, LeaderEpoch, ProducerId};
-use crate::kafka::fetcher::Fetched;
-use crate::mirror::keys::Isolation;
-use crate::mirror::partition::Partition;
-use crate::wire::batch::RawBatch;
-use crate::wire::records::is_abort_marker;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::records::aborted::Aborted;
+use truemirror_domain::types::{BatchHeader, LeaderEpoch, ProducerId};
+use truemirror_kafka::records::fetcher::Fetched;
+use truemirror_wire::batch::RawBatch;
+use truemirror_wire::records::is_abort_marker;
+
+use crate::keys::Isolation;
+use crate::partition::Partition;
 
 /// The size limit of a control batch that is read: it holds one small record.
 const MARKER_BYTES: usize = 64 * 1024;

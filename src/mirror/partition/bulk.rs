@@ -1,17 +1,17 @@
 //! The bulk fill of a partition: collects the facts for [`Bulk`], and writes its stages. Must not send a request.
 
 use tokio::time::Instant;
-
-use super::{Entry, Partition};
-use crate::domain::fill::{FillStage, Kind, Method, Stretch, Way, choose, is_slow};
-use crate::domain::partition::{
+use truemirror_domain::fill::{FillStage, Kind, Method, Stretch, Way, choose, is_slow};
+use truemirror_domain::partition::{
     Bulk, BulkInputs, BulkTask, Gate, Report, State, Stop, Work, write_state,
 };
-use crate::domain::shard::PartitionWrite;
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::topics::desired::{TopicIdentity, sight};
-use crate::mirror::context::Context;
-use crate::mirror::effects::{Effects, Step};
+use truemirror_domain::shard::PartitionWrite;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::topics::desired::{TopicIdentity, sight};
+
+use super::{Entry, Partition};
+use crate::context::Context;
+use crate::effects::{Effects, Step};
 
 impl Partition {
     pub(crate) fn bulk(&self) -> &Bulk<Instant> {

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use tracing::warn;
+use truemirror_domain::partition::Cause;
+use truemirror_domain::records::align::OnGap;
+use truemirror_domain::state_topic::values::DataLoss;
+use truemirror_domain::types::LeaderEpoch;
 
 use super::Partition;
-use crate::domain::partition::Cause;
-use crate::domain::records::align::OnGap;
-use crate::domain::state_topic::values::DataLoss;
-use crate::domain::types::LeaderEpoch;
-use crate::mirror::context::Context;
-use crate::mirror::effects::{Effects, Step};
+use crate::context::Context;
+use crate::effects::{Effects, Step};
 
 /// A lag may be overstated by this much, because both ends are read at different times.
 const LAG_TOLERANCE: Duration = Duration::from_secs(2);

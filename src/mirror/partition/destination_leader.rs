@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::config::Acks;
-use crate::domain::types::{BrokerId, LeaderEpoch};
-use crate::mirror::keys::LaneKey;
+use truemirror_config::Acks;
+use truemirror_domain::types::{BrokerId, LeaderEpoch};
+
+use crate::keys::LaneKey;
 
 /// The number of lanes for each broker with acks=all. A connection then stands still until the followers have its batches, so more
 /// connections help. With acks=1, one connection keeps a broker busy.

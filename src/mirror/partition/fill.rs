@@ -1,11 +1,12 @@
 //! The offsets without records that lie ahead of a partition, and its recorded [`FillStage`]. Must not choose a way itself:
 //! [`choose`] does.
 
+use truemirror_domain::fill::{FillStage, Kind, Means, Stretch, Way, choose};
+use truemirror_domain::shard::PartitionWrite;
+
 use super::Partition;
-use crate::domain::fill::{FillStage, Kind, Means, Stretch, Way, choose};
-use crate::domain::shard::PartitionWrite;
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
+use crate::context::Context;
+use crate::effects::Effects;
 
 impl Partition {
     /// The stage in the state topic.

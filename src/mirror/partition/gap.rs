@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_domain::fill::{FillStage, Kind, progress};
+use truemirror_domain::partition::{Stop, Trim};
 
 use super::Partition;
-use crate::domain::fill::{FillStage, Kind, progress};
-use crate::domain::partition::{Stop, Trim};
 
 /// A response about the groups of the destination counts for this long.
 const READERS_LAST: Duration = Duration::from_secs(10);

@@ -1,17 +1,17 @@
-//! Reads and records the [history](crate::domain::failback::history) of a partition. Must not interpret the history.
+//! Reads and records the [history](truemirror_domain::failback::history) of a partition. Must not interpret the history.
 
 use tracing::warn;
+use truemirror_coordinator::Earlier;
+use truemirror_domain::failback::history::{OwnRound, behind_stop, stopped_ends};
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::records::align::Shared;
+use truemirror_domain::shard::PartitionWrite;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::types::TopicId;
+use truemirror_verify::alignment::Agreed;
 
 use super::Partition;
-use crate::coordinator::Earlier;
-use crate::domain::failback::history::{OwnRound, behind_stop, stopped_ends};
-use crate::domain::fill::FillStage;
-use crate::domain::records::align::Shared;
-use crate::domain::shard::PartitionWrite;
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::types::TopicId;
-use crate::mirror::context::Context;
-use crate::verify::alignment::Agreed;
+use crate::context::Context;
 
 fn earlier(cx: &Context) -> Earlier<'_> {
     Earlier {

@@ -1,22 +1,22 @@
-//! Passes events to the [lifecycle](crate::domain::partition::Lifecycle) of a partition, and carries out their effects. Must not decide.
+//! Passes events to the [lifecycle](truemirror_domain::partition::Lifecycle) of a partition, and carries out their effects. Must not decide.
 
 use tokio::time::Instant;
 use tracing::{debug, error, info};
+use truemirror_domain::append::{AppendMachine, ResumeCause};
+use truemirror_domain::failback::recreate::begins_anew;
+use truemirror_domain::partition::{
+    Cause, Effect, Event, FailureReport, LogAtStop, Now, Recovery, Report, write_state,
+};
+use truemirror_domain::shard::PartitionWrite;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::LastMirrorEpochsValue;
+use truemirror_domain::types::LeaderEpoch;
+use truemirror_kafka::offsets::epoch_ends::EpochQuery;
 
 use super::shortfall::LeftBehind;
 use super::{Partition, append_config};
-use crate::domain::append::{AppendMachine, ResumeCause};
-use crate::domain::failback::recreate::begins_anew;
-use crate::domain::partition::{
-    Cause, Effect, Event, FailureReport, LogAtStop, Now, Recovery, Report, write_state,
-};
-use crate::domain::shard::PartitionWrite;
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::LastMirrorEpochsValue;
-use crate::domain::types::LeaderEpoch;
-use crate::kafka::epoch_ends::EpochQuery;
-use crate::mirror::context::Context;
-use crate::mirror::effects::{Effects, Step, Timer};
+use crate::context::Context;
+use crate::effects::{Effects, Step, Timer};
 
 impl Partition {
     pub(crate) fn on(&mut self, event: Event<Instant>, cx: &Context, effects: &mut Effects) {

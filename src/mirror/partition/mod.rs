@@ -19,6 +19,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_domain::append::{
+    AppendConfig, AppendMachine, Effect, PRODUCER_EXPIRATION, Send, Span, producer_id,
+};
+use truemirror_domain::failback::history::OwnRound;
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::partition::{
+    Bulk, Gate, LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
+};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::throughput::lag::UpToDate;
+use truemirror_domain::topics::desired::{TopicGate, TopicIdentity, sight};
+use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
+use truemirror_host::random::random;
+use truemirror_metrics::PartitionMetrics;
 
 use self::destination_leader::DestinationLeader;
 use self::gap::Gap;
@@ -34,21 +49,6 @@ use super::context::Context;
 use super::effects::Effects;
 use super::keys::{LaneKey, PartitionKey, Tag};
 use super::ownership::{AppendRight, Permit, Permits};
-use crate::domain::append::{
-    AppendConfig, AppendMachine, Effect, PRODUCER_EXPIRATION, Send, Span, producer_id,
-};
-use crate::domain::failback::history::OwnRound;
-use crate::domain::fill::FillStage;
-use crate::domain::partition::{
-    Bulk, Gate, LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
-};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::MirrorPartition;
-use crate::domain::throughput::lag::UpToDate;
-use crate::domain::topics::desired::{TopicGate, TopicIdentity, sight};
-use crate::domain::types::{LeaderEpoch, TopicId, TopicPartition};
-use crate::host::random::random;
-use crate::metrics::PartitionMetrics;
 
 /// One mirrored partition.
 ///

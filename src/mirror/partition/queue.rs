@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_domain::append::Span;
+use truemirror_domain::fill::{Kind, Sample, Stretch};
+use truemirror_domain::partition::{Hidden, Reading};
+use truemirror_domain::types::LeaderEpoch;
+use truemirror_wire::batch::RawBatch;
 
-use crate::domain::append::Span;
-use crate::domain::fill::{Kind, Sample, Stretch};
-use crate::domain::partition::{Hidden, Reading};
-use crate::domain::types::LeaderEpoch;
-use crate::mirror::memory::Held;
-use crate::wire::batch::RawBatch;
+use crate::memory::Held;
 
 /// A partition with more queued bytes has a backlog, even if all its records are fetched.
 const BACKLOG_BYTES: usize = 256 * 1024;
@@ -646,7 +646,7 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mirror::tests::Harness;
+    use crate::tests::Harness;
 
     #[tokio::test(start_paused = true)]
     async fn a_queue_frees_the_room_of_acknowledged_and_dropped_entries() {

@@ -4,11 +4,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::Instant;
-
-use crate::domain::partition::Logs;
-use crate::domain::records::verification::Verified;
-use crate::domain::status::VerifiedStatus;
-use crate::domain::types::TopicId;
+use truemirror_domain::partition::Logs;
+use truemirror_domain::records::verification::Verified;
+use truemirror_domain::status::VerifiedStatus;
+use truemirror_domain::types::TopicId;
 
 /// The pause after a failed second read of offsets that differed. Other partitions have their turn meanwhile.
 const READ_AGAIN: Duration = Duration::from_secs(10);

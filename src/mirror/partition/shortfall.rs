@@ -1,9 +1,8 @@
 //! The records that a stop leaves at the source, and the WARN that counts them. Must not decide to leave them.
 
 use tracing::warn;
-
-use crate::domain::partition::Shortfall;
-use crate::domain::types::TopicPartition;
+use truemirror_domain::partition::Shortfall;
+use truemirror_domain::types::TopicPartition;
 
 /// The value of a count in the log that truemirror does not know.
 pub(crate) const UNKNOWN: &str = "unknown";

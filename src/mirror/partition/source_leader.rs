@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_domain::types::{BrokerId, LeaderEpoch};
 
-use crate::domain::types::{BrokerId, LeaderEpoch};
-use crate::mirror::keys::FetcherKey;
+use crate::keys::FetcherKey;
 
 /// The source's leader of a partition, as fetches see it.
 #[derive(Debug)]

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use indexmap::IndexMap;
 use rustc_hash::FxBuildHasher;
 use tracing::info;
+use truemirror_domain::partition::Event;
+use truemirror_domain::topics::desired::{TopicEntry, TopicGate};
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::membership::Membership;
 
 use super::{Partition, append_config};
-use crate::domain::partition::Event;
-use crate::domain::topics::desired::{TopicEntry, TopicGate};
-use crate::domain::types::TopicPartition;
-use crate::kafka::group::Membership;
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
-use crate::mirror::keys::{PartitionKey, Tag};
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::keys::{PartitionKey, Tag};
 
 #[derive(Debug, Default)]
 pub(crate) struct Partitions {

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use tokio::time::Instant;
+use truemirror_domain::fill::{Means, progress, rough_time};
+use truemirror_domain::partition::{Event, Reading, TurnFailures, TurnResult};
+use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerEpoch};
+use truemirror_takeover::TakeoverError;
 
 use super::{Partition, Queue};
-use crate::domain::fill::{Means, progress, rough_time};
-use crate::domain::partition::{Event, Reading, TurnFailures, TurnResult};
-use crate::domain::types::{BrokerId, LeaderEpoch, ProducerEpoch};
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
-use crate::mirror::ownership::{Permit, Permits};
-use crate::mirror::response::{Served, TurnOutcome};
-use crate::takeover::TakeoverError;
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::ownership::{Permit, Permits};
+use crate::response::{Served, TurnOutcome};
 
 /// The work of a partition in a turn.
 #[derive(Clone, Debug)]

@@ -10,6 +10,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::info;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::status::{ClusterStatus, MirrorStatus, PartitionStatus, TopicError};
+use truemirror_domain::topics::desired::TopicGate;
+use truemirror_kafka::cluster::contact::ContactView;
 
 pub(super) use self::open_transactions::{OpenTransactions, open_transaction_read};
 pub(super) use self::reasons::Limits;
@@ -17,10 +21,6 @@ use self::reasons::{source_servers, status};
 pub(super) use self::resting::{read_resting_ends, resting_ends_read};
 use super::context::Context;
 use super::partition::{Partition, Partitions, UNKNOWN};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::status::{ClusterStatus, MirrorStatus, PartitionStatus, TopicError};
-use crate::domain::topics::desired::TopicGate;
-use crate::kafka::contact::ContactView;
 
 /// The interval of status and gauges. They are half of the work of an idle process. A changed state is shown at the next tick already.
 pub(super) const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ pub(super) const REPORT_EVERY: Duration = Duration::from_secs(1);
 const SUMMARY_EVERY: Duration = Duration::from_secs(60);
 
 /// The health of a cluster, with its configured addresses.
-pub(crate) fn cluster_status(
+pub fn cluster_status(
     bootstrap_servers: Vec<String>,
     cluster_id: Option<Arc<str>>,
     view: ContactView,
@@ -228,10 +228,11 @@ impl Summary {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::partition::{Cause, SourceEnds};
+
     use super::*;
-    use crate::domain::partition::{Cause, SourceEnds};
-    use crate::mirror::response::Response;
-    use crate::mirror::tests::{Harness, response};
+    use crate::response::Response;
+    use crate::tests::{Harness, response};
 
     #[tokio::test(start_paused = true)]
     async fn the_summary_does_not_call_a_copy_complete_while_the_source_is_silent() {

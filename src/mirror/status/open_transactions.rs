@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_domain::partition::{Event, HeldBack, State};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::status::OpenTransaction;
+use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::offsets::describe_producers;
+use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
 
-use crate::domain::partition::{Event, HeldBack, State};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::status::OpenTransaction;
-use crate::domain::types::{BrokerId, TopicId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::offsets::describe_producers;
-use crate::kafka::reader::{ReadOptions, VisibleReader};
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
-use crate::mirror::keys::{PartitionKey, Tag};
-use crate::mirror::offsets::READ_TIMEOUT;
-use crate::mirror::partition::{Partition, Partitions};
-use crate::mirror::response::{PartitionResponse, Response};
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::keys::{PartitionKey, Tag};
+use crate::offsets::READ_TIMEOUT;
+use crate::partition::{Partition, Partitions};
+use crate::response::{PartitionResponse, Response};
 
 /// If the last stable offset stands still for this long with records behind it, truemirror reads the reason at the source.
 const STANDS_STILL: Duration = Duration::from_secs(5);

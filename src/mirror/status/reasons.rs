@@ -6,20 +6,20 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::time::Instant;
+use truemirror_domain::append::ResumeCause;
+use truemirror_domain::failback::history::behind_stop;
+use truemirror_domain::fill::progress;
+use truemirror_domain::partition::{Failure, Gate, State};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::status::PartitionStatus;
+use truemirror_domain::throughput::memory_need::memory_need;
+use truemirror_domain::topics::read_only::LIFTING;
+use truemirror_kafka::cluster::tools::quoted;
+use truemirror_wire::error_code::ErrorCode;
 
-use crate::domain::append::ResumeCause;
-use crate::domain::failback::history::behind_stop;
-use crate::domain::fill::progress;
-use crate::domain::partition::{Failure, Gate, State};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::status::PartitionStatus;
-use crate::domain::throughput::memory_need::memory_need;
-use crate::domain::topics::read_only::LIFTING;
-use crate::kafka::tools::quoted;
-use crate::mirror::context::Context;
-use crate::mirror::keys::{FetcherKey, LaneKey};
-use crate::mirror::partition::Partition;
-use crate::wire::error_code::ErrorCode;
+use crate::context::Context;
+use crate::keys::{FetcherKey, LaneKey};
+use crate::partition::Partition;
 
 /// From this width on, the progress of a hole is shown, because filling takes a while.
 const WIDE: i64 = 10_000;

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use truemirror_domain::partition::SourceEnds;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_kafka::offsets::OffsetKind;
 
-use crate::domain::partition::SourceEnds;
-use crate::domain::state_topic::state::PartitionState;
-use crate::kafka::offsets::OffsetKind;
-use crate::mirror::context::Context;
-use crate::mirror::effects::{Effects, Timer};
-use crate::mirror::keys::Tag;
-use crate::mirror::offsets::{read_offsets, read_source_ends};
-use crate::mirror::partition::Partitions;
-use crate::mirror::response::Response;
+use crate::context::Context;
+use crate::effects::{Effects, Timer};
+use crate::keys::Tag;
+use crate::offsets::{read_offsets, read_source_ends};
+use crate::partition::Partitions;
+use crate::response::Response;
 
 /// The pause between two reads, and the time limit of each.
 const READ_EVERY: Duration = Duration::from_secs(2);

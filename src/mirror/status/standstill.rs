@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{info, warn};
+use truemirror_domain::partition::{Motion, State};
 
 use super::reasons::{Limits, status};
-use crate::domain::partition::{Motion, State};
-use crate::mirror::context::Context;
-use crate::mirror::partition::{Partition, Partitions};
+use crate::context::Context;
+use crate::partition::{Partition, Partitions};
 
 /// The maximum number of partitions that the log names at the same time. A dead broker halts thousands.
 const NAMED_AT_ONCE: usize = 20;

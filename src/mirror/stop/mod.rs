@@ -7,6 +7,12 @@ mod undecided;
 use std::collections::BTreeMap;
 
 use tokio::time::Instant;
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::partition::{Cause, Event, Shortfall, SourceEnds, Stop, StopInputs};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::topics::desired::{TopicIdentity, sight};
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
 
 pub(super) use self::undecided::{read_undecided, undecided_read};
 use super::context::Context;
@@ -15,12 +21,6 @@ use super::keys::Tag;
 use super::offsets::{NoEnds, READ_TIMEOUT};
 use super::partition::{Partition, Partitions};
 use super::response::Response;
-use crate::domain::fill::FillStage;
-use crate::domain::partition::{Cause, Event, Shortfall, SourceEnds, Stop, StopInputs};
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::topics::desired::{TopicIdentity, sight};
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicPartition};
-use crate::kafka::epoch_ends::{EpochQuery, epoch_ends};
 
 /// The requests for the ends of the source's logs that are not sent yet, by leader.
 #[derive(Debug, Default)]

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, select};
+use truemirror_domain::failover::source_liveness::{Silence, is_known_dead};
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::contact::Contact;
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::network::connect::ConnectError;
 
-use crate::domain::failover::source_liveness::{Silence, is_known_dead};
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::connect::ConnectError;
-use crate::kafka::contact::Contact;
-use crate::mirror::context::Context;
-use crate::mirror::keys::Tag;
-use crate::mirror::offsets::{NoEnds, read_source_ends};
-use crate::mirror::partition::Partition;
-use crate::mirror::response::Response;
+use crate::context::Context;
+use crate::keys::Tag;
+use crate::offsets::{NoEnds, read_source_ends};
+use crate::partition::Partition;
+use crate::response::Response;
 
 /// The time limit of a request for the ends of the source's logs. The request is repeated.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,17 +7,17 @@ use std::ops::Range;
 
 use futures::FutureExt;
 use tracing::warn;
+use truemirror_domain::failover::source_liveness::RECORDS;
+use truemirror_domain::partition::{Event, Shortfall, Stop, Transactions, Undecided};
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
 
 use super::source_liveness::is_dead;
-use crate::domain::failover::source_liveness::RECORDS;
-use crate::domain::partition::{Event, Shortfall, Stop, Transactions, Undecided};
-use crate::kafka::cluster::Lane;
-use crate::kafka::reader::{ReadOptions, VisibleReader};
-use crate::mirror::context::Context;
-use crate::mirror::effects::Effects;
-use crate::mirror::offsets::READ_TIMEOUT;
-use crate::mirror::partition::{Partition, UNKNOWN};
-use crate::mirror::response::PartitionResponse;
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::offsets::READ_TIMEOUT;
+use crate::partition::{Partition, UNKNOWN};
+use crate::response::PartitionResponse;
 
 /// Reads the transactions from the last stable offset to the high watermark.
 pub(crate) fn read_undecided(

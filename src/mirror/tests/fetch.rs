@@ -2,8 +2,9 @@
 
 #![cfg(test)]
 
+use truemirror_domain::partition::write_state;
+
 use super::*;
-use crate::domain::partition::write_state;
 
 /// A response of a source whose log was replaced from `end` on.
 fn replaced_from(end: i64) -> FetchOutcome {
@@ -292,7 +293,7 @@ async fn a_lower_leader_epoch_counts_when_no_response_has_had_the_higher_epoch_f
 
 #[tokio::test(start_paused = true)]
 async fn the_fillers_of_another_mirror_are_not_copied() {
-    use crate::wire::fillers::{FillOptions, Part, fill};
+    use truemirror_wire::fillers::{FillOptions, Part, fill};
     let hole = [Part::Hole {
         end_offset: 20,
         epoch: LeaderEpoch(1),

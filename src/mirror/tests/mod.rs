@@ -18,49 +18,36 @@ use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use truemirror_config::Config;
+use truemirror_coordinator::Handle;
+use truemirror_coordinator::WriteResponse;
+use truemirror_domain::append::{DRAIN, EndRead, FillResponse};
+use truemirror_domain::partition::Desired;
+use truemirror_domain::shard::PartitionWrite;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::PartitionValue;
+use truemirror_domain::status::PartitionStatus;
+use truemirror_domain::topics::desired::{Hold, TopicEntry, TopicGate, TopicSet};
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use truemirror_kafka::cluster::contact::Contact;
+use truemirror_kafka::cluster::{
+    Cluster, ClusterOptions, Lane, Metadata, PartitionMetadata, TopicMetadata,
+};
+use truemirror_kafka::membership::GroupHandle;
+use truemirror_kafka::membership::Membership;
+use truemirror_kafka::network::connect::{Address, BoxStream, Connect, ConnectError};
+use truemirror_kafka::records::fetcher::{FetchOutcome, Fetched, Fetcher};
+use truemirror_metrics::Metrics;
+use truemirror_verify::alignment::{Agreed, Alignment};
+use truemirror_wire::batch::RawBatch;
+use truemirror_wire::empties::Empties;
+use truemirror_wire::error_code::ErrorCode;
 
 use super::keys::{LaneKey, MarkerLane};
 use super::partition::{Partition, Queued};
 use super::response::{FetchEnd, Requested};
 use super::*;
-use crate::config::Config;
-use crate::coordinator::Handle;
-use crate::coordinator::WriteResponse;
-use crate::domain::append::{DRAIN, EndRead, FillResponse};
-use crate::domain::partition::Desired;
-use crate::domain::shard::PartitionWrite;
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::PartitionValue;
-use crate::domain::status::PartitionStatus;
-use crate::domain::topics::desired::{Hold, TopicEntry, TopicGate, TopicSet};
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use crate::kafka::cluster::{
-    Cluster, ClusterOptions, Lane, Metadata, PartitionMetadata, TopicMetadata,
-};
-use crate::kafka::connect::{Address, BoxStream, Connect, ConnectError};
-use crate::kafka::contact::Contact;
-use crate::kafka::fetcher::{FetchOutcome, Fetched, Fetcher};
-use crate::kafka::group::GroupHandle;
-use crate::kafka::group::Membership;
-use crate::metrics::Metrics;
-use crate::verify::alignment::{Agreed, Alignment};
-use crate::wire::batch::RawBatch;
-use crate::wire::empties::Empties;
-use crate::wire::error_code::ErrorCode;
-
-const CONFIG: &str = r#"
-[destination]
-bootstrap_servers = ["destination:9092"]
-
-[[mirror]]
-name = "m"
-
-[mirror.source]
-bootstrap_servers = ["source:9092"]
-
-[mirror.topics]
-include = ["t"]
-"#;
+use crate::example::{Channels, DESTINATION_TOPIC_ID, SOURCE_TOPIC_ID, parts};
 
 /// A connector that reaches no broker.
 struct Nowhere;
@@ -97,66 +84,6 @@ pub(super) fn response(
     }
 }
 
-/// The topic ids of both clusters.
-pub(super) const SOURCE_TOPIC_ID: TopicId = TopicId([1; 16]);
-pub(super) const DESTINATION_TOPIC_ID: TopicId = TopicId([2; 16]);
-
-/// The other ends of a mirror's channels. They must live as long as the mirror.
-pub(super) type Channels = (watch::Sender<Arc<TopicSet>>, mpsc::Receiver<Arc<str>>);
-
-/// A mirror's parts. Its topic `t` is held. Copies are not compared: tests that are not about it have no responses.
-pub(super) fn parts(
-    (source, destination): (Cluster, Cluster),
-    partitions: i32,
-    states: Handle,
-    group: GroupHandle,
-    metrics: Metrics,
-) -> (MirrorParts, Channels) {
-    // Its regular expressions are slow to build, and the model starts many mirrors.
-    static PARSED: LazyLock<Config> = LazyLock::new(|| Config::parse("test", CONFIG).unwrap());
-    let mut config = PARSED.clone();
-    config.verify.enabled = false;
-    let entry = TopicEntry {
-        partitions,
-        source_topic_id: SOURCE_TOPIC_ID,
-        destination_topic_id: DESTINATION_TOPIC_ID,
-        gate: TopicGate::Held(Hold {
-            max_message_bytes: 1 << 20,
-            tombstones_kept: None,
-        }),
-        shared: Vec::new(),
-        refused: None,
-        failed_at: Vec::new(),
-    };
-    let set = TopicSet {
-        topics: BTreeMap::from([("t".into(), entry)]),
-        known: true,
-        ..TopicSet::default()
-    };
-    let (topics, sets) = watch::channel(Arc::new(set));
-    let (hold, holds) = mpsc::channel(8);
-    let parts = MirrorParts {
-        verify: config.verify,
-        config: config.mirrors.remove(0),
-        memory_bytes: Arc::new((64 << 20).into()),
-        request_timeout: Duration::from_secs(10),
-        source,
-        destination,
-        source_contact: Arc::new(Contact::new("m", Side::Source)),
-        topics: sets,
-        hold,
-        status: watch::Sender::default(),
-        metrics,
-        wall_clock_ms: || 1_700_000_000_000,
-        states,
-        group,
-        unfenced_wait: DRAIN,
-        takeover: None,
-        stop: CancellationToken::new(),
-    };
-    (parts, (topics, holds))
-}
-
 /// A mirror of topic `t` with one partition, which broker 1 leads on both sides, each in epoch 1.
 pub(super) struct Harness {
     pub(super) mirror: Mirror,
@@ -181,7 +108,7 @@ impl Harness {
         let clusters = (cluster(Side::Source), cluster(Side::Destination));
         let (parts, channels) = parts(clusters, 1, states, group, metrics);
         parts.source_contact.answered();
-        let mirror = Mirror::new(parts, Upstream::default());
+        let mirror = Mirror::new(parts, AddedMirrorKeys::default(), Upstream::default());
         let mut harness = Self {
             mirror,
             membership,

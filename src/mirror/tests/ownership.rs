@@ -3,7 +3,7 @@
 #![cfg(test)]
 
 use super::*;
-use crate::mirror::ownership::AppendRight;
+use crate::ownership::AppendRight;
 
 #[tokio::test(start_paused = true)]
 async fn a_permit_ends_with_the_lease_the_machine_and_the_ownership() {

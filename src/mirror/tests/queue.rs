@@ -2,8 +2,9 @@
 
 #![cfg(test)]
 
+use truemirror_domain::append::Response as AppendResponse;
+
 use super::*;
-use crate::domain::append::Response as AppendResponse;
 
 /// A partition with a hole from 10 to 20, and records behind it that take all the room that it has.
 fn hole_and_records(harness: &mut Harness) -> PartitionKey {

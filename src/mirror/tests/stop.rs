@@ -2,13 +2,14 @@
 
 #![cfg(test)]
 
-use super::*;
-use crate::domain::partition::{
+use truemirror_domain::partition::{
     After, Cause, Goal, SourceEnds, Stop, Trim, Undecided, write_state,
 };
-use crate::domain::shard::Refusal;
-use crate::domain::state_topic::state::DesiredState;
-use crate::mirror::offsets::NoEnds;
+use truemirror_domain::shard::Refusal;
+use truemirror_domain::state_topic::state::DesiredState;
+
+use super::*;
+use crate::offsets::NoEnds;
 
 const LONG: Duration = Duration::from_secs(30);
 

@@ -2,11 +2,13 @@
 
 #![cfg(test)]
 
+use truemirror_domain::fill::Method;
+use truemirror_domain::partition::{Stop, write_state};
+use truemirror_takeover::{Takeover, TakeoverError};
+
 use super::*;
-use crate::domain::fill::Method;
-use crate::domain::partition::{Stop, write_state};
-use crate::mirror::response::TurnOutcome;
-use crate::takeover::{Takeover, TakeoverError};
+use crate::example::CONFIG;
+use crate::response::TurnOutcome;
 
 const TAKEOVER: &str = r#"
 [destination.takeover]
@@ -149,7 +151,7 @@ async fn a_prefix_above_the_limit_jumps_or_waits() {
         harness.on(key, Event::Compared { unread: true });
         harness.partition(key).logs_mut().compared(START, 0);
         harness.step(key, Step::Begin);
-        assert!(harness.with(key, crate::mirror::turns::takes));
+        assert!(harness.with(key, crate::takeovers::takes));
     };
     find_prefix(&mut harness);
     let job = harness.partition(key).turn().waiting().unwrap();

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
+use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::consumer_groups::offsets::{commit_at, refuses_for_members};
+use truemirror_wire::error_code::ErrorCode;
 
 use super::offsets::{COMMITS_AT_ONCE, Here, Offsets, OurOffsets};
 use super::stats::RoundStats;
-use crate::kafka::group_offsets::{commit_at, refuses_for_members};
-use crate::kafka::tools::in_prose;
-use crate::sync::context::MirrorContext;
-use crate::wire::error_code::ErrorCode;
+use crate::jobs::context::MirrorContext;
 
 /// Sends each group's `commits` to its coordinator, and notes the accepted commits in `ours`. `shares` names the share groups.
 pub(super) async fn commit(

@@ -7,24 +7,24 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use tracing::{info, warn};
+use truemirror_coordinator::Unavailable;
+use truemirror_domain::state_topic::group_records::{
+    Ends, GroupKey, GroupRecords, GroupValue, OwnCommits, all_commits, commits_key,
+    inherited_topics, own_commits,
+};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::tools::{in_prose, quoted};
+use truemirror_kafka::consumer_groups::offsets::{
+    Committed, GroupCallError, commit_at, passes, refuses_for_members,
+};
+use truemirror_wire::error_code::ErrorCode;
 
 use super::offsets::{COMMITS_AT_ONCE, Offsets, by_topic};
 use super::read::read_all;
 use super::records::{Change, Recorded};
 use super::stats::RoundStats;
-use crate::coordinator::Unavailable;
-use crate::domain::state_topic::group_records::{
-    Ends, GroupKey, GroupRecords, GroupValue, OwnCommits, all_commits, commits_key,
-    inherited_topics, own_commits,
-};
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::group_offsets::{
-    Committed, GroupCallError, commit_at, passes, refuses_for_members,
-};
-use crate::kafka::tools::{in_prose, quoted};
-use crate::sync::context::MirrorContext;
-use crate::wire::error_code::ErrorCode;
+use crate::jobs::context::MirrorContext;
 
 /// A group at the destination.
 struct Group {

@@ -5,19 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tracing::info;
+use truemirror_domain::groups::goes_to_start;
+use truemirror_domain::state_topic::group_records::all_commits;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::consumer_groups::committed::Committed;
+use truemirror_kafka::consumer_groups::offsets::logs;
 
 use super::commit::commit;
 use super::offsets::{Copies, Offsets, OurOffsets};
 use super::read::read_destination;
 use super::records::Recorded;
 use super::stats::RoundStats;
-use crate::domain::groups::goes_to_start;
-use crate::domain::state_topic::group_records::all_commits;
-use crate::domain::types::TopicPartition;
-use crate::kafka::committed::Committed;
-use crate::kafka::group_offsets::logs;
-use crate::sync::context::MirrorContext;
-use crate::sync::jobs::RoundError;
+use crate::jobs::RoundError;
+use crate::jobs::context::MirrorContext;
 
 pub(super) fn commit_of(offset: i64) -> Committed {
     Committed {

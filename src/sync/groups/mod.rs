@@ -7,12 +7,13 @@
 //! operators delete groups. The state topic says which commits there are truemirror's (`domain/groups/own_commits.rs`).
 
 mod commit;
+pub mod configs;
 mod inherited;
 mod invalid_commits;
 mod last_round;
 mod offsets;
 mod read;
-pub(super) mod records;
+pub(crate) mod records;
 mod same_logs;
 mod stats;
 mod switch_rounds;
@@ -25,31 +26,33 @@ use futures::future::join_all;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, info, warn};
+use truemirror_config::NameFilter;
+use truemirror_coordinator::Unavailable;
+use truemirror_domain::failover::forecast::repeated;
+use truemirror_domain::state_topic::group_records::{Ends, GroupKey, all_commits, commits_key};
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
+use truemirror_domain::status::JobName;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::cluster::{Lane, Topics};
+use truemirror_kafka::consumer_groups::offsets::{
+    GroupCallError, Logs, has_members, list_groups, logs,
+};
 
 use self::commit::commit;
 pub use self::last_round::LastRound;
 use self::last_round::{LAST_ROUND, UNCHECKED, Wanted, waiting};
 use self::offsets::{Copies, Here, Offsets, OurOffsets};
-pub(super) use self::read::read_all;
+pub use self::read::read_all;
 use self::records::Recorded;
 use self::same_logs::{Mismatch, SameLogs};
 use self::stats::RoundStats;
 use self::switch_rounds::SwitchRound;
-pub(crate) use self::switch_rounds::SwitchRounds;
-use crate::config::NameFilter;
-use crate::coordinator::Unavailable;
-use crate::domain::failover::forecast::repeated;
-use crate::domain::state_topic::group_records::{Ends, GroupKey, all_commits, commits_key};
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::{MirrorPartition, PartitionValue};
-use crate::domain::status::JobName;
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::{Lane, Topics};
-use crate::kafka::group_offsets::{GroupCallError, Logs, has_members, list_groups, logs};
-use crate::kafka::tools::in_prose;
-use crate::sync::context::MirrorContext;
-use crate::sync::jobs::RoundError;
-use crate::sync::source_topics::unchanged;
+pub use self::switch_rounds::SwitchRounds;
+use crate::jobs::RoundError;
+use crate::jobs::context::MirrorContext;
+use crate::jobs::source_topics::unchanged;
 
 /// Time between two searches for records of groups that the destination has forgotten.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -64,24 +67,9 @@ const LAST_ROUND_PAUSE: Duration = Duration::from_millis(200);
 const LAST_ROUND_TRIES: u32 = 4;
 
 /// Syncs the groups that fit `filter` every `interval` until the mirror stops.
+/// Without a `filter`, only moves groups back after a truncation.
+#[truemirror_host::boxed]
 pub async fn run(
-    context: MirrorContext,
-    filter: NameFilter,
-    interval: Duration,
-    wanted: mpsc::Receiver<Wanted>,
-) {
-    let requests = (wanted, SwitchRounds::channel().1);
-    run_with(context, Some(filter), interval, requests).await;
-}
-
-/// Copies no offsets, and only moves groups back after a truncation, until the mirror stops.
-pub(crate) async fn run_without_copying(context: MirrorContext, interval: Duration) {
-    let requests = (LastRound::channel().1, SwitchRounds::channel().1);
-    run_with(context, None, interval, requests).await;
-}
-
-/// Like [`run`], and also serves the rounds of switches.
-pub(crate) async fn run_with(
     context: MirrorContext,
     filter: Option<NameFilter>,
     interval: Duration,

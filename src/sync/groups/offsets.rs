@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-
-use super::records::Change;
-use crate::domain::groups::own_commits::{TopicOffsets, Tracker};
-use crate::domain::groups::{OffsetVerdict, offset_verdict};
-use crate::domain::state_topic::group_records::{
+use truemirror_domain::groups::own_commits::{TopicOffsets, Tracker};
+use truemirror_domain::groups::{OffsetVerdict, offset_verdict};
+use truemirror_domain::state_topic::group_records::{
     GroupKey, GroupRecords, GroupValue, commits_key, own_commits,
 };
-use crate::domain::types::{BrokerId, TopicId, TopicPartition};
-use crate::kafka::group_offsets::{Committed, Logs};
+use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
+use truemirror_kafka::consumer_groups::offsets::{Committed, Logs};
+
+use super::records::Change;
 
 /// An offset that was committed this long ago is committed again: brokers forget offsets that nobody renews
 /// (`offsets.retention.minutes`).
@@ -224,9 +224,9 @@ impl OurOffsets {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use truemirror_domain::state_topic::group_records::OwnCommits;
 
-    use crate::domain::state_topic::group_records::OwnCommits;
+    use super::*;
 
     fn partition() -> TopicPartition {
         TopicPartition::new("t", 0)

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use truemirror_domain::types::BrokerId;
+use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::consumer_groups::offsets::{
+    BrokerGroups, GroupCallError, coordinators, read_groups, read_offsets_at,
+};
 
 use super::offsets::Here;
 use super::stats::RoundStats;
-use crate::domain::types::BrokerId;
-use crate::kafka::cluster::{Cluster, Lane};
-use crate::kafka::group_offsets::{
-    BrokerGroups, GroupCallError, coordinators, read_groups, read_offsets_at,
-};
-use crate::kafka::tools::in_prose;
-use crate::sync::context::MirrorContext;
+use crate::jobs::context::MirrorContext;
 
 /// By broker: its `wanted` groups with their offsets.
-pub(in crate::sync) async fn read_all(
+pub async fn read_all(
     cluster: &Cluster,
     wanted: impl Fn(&str) -> bool + Send + Sync,
     timeout: Duration,

@@ -3,25 +3,26 @@
 
 use std::sync::Arc;
 
-use crate::coordinator::{Handle, Unavailable};
-use crate::domain::state_topic::group_records::{
+use truemirror_coordinator::{Handle, Unavailable};
+use truemirror_domain::state_topic::group_records::{
     GroupKey, GroupRecords, GroupValue, inherited_topics,
 };
-use crate::sync::context::MirrorContext;
+
+use crate::jobs::context::MirrorContext;
 
 /// A new value for a key, or its removal.
-pub(in crate::sync) type Change = (GroupKey, Option<GroupValue>);
+pub(crate) type Change = (GroupKey, Option<GroupValue>);
 
 /// The records of a mirror that this process coordinates.
 #[derive(Debug)]
-pub(in crate::sync) struct Recorded {
+pub(crate) struct Recorded {
     states: Handle,
     mirror: Arc<str>,
-    pub(in crate::sync) all: GroupRecords,
+    pub(crate) all: GroupRecords,
 }
 
 impl Recorded {
-    pub(in crate::sync) async fn read(context: &MirrorContext) -> Result<Self, Unavailable> {
+    pub(crate) async fn read(context: &MirrorContext) -> Result<Self, Unavailable> {
         Ok(Self {
             all: context.states.group_records(&context.mirror).await?,
             states: context.states.clone(),
@@ -30,7 +31,7 @@ impl Recorded {
     }
 
     /// Writes the changes. After an error the round must not act on them, and the next round reads the records again.
-    pub(in crate::sync) async fn write(&mut self, changes: Vec<Change>) -> Result<(), Unavailable> {
+    pub(crate) async fn write(&mut self, changes: Vec<Change>) -> Result<(), Unavailable> {
         if changes.is_empty() {
             return Ok(());
         }

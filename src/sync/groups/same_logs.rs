@@ -7,12 +7,12 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::types::{LeaderEpoch, TopicPartition};
+use truemirror_kafka::consumer_groups::offsets::Logs;
+use truemirror_verify::last_record::is_at_source;
 
-use crate::domain::error_chain::chain;
-use crate::domain::types::{LeaderEpoch, TopicPartition};
-use crate::kafka::group_offsets::Logs;
-use crate::kafka::last_record::is_at_source;
-use crate::sync::context::MirrorContext;
+use crate::jobs::context::MirrorContext;
 
 /// The time limit of one partition, and of all partitions of a round. The last round of a topic must end soon.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(1);

@@ -3,14 +3,14 @@
 use std::error::Error;
 
 use tracing::debug;
+use truemirror_domain::error_chain::chain;
+use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::cluster::{Cluster, Side};
+use truemirror_kafka::consumer_groups::offsets::{GroupCallError, passes};
+use truemirror_wire::error_code::ErrorCode;
 
 use super::offsets::{Here, Offsets};
-use crate::domain::error_chain::chain;
-use crate::kafka::cluster::{Cluster, Side};
-use crate::kafka::group_offsets::{GroupCallError, passes};
-use crate::kafka::tools::in_prose;
-use crate::sync::jobs::RoundError;
-use crate::wire::error_code::ErrorCode;
+use crate::jobs::RoundError;
 
 /// The results of one round.
 #[derive(Debug, Default)]

@@ -5,23 +5,23 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::sync::jobs::RoundError;
+use crate::jobs::RoundError;
 
 /// The topics of a switch, and the sender of the result.
-pub(crate) type SwitchRound = (BTreeSet<Arc<str>>, oneshot::Sender<Result<(), RoundError>>);
+pub type SwitchRound = (BTreeSet<Arc<str>>, oneshot::Sender<Result<(), RoundError>>);
 
 /// Requests rounds that succeed only if every commit has arrived.
 #[derive(Clone, Debug)]
-pub(crate) struct SwitchRounds(mpsc::Sender<SwitchRound>);
+pub struct SwitchRounds(mpsc::Sender<SwitchRound>);
 
 impl SwitchRounds {
-    pub(crate) fn channel() -> (Self, mpsc::Receiver<SwitchRound>) {
+    pub fn channel() -> (Self, mpsc::Receiver<SwitchRound>) {
         let (sender, receiver) = mpsc::channel(1);
         (Self(sender), receiver)
     }
 
     /// The caller sets the time limit.
-    pub(crate) async fn copy(&self, topics: BTreeSet<Arc<str>>) -> Result<(), RoundError> {
+    pub async fn copy(&self, topics: BTreeSet<Arc<str>>) -> Result<(), RoundError> {
         let (done, result) = oneshot::channel();
         // If the loop has ended, `done` is dropped.
         self.0.send((topics, done)).await.ok();

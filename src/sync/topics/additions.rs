@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::warn;
+use truemirror_domain::failover::additions::{Wait, is_new};
+use truemirror_domain::topics::desired::TopicGate;
 
 use super::context::Context;
 use super::describe::count;
 use super::events::{Effect, Event, Listing};
 use super::table::TopicTable;
 use super::topic::Topic;
-use crate::domain::failover::additions::{Wait, is_new};
-use crate::domain::topics::desired::TopicGate;
 
 /// The pause between listings while a stop waits. Each process must see the new partitions at the destination.
 pub(super) const LISTINGS: Duration = Duration::from_millis(500);

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_coordinator::{Handle, Pairing, Upstream};
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
+use truemirror_kafka::cluster::Cluster;
+use truemirror_removal::Settings;
+use truemirror_takeover::Takeover;
+
 use super::step_error::StepError;
-use crate::coordinator::{Handle, Pairing, Upstream};
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
-use crate::kafka::cluster::Cluster;
-use crate::removal::Settings;
-use crate::sync::groups::LastRound;
-use crate::sync::read_only::ReadOnly;
-use crate::takeover::Takeover;
+use crate::access::read_only::ReadOnly;
+use crate::groups::LastRound;
 
 /// The arguments that all parts and steps share.
 #[derive(Debug)]

@@ -4,6 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tracing::{info, warn};
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::desired::{
+    HeldRule, Policy, Step, Values, creation, held_configs, next_step, restored_configs,
+};
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::admin::{AdminError, Configs, NewTopic, create_partitions, create_topic};
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::network::connection::Connection;
+use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
 use super::describe::{
@@ -12,15 +21,6 @@ use super::describe::{
 use super::events::Ready;
 use super::own_configs;
 use super::step_error::{StepError, refused};
-use crate::domain::state_topic::values::TopicValue;
-use crate::domain::topics::desired::{
-    HeldRule, Policy, Step, Values, creation, held_configs, next_step, restored_configs,
-};
-use crate::domain::types::TopicId;
-use crate::kafka::admin::{AdminError, Configs, NewTopic, create_partitions, create_topic};
-use crate::kafka::cluster::Lane;
-use crate::kafka::connection::Connection;
-use crate::wire::error_code::ErrorCode;
 
 /// Does `step` for a topic that has `partitions` at the source, and waits until all of its partitions have leaders.
 pub(super) async fn prepare(

@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use truemirror_domain::types::TopicId;
+use truemirror_host::random::random;
+use truemirror_kafka::admin::source_topic::SourceTopic;
+use truemirror_kafka::admin::{Configs, Refusal, describe_configs};
+use truemirror_kafka::cluster::{Lane, TopicMetadata, Topics};
+use truemirror_kafka::network::backoff::Backoff;
+use truemirror_kafka::network::connection::Connection;
+use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
 use super::step_error::{StepError, describe_refused};
-use crate::domain::types::TopicId;
-use crate::host::random::random;
-use crate::kafka::admin::{Configs, Refusal, describe_configs};
-use crate::kafka::backoff::Backoff;
-use crate::kafka::cluster::{Lane, TopicMetadata, Topics};
-use crate::kafka::connection::Connection;
-use crate::kafka::source_topic::SourceTopic;
-use crate::sync::source_topics::is_same;
-use crate::wire::error_code::ErrorCode;
+use crate::jobs::source_topics::is_same;
 
 /// How long a created or widened topic may take until metadata shows all of its leaders; then the next round retries.
 const LEADERS_DEADLINE: Duration = Duration::from_secs(15);

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
+use truemirror_coordinator::TurnError;
+use truemirror_domain::topics::desired::{Hold, Step};
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::cluster::{ClusterError, Metadata};
 
 use super::step_error::StepError;
-use crate::coordinator::TurnError;
-use crate::domain::topics::desired::{Hold, Step};
-use crate::domain::types::TopicId;
-use crate::kafka::cluster::{ClusterError, Metadata};
 
 /// The result of a future that the reconciler runs.
 pub(super) enum Event {

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tracing::warn;
+use truemirror_domain::topics::drill::is_own_canary;
 
 use super::context::Context;
 use super::events::{Effect, Effects, Event};
 use super::selection::Selection;
-use crate::domain::topics::drill::is_own_canary;
 
 /// The stopped topics of a mirror.
 #[derive(Debug, Default)]

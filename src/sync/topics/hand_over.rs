@@ -11,23 +11,23 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
+use truemirror_coordinator::Earlier;
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::read_only::topic_of;
+use truemirror_domain::topics::write_fence::{
+    ClusterAcls, EVERYBODY, FenceChange, denial, is_taking_over, may_take_over,
+};
+use truemirror_domain::types::BrokerId;
+use truemirror_host::random::random;
+use truemirror_kafka::admin::permissions::{WRITE, allowed, lacks};
+use truemirror_kafka::cluster::Lane;
 
 use super::context::Context;
 use super::describe::POLLS;
 use super::step_error::StepError;
-use crate::coordinator::Earlier;
-use crate::domain::access::acls::AclRule;
-use crate::domain::state_topic::values::TopicValue;
-use crate::domain::topics::read_only::topic_of;
-use crate::domain::topics::write_fence::{
-    ClusterAcls, EVERYBODY, FenceChange, denial, is_taking_over, may_take_over,
-};
-use crate::domain::types::BrokerId;
-use crate::host::random::random;
-use crate::kafka::cluster::Lane;
-use crate::kafka::permissions::{WRITE, allowed, lacks};
-use crate::sync::acl_error::AclError;
-use crate::sync::denials::Denials;
+use crate::access::acl_error::AclError;
+use crate::access::denials::Denials;
 
 /// How long other processes wait for the mirror's coordinator. After that, the step is retried.
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -7,6 +7,21 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tracing::info;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::configs::to_be_held;
+use truemirror_domain::topics::desired::{
+    Hold, Wanted, held_configs, max_message_bytes, restored_configs, tombstones_kept,
+};
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_host::random::random;
+use truemirror_kafka::admin::source_topic::SourceTopic;
+use truemirror_kafka::admin::{AdminError, incremental_alter_configs, topic_configs};
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::cluster::tools::{Tools, quoted};
+use truemirror_kafka::consumer_groups::offsets::logs;
+use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
 use super::describe::{
@@ -14,22 +29,7 @@ use super::describe::{
 };
 use super::hand_over::{take_over, wait_for_take_over};
 use super::step_error::{StepError, describe_refused, refused};
-use crate::domain::error_chain::chain;
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::TopicValue;
-use crate::domain::topics::configs::to_be_held;
-use crate::domain::topics::desired::{
-    Hold, Wanted, held_configs, max_message_bytes, restored_configs, tombstones_kept,
-};
-use crate::domain::types::{TopicId, TopicPartition};
-use crate::host::random::random;
-use crate::kafka::admin::{AdminError, incremental_alter_configs, topic_configs};
-use crate::kafka::cluster::Lane;
-use crate::kafka::group_offsets::logs;
-use crate::kafka::source_topic::SourceTopic;
-use crate::kafka::tools::{Tools, quoted};
-use crate::sync::source_topics::is_same;
-use crate::wire::error_code::ErrorCode;
+use crate::jobs::source_topics::is_same;
 
 /// How long the leaders may take to show configs that were set.
 const HOLD_DEADLINE: Duration = Duration::from_secs(30);

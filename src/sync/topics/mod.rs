@@ -42,6 +42,18 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
+use truemirror_config::{NameFilter, NamePatterns, OnUnselected};
+use truemirror_coordinator::{Deletion, Upstream};
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::failback::turns::{Link, Listed};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::switch::SwitchStep;
+use truemirror_domain::topics::desired::{TopicGate, TopicSet, may_be_mirrored};
+use truemirror_domain::topics::drill::is_own_canary;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::{Metadata, TopicMetadata, Topics};
+use truemirror_removal::Settings;
+use truemirror_takeover::Takeover;
 
 use self::additions::Additions;
 use self::context::Context;
@@ -57,21 +69,9 @@ use self::steps::Steps;
 use self::table::TopicTable;
 use self::topic::{Identity, Topic};
 use self::turns::{Admission, Turns};
-use crate::config::{NameFilter, NamePatterns, OnUnselected};
-use crate::coordinator::{Deletion, Upstream};
-use crate::domain::failback::recreate::OnDivergence;
-use crate::domain::failback::turns::{Link, Listed};
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::switch::SwitchStep;
-use crate::domain::topics::desired::{TopicGate, TopicSet, may_be_mirrored};
-use crate::domain::topics::drill::is_own_canary;
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::{Metadata, TopicMetadata, Topics};
-use crate::removal::Settings;
-use crate::sync::context::MirrorContext;
-use crate::sync::groups::LastRound;
-use crate::sync::read_only::ReadOnly;
-use crate::takeover::Takeover;
+use crate::access::read_only::ReadOnly;
+use crate::groups::LastRound;
+use crate::jobs::context::MirrorContext;
 
 /// The pause before a check of the state topic: many changes then need one check. A stop that waits is checked as often.
 const CHECK_PAUSE: Duration = Duration::from_millis(100);
@@ -126,17 +126,8 @@ pub enum TopicsError {
 ///
 /// # Errors
 /// [`TopicsError`] if waiting cannot help. An unreachable cluster is no error: the loop waits for it without end.
+#[truemirror_host::boxed]
 pub async fn run(
-    context: MirrorContext,
-    options: TopicsOptions,
-    sets: watch::Sender<Arc<TopicSet>>,
-    hold_wanted: mpsc::Receiver<Arc<str>>,
-) -> Result<(), TopicsError> {
-    run_with(context, options, Default::default(), sets, hold_wanted).await
-}
-
-/// Like [`run`]. Shares the source's state topic through `Upstream`, and takes `mirror.topics.on_unselected`.
-pub(crate) async fn run_with(
     context: MirrorContext,
     options: TopicsOptions,
     more: (Upstream, OnUnselected),

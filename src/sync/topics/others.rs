@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::domain::throughput::other_producers::SAMPLE;
-use crate::domain::topics::desired::may_be_mirrored;
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::Metadata;
+use truemirror_domain::throughput::other_producers::SAMPLE;
+use truemirror_domain::topics::desired::may_be_mirrored;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::Metadata;
 
 /// The partitions of all topics that are neither internal nor ours, by leader. A leader of many partitions gets an even sample of
 /// exactly [`SAMPLE`], so a shorter list is complete.
@@ -37,10 +37,11 @@ pub(super) fn sample(
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::types::{LeaderEpoch, TopicId};
+    use truemirror_kafka::cluster::{PartitionMetadata, TopicMetadata};
+    use truemirror_wire::error_code::ErrorCode;
+
     use super::*;
-    use crate::domain::types::{LeaderEpoch, TopicId};
-    use crate::kafka::cluster::{PartitionMetadata, TopicMetadata};
-    use crate::wire::error_code::ErrorCode;
 
     fn topic(leader: Option<i32>, partitions: i32) -> TopicMetadata {
         let partition = PartitionMetadata {

@@ -3,14 +3,15 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::desired::{Values, Wanted, held_configs, is_copied};
+use truemirror_kafka::admin::{NewTopic, creatable_topic, topic_configs};
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::network::connection::Connection;
+
 use super::context::Context;
 use super::describe::destination_configs;
 use super::step_error::StepError;
-use crate::domain::state_topic::values::TopicValue;
-use crate::domain::topics::desired::{Values, Wanted, held_configs, is_copied};
-use crate::kafka::admin::{NewTopic, creatable_topic, topic_configs};
-use crate::kafka::cluster::Lane;
-use crate::kafka::connection::Connection;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use tracing::error;
+use truemirror_domain::failback::recreate::{OnDivergence, Repair, divergence, present_reason};
+use truemirror_domain::shard::PartitionWrite;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};
+use truemirror_domain::types::TopicId;
 
 use super::context::Context;
 use super::step_error::StepError;
-use crate::domain::failback::recreate::{OnDivergence, Repair, divergence, present_reason};
-use crate::domain::shard::PartitionWrite;
-use crate::domain::state_topic::state::PartitionState;
-use crate::domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};
-use crate::domain::types::TopicId;
 
 /// The states of the topic's partitions, as their coordinators know them. Leaves out partitions without a state.
 pub(super) async fn partition_states(

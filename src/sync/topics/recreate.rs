@@ -6,6 +6,16 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
+use truemirror_domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
+use truemirror_domain::records::align::Shared;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::types::TopicId;
+use truemirror_host::random::random;
+use truemirror_kafka::admin::delete_topic;
+use truemirror_kafka::cluster::Side;
+use truemirror_removal::{Extent, Subject, Verdict};
+use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
 use super::create::{create, create_from_record};
@@ -19,16 +29,6 @@ use super::step_error::{StepError, refused};
 use super::truncate::{
     REMOVED, RepairError, check_later_steps, foresee_truncation, give_partitions_back, truncate,
 };
-use crate::domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
-use crate::domain::records::align::Shared;
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::TopicValue;
-use crate::domain::types::TopicId;
-use crate::host::random::random;
-use crate::kafka::admin::delete_topic;
-use crate::kafka::cluster::Side;
-use crate::removal::{Extent, Subject, Verdict};
-use crate::wire::error_code::ErrorCode;
 
 /// After all owners have stopped, late requests may still arrive for so long, from a dead process or a lost connection.
 const DRAIN: Duration = Duration::from_secs(1);

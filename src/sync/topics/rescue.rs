@@ -1,5 +1,5 @@
 //! Saves the records that only the destination has, before a recreation deletes their topic or a truncation removes them. Must not delete
-//! anything, nor copy records itself: `crate::rescue` does.
+//! anything, nor copy records itself: `truemirror_rescue` does.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tracing::info;
+use truemirror_domain::append::AppendFailure;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::rescue::{rescue_prefix, rescue_topic};
+use truemirror_kafka::cluster::tools::PREFIXED;
+use truemirror_removal::Subject;
+use truemirror_rescue::{Rescue, RescueError};
+use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
 use super::describe::{at_destination, count};
 use super::reasons::show_obstacle;
 use super::step_error::{StepError, refused};
-use crate::domain::append::AppendFailure;
-use crate::domain::error_chain::chain;
-use crate::domain::state_topic::values::TopicValue;
-use crate::domain::topics::rescue::{rescue_prefix, rescue_topic};
-use crate::kafka::tools::PREFIXED;
-use crate::removal::Subject;
-use crate::rescue::{Rescue, RescueError};
-use crate::wire::error_code::ErrorCode;
 
 /// A rescue that runs for so long has passed an earlier obstacle.
 const UNDER_WAY: Duration = Duration::from_secs(3);

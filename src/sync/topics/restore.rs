@@ -7,21 +7,21 @@ use std::sync::Arc;
 use futures::future::join_all;
 use tokio::time::sleep;
 use tracing::info;
+use truemirror_domain::shard::EpochChange;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::configs::{in_words, still_to_be_restored};
+use truemirror_domain::topics::desired::Wanted;
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::admin::{AdminError, effective};
+use truemirror_kafka::cluster::tools::quoted;
+use truemirror_kafka::cluster::{Lane, Topics};
 
 use super::context::Context;
 use super::describe::{POLLS, at_destination, destination_configs};
 use super::hand_over;
 use super::step_error::{StepError, refused};
-use crate::domain::shard::EpochChange;
-use crate::domain::state_topic::values::TopicValue;
-use crate::domain::topics::configs::{in_words, still_to_be_restored};
-use crate::domain::topics::desired::Wanted;
-use crate::domain::types::TopicId;
-use crate::kafka::admin::{AdminError, effective};
-use crate::kafka::cluster::{Lane, Topics};
-use crate::kafka::tools::quoted;
-use crate::sync::alter_configs::alter;
-use crate::sync::source_topics::is_same;
+use crate::configs::alter::alter;
+use crate::jobs::source_topics::is_same;
 
 /// Restores a stopped topic: sets the configs that it must have, lets other clients write to it, and writes down that this is done. This
 /// happens once. Later changes of the configs are not undone.
@@ -32,7 +32,7 @@ pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), S
         return Ok(());
     };
     if value.leader_epochs.are_awaited() {
-        // `sync::epochs` raises them, and its record brings the topic here again.
+        // `failover::epochs` raises them, and its record brings the topic here again.
         let copied = vec![(Arc::clone(topic), EpochChange::Copied)];
         return Ok(context
             .states

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-
-use crate::domain::failover::source_liveness::SILENT;
-use crate::host::random::random;
-use crate::kafka::backoff::Backoff;
-use crate::kafka::contact::ContactView;
+use truemirror_domain::failover::source_liveness::SILENT;
+use truemirror_host::random::random;
+use truemirror_kafka::cluster::contact::ContactView;
+use truemirror_kafka::network::backoff::Backoff;
 
 /// Pauses between rounds while something must be retried.
 pub(super) const RETRIES: Backoff = Backoff {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use tracing::{info, warn};
+use truemirror_config::{NameFilter, OnUnselected};
+use truemirror_domain::shard::TopicChange;
+use truemirror_domain::state_topic::state::DesiredState;
 
 use super::context::Context;
 use super::events::{Effect, Event};
-use crate::config::{NameFilter, OnUnselected};
-use crate::domain::shard::TopicChange;
-use crate::domain::state_topic::state::DesiredState;
 
 /// The current filter of topics, and the filters of earlier configurations.
 #[derive(Debug)]

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use tracing::{error, warn};
+use truemirror_config::are_known_to_differ;
+use truemirror_domain::topics::desired::another_source;
 
 use super::context::Context;
 use super::events::{Effect, Event};
-use crate::domain::topics::desired::another_source;
 
 /// The expected source of a mirror.
 #[derive(Debug)]
@@ -59,7 +60,11 @@ impl SourceId {
         self.halted = None;
         let coordinates = context.coordinates();
         let other_settings = record.fingerprint != self.fingerprint;
-        let differs = !coordinates && other_settings && record.fingerprint != 0;
+        let differs = !coordinates
+            && are_known_to_differ(
+                record.fingerprint.cast_unsigned(),
+                self.fingerprint.cast_unsigned(),
+            );
         if differs && !self.logged_settings {
             warn!(
                 mirror = %context.mirror,

@@ -6,15 +6,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use truemirror_coordinator::{Earlier, ReadModel, read_elsewhere};
+use truemirror_domain::records::align::Shared;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::cluster::Metadata;
 
 use super::context::Context;
 use super::describe::count;
 use super::events::{Effect, Effects, Event};
-use crate::coordinator::{Earlier, ReadModel, read_elsewhere};
-use crate::domain::records::align::Shared;
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::types::TopicId;
-use crate::kafka::cluster::Metadata;
 
 /// How long to wait for the source's state topic. After that, topics are begun without it.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(15);

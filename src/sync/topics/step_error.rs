@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use crate::coordinator::Unavailable;
-use crate::domain::error_chain::chain;
-use crate::kafka::admin::{AdminError, Refusal, passes};
-use crate::kafka::cluster::ClusterError;
-use crate::kafka::connect::ConnectError;
-use crate::kafka::connection::RequestError;
-use crate::kafka::tools::Tools;
-use crate::removal::Unknown;
-use crate::sync::acl_error::AclError;
-use crate::sync::jobs::RoundError;
-use crate::wire::error_code::ErrorCode;
+use truemirror_coordinator::Unavailable;
+use truemirror_domain::error_chain::chain;
+use truemirror_kafka::admin::{AdminError, Refusal, passes};
+use truemirror_kafka::cluster::ClusterError;
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::network::connect::ConnectError;
+use truemirror_kafka::network::connection::RequestError;
+use truemirror_removal::Unknown;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::access::acl_error::AclError;
+use crate::jobs::RoundError;
 
 /// Why a step was not done.
 #[derive(Debug)]
@@ -101,8 +102,8 @@ pub(super) fn refused(
 ) -> StepError {
     let code = match &error {
         AdminError::Request(error) => return error.clone().into(),
-        AdminError::LeftOut { .. } => return StepError::Waiting(error.to_string()),
         AdminError::Refused { refusal, .. } => refusal.code,
+        _ => return StepError::Waiting(error.to_string()),
     };
     let side = tools.side();
     let remedy = match code {
@@ -141,8 +142,9 @@ pub(super) fn refused(
 
 #[cfg(test)]
 mod tests {
+    use truemirror_kafka::cluster::Side;
+
     use super::*;
-    use crate::kafka::cluster::Side;
 
     #[test]
     fn refusals_have_a_remedy_and_retriable_errors_wait() {

@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use truemirror_domain::records::align::Shared;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::topics::desired::{TopicEntry, TopicGate};
 
 use super::context::Context;
 use super::create::prepare;
@@ -12,9 +15,6 @@ use super::events::{Event, StepResult, Work};
 use super::hold::hold_or_wait;
 use super::recreate::recreate;
 use super::restore::{restore, restore_together};
-use crate::domain::records::align::Shared;
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::topics::desired::{TopicEntry, TopicGate};
 
 /// Holds of different topics that run at the same time, and as many other steps.
 const AT_ONCE: usize = 8;

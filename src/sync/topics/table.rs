@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tracing::info;
+use truemirror_domain::state_topic::values::{Claim, MirrorPartition, PartitionValue};
 
 use super::context::Context;
 use super::events::{Effect, Effects};
 use super::topic::Topic;
-use crate::domain::state_topic::values::{Claim, MirrorPartition, PartitionValue};
 
 /// The topics by name.
 #[derive(Debug, Default)]

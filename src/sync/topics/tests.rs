@@ -1,17 +1,18 @@
 //! How the reconciler handles listings and records of the state topic. Must not need a cluster: no step is run.
 
-use super::*;
-use crate::coordinator::Handle;
-use crate::domain::state_topic::values::{
+use truemirror_coordinator::Handle;
+use truemirror_domain::state_topic::values::{
     MirrorValue, StateKey, StateRecord, StateValue, TopicValue,
 };
-use crate::domain::topics::read_only::ReadOnlyPolicy;
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicId};
-use crate::kafka::cluster::{Cluster, ClusterOptions, PartitionMetadata, Side, TopicMetadata};
-use crate::kafka::contact::Contact;
-use crate::metrics::Metrics;
-use crate::sync::jobs::Jobs;
-use crate::wire::error_code::ErrorCode;
+use truemirror_domain::topics::read_only::ReadOnlyPolicy;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId};
+use truemirror_kafka::cluster::contact::Contact;
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, PartitionMetadata, Side, TopicMetadata};
+use truemirror_metrics::Metrics;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::*;
+use crate::jobs::Jobs;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -190,7 +191,7 @@ async fn topics_are_unknown_until_the_sources_state_topic_is_read_or_given_up() 
 #[tokio::test]
 async fn a_topic_that_another_process_restores_is_not_held_any_more() {
     let (reconciler, _) = reconciler_of_all(Handle::of_reader(vec![begun()]));
-    let hold = crate::domain::topics::desired::Hold {
+    let hold = truemirror_domain::topics::desired::Hold {
         max_message_bytes: 1,
         tombstones_kept: None,
     };
@@ -210,7 +211,7 @@ async fn a_topic_that_another_process_restores_is_not_held_any_more() {
 
 #[test]
 fn a_hold_does_not_wait_for_the_creation_of_other_topics() {
-    let create = || Work::Prepare(1, crate::domain::topics::desired::Step::Create);
+    let create = || Work::Prepare(1, truemirror_domain::topics::desired::Step::Create);
     let mut steps = Steps::default();
     for number in 0..20 {
         steps.push(format!("new-{number}").into(), create());

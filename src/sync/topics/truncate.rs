@@ -6,15 +6,15 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 use tracing::{info, warn};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::types::TopicId;
+use truemirror_removal::{self as removal, Extent, Subject, Unknown};
+use truemirror_takeover::{Takeover, TakeoverError};
+use truemirror_verify::Surplus;
 
 use super::context::Context;
 use super::rescue::{Which, save_records};
 use super::step_error::StepError;
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::types::TopicId;
-use crate::removal::{self, Extent, Subject, Unknown};
-use crate::takeover::{Takeover, TakeoverError};
-use crate::verify::Surplus;
 
 /// Rounds until no partition has a surplus. The end of a log can have the end of an earlier transaction, which is then removed, too.
 /// The cleaner can also remove records between a comparison and the cut.

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tracing::{debug, info, warn};
+use truemirror_coordinator::{Pairing, TurnError};
+use truemirror_domain::failback::turns::{Link, Listed, Turn};
 
 use super::context::Context;
 use super::events::{Effect, Effects, Event};
-use crate::coordinator::{Pairing, TurnError};
-use crate::domain::failback::turns::{Link, Listed, Turn};
 
 /// What a round does with a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

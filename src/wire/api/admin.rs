@@ -6,8 +6,8 @@
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 
-use crate::wire::bounded::{DecodeError, Reader, Writer};
-use crate::wire::schema::{Field, Layout, wire_api};
+use crate::bounded::{DecodeError, Reader, Writer};
+use crate::schema::{Field, Layout, wire_api};
 
 macro_rules! calls {
     ($(
@@ -39,7 +39,7 @@ macro_rules! calls {
             }
 
             #[cfg(test)]
-            fn sample(_: Layout, _: &mut crate::wire::schema::Seed) -> Self {
+            fn sample(_: Layout, _: &mut crate::schema::Seed) -> Self {
                 Self::default()
             }
         }
@@ -110,8 +110,8 @@ mod tests {
     use kafka_protocol::protocol::Request as Theirs;
 
     use super::*;
-    use crate::wire::bounded::Reader;
-    use crate::wire::schema::{Message, Request};
+    use crate::bounded::Reader;
+    use crate::schema::{Message, Request};
 
     pub(super) fn agrees<R: Request + Theirs>() {
         assert_eq!(R::API_KEY, R::KEY, "{}", R::NAME);
@@ -144,7 +144,7 @@ mod tests {
         request.encode_body(2, &mut w);
         assert!(matches!(
             w.into_bytes(),
-            Err(crate::wire::bounded::EncodeError::Other(_))
+            Err(crate::bounded::EncodeError::Other(_))
         ));
     }
 }

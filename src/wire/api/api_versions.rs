@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::{Request, wire_api, wire_struct};
+use crate::error_code::ErrorCode;
+use crate::schema::{Request, wire_api, wire_struct};
 
 wire_api! {
     "ApiVersions" key 18, versions 0..=4, flexible from 3:

@@ -5,9 +5,10 @@
 
 use std::sync::Arc;
 
-use crate::domain::types::{BrokerId, Uuid};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::{wire_api, wire_struct};
+use truemirror_domain::types::{BrokerId, Uuid};
+
+use crate::error_code::ErrorCode;
+use crate::schema::{wire_api, wire_struct};
 
 wire_api! {
     "BrokerRegistration" key 62, versions 4..=4, flexible from 0:
@@ -150,8 +151,8 @@ wire_struct! {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::bounded::Writer;
-    use crate::wire::schema::Message;
+    use crate::bounded::Writer;
+    use crate::schema::Message;
 
     /// Kafka 4.4.0 has accepted these bytes behind the fields of version 1.
     #[test]

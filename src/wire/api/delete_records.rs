@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::{wire_api, wire_struct};
+use crate::error_code::ErrorCode;
+use crate::schema::{wire_api, wire_struct};
 
 wire_api! {
     "DeleteRecords" key 21, versions 2..=2, flexible from 2:

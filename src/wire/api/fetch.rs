@@ -5,10 +5,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicId};
 
-use crate::domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicId};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::{wire_api, wire_struct};
+use crate::error_code::ErrorCode;
+use crate::schema::{wire_api, wire_struct};
 
 /// The last version that names topics. Later ones have ids only, which a topic of a cluster with
 /// `inter.broker.protocol.version` below 2.8 does not have.

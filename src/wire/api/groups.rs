@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use truemirror_domain::types::BrokerId;
 
-use crate::domain::types::BrokerId;
-use crate::wire::bounded::{DecodeError, Reader, Writer};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::{Field, Layout, wire_api, wire_struct};
+use crate::bounded::{DecodeError, Reader, Writer};
+use crate::error_code::ErrorCode;
+use crate::schema::{Field, Layout, wire_api, wire_struct};
 
 /// The name of the protocol that a coordinator chose. If there is none, it is null from version 7 of JoinGroup on, and an empty string
 /// before.
@@ -29,7 +29,7 @@ impl Field for ProtocolName {
     }
 
     #[cfg(test)]
-    fn sample(layout: Layout, seed: &mut crate::wire::schema::Seed) -> Self {
+    fn sample(layout: Layout, seed: &mut crate::schema::Seed) -> Self {
         let name: Option<Arc<str>> = Field::sample(layout, seed);
         Self(name.or_else(|| (layout.version < 7).then(|| "".into())))
     }

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use crate::domain::types::{BrokerId, LeaderEpoch};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::{wire_api, wire_struct};
+use truemirror_domain::types::{BrokerId, LeaderEpoch};
+
+use crate::error_code::ErrorCode;
+use crate::schema::{wire_api, wire_struct};
 
 wire_api! {
     "ListOffsets" key 2, versions 6..=6, flexible from 6:

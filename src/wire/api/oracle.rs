@@ -22,10 +22,10 @@ use super::{
     sasl::{SaslHandshakeRequest, SaslHandshakeResponse},
     txn_markers::*,
 };
-use crate::wire::bounded::{Reader, Writer};
-use crate::wire::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
-use crate::wire::mirror_rpc::*;
-use crate::wire::schema::{Message, Seed};
+use crate::bounded::{Reader, Writer};
+use crate::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
+use crate::mirror_rpc::*;
+use crate::schema::{Message, Seed};
 
 /// Runs `$check::<ours>`, or `$check::<ours, theirs>`, for every message.
 macro_rules! for_every_message {

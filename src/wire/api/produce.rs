@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use crate::domain::types::{BrokerId, LeaderEpoch, TopicId};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::{RecordSlices, wire_api, wire_struct};
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId};
+
+use crate::error_code::ErrorCode;
+use crate::schema::{RecordSlices, wire_api, wire_struct};
 
 wire_api! {
     "Produce" key 0, versions 9..=13, flexible from 9:

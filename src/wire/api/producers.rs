@@ -5,9 +5,10 @@
 
 use std::sync::Arc;
 
-use crate::domain::types::{ProducerEpoch, ProducerId};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::{wire_api, wire_struct};
+use truemirror_domain::types::{ProducerEpoch, ProducerId};
+
+use crate::error_code::ErrorCode;
+use crate::schema::{wire_api, wire_struct};
 
 wire_api! {
     "DescribeProducers" key 61, versions 0..=0, flexible from 0:

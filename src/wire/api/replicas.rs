@@ -5,9 +5,10 @@
 
 use std::sync::Arc;
 
-use crate::domain::types::BrokerId;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::{wire_api, wire_struct};
+use truemirror_domain::types::BrokerId;
+
+use crate::error_code::ErrorCode;
+use crate::schema::{wire_api, wire_struct};
 
 wire_api! {
     "AlterPartitionReassignments" key 45, versions 0..=1, flexible from 0:

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::wire::bounded::{DecodeError, Reader, Writer};
-use crate::wire::error_code::ErrorCode;
+use crate::bounded::{DecodeError, Reader, Writer};
+use crate::error_code::ErrorCode;
 #[cfg(test)]
-use crate::wire::schema::Seed;
-use crate::wire::schema::{Field, Layout, wire_api, wire_struct};
+use crate::schema::Seed;
+use crate::schema::{Field, Layout, wire_api, wire_struct};
 
 wire_api! {
     "SaslHandshake" key 17, versions 0..=1, flexible from 32767:
@@ -85,7 +85,7 @@ mod tests {
     use kafka_protocol::protocol::Encodable;
 
     use super::*;
-    use crate::wire::schema::Message;
+    use crate::schema::Message;
 
     fn ours(message: &impl Message, version: i16) -> Vec<u8> {
         let mut writer = Writer::new();

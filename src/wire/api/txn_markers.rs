@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use crate::domain::types::{ProducerEpoch, ProducerId};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::{wire_api, wire_struct};
+use truemirror_domain::types::{ProducerEpoch, ProducerId};
+
+use crate::error_code::ErrorCode;
+use crate::schema::{wire_api, wire_struct};
 
 wire_api! {
     "WriteTxnMarkers" key 27, versions 1..=1, flexible from 1:

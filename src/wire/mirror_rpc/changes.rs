@@ -4,20 +4,21 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::types::TopicId;
+
 use super::{MirrorResponse, TopicsResponse};
-use crate::domain::types::TopicId;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::{wire_api, wire_struct};
-use crate::wire::switch_record::{SwitchOptionsFields, SwitchResult};
+use crate::error_code::ErrorCode;
+use crate::schema::{wire_api, wire_struct};
+use crate::switch_record::{SwitchOptionsFields, SwitchResult};
 
 /// The pattern that `--all` sends.
-pub(crate) const ALL_TOPICS: &str = ".*";
+pub const ALL_TOPICS: &str = ".*";
 
 /// The message of a topic whose stop raises its leader epochs. An older process skips the request's field, and sends no message.
-pub(crate) const RAISES_EPOCHS: &str = "the stop raises the leader epochs";
+pub const RAISES_EPOCHS: &str = "the stop raises the leader epochs";
 
 /// The message of a topic in which a recovery retries nothing, and only ends the alarm about writes after its stop.
-pub(crate) const ACKNOWLEDGES_WRITES: &str = "the recovery acknowledges the writes after the stop";
+pub const ACKNOWLEDGES_WRITES: &str = "the recovery acknowledges the writes after the stop";
 
 wire_struct! {
     /// An element: the topics to start.

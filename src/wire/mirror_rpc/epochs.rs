@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::wire::schema::wire_struct;
+use crate::schema::wire_struct;
 
 wire_struct! {
     /// Ours: the forecast for one mirror.

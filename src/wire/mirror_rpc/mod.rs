@@ -69,6 +69,3 @@ mirror_responses! {
     ReadMirrorStatesResponse WriteMirrorStatesResponse PauseMirrorTopicsResponse ResumeMirrorTopicsResponse
     DeleteClusterMirrorResponse RecoverMirrorTopicsResponse
 }
-
-// The released names. A trait can have no type alias.
-pub use self::{MirrorResponse as MirrorAnswer, TopicsResponse as TopicAnswer};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::wire::schema::wire_struct;
+use crate::schema::wire_struct;
 
 wire_struct! {
     /// An element: the topics of a mirror whose removals are wanted.

@@ -4,10 +4,11 @@
 
 use std::sync::Arc;
 
-use crate::domain::types::TopicId;
-use crate::wire::error_code::ErrorCode;
-use crate::wire::history_record::HistoryFields;
-use crate::wire::schema::{wire_api, wire_struct};
+use truemirror_domain::types::TopicId;
+
+use crate::error_code::ErrorCode;
+use crate::history_record::HistoryFields;
+use crate::schema::{wire_api, wire_struct};
 
 wire_api! {
     "ReadMirrorStates" key 100, versions 0..=0, flexible from 0:

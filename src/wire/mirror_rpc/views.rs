@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::types::{BrokerId, ProducerId, TopicId};
+
 use super::epochs::EpochForecast;
 use super::removals::{MirrorRemovals, RemovalQuery};
-use crate::domain::types::{BrokerId, ProducerId, TopicId};
-use crate::wire::error_code::ErrorCode;
-use crate::wire::schema::{wire_api, wire_struct};
-use crate::wire::switch_record::SwitchFields;
-use crate::wire::watch_record::LateProducerFields;
+use crate::error_code::ErrorCode;
+use crate::schema::{wire_api, wire_struct};
+use crate::switch_record::SwitchFields;
+use crate::watch_record::LateProducerFields;
 
 wire_api! {
     "ListClusterMirrors" key 98, versions 0..=0, flexible from 0:

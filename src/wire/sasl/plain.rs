@@ -116,8 +116,9 @@ fn checked_length(bytes: usize) -> Result<(), PlainError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn the_example_of_the_rfc_is_written_and_read() {

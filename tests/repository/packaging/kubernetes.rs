@@ -8,8 +8,8 @@ use std::process::Command;
 use clap::Parser;
 use regex::Regex;
 use serde_json::{Value, json};
-use truemirror::cli::Cli;
 use truemirror::config::{Config, Security};
+use truemirror_cli::CommandLine;
 
 const SETS: [&str; 3] = ["one", "strimzi", "strimzi/source"];
 
@@ -93,7 +93,7 @@ fn each_process_starts_with_the_files_and_ports_that_it_is_given() {
             let pod = &process["spec"]["template"]["spec"];
             let container = &pod["containers"][0];
             let words = ["truemirror"].into_iter().chain(texts(&container["args"]));
-            Cli::try_parse_from(words).unwrap();
+            CommandLine::try_parse_from(words).unwrap();
             assert_eq!(container["securityContext"]["readOnlyRootFilesystem"], true);
             let port = |name: &str| {
                 let mut ports = container["ports"].as_array().unwrap().iter();

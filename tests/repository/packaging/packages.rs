@@ -8,8 +8,8 @@ use std::process::Command;
 
 use clap::CommandFactory;
 use serde_json::Value;
-use truemirror::cli::Cli;
 use truemirror::config::Config;
+use truemirror_cli::CommandLine;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -103,7 +103,7 @@ fn the_tree_is_complete(tree: &Path) {
     let licences = fs::read_to_string(documents.join("LICENSES-third-party.txt")).unwrap();
     assert!(licences.contains("\nrustls 0."), "{licences}");
     // A page for the program and one for each command, which names its options.
-    let program = Cli::command();
+    let program = CommandLine::command();
     for command in program.get_subcommands().filter(|one| !one.is_hide_set()) {
         let name = format!("usr/share/man/man1/truemirror-{}.1.gz", command.get_name());
         let page = run("zcat", &[&name], tree).replace('\\', "");

@@ -9,7 +9,7 @@ use super::source::{code_text, files, module_path, report, take_item};
 
 /// Types that only route between parts, and the file that has all of their methods.
 const IN_ONE_FILE: [(&str, &str); 2] = [
-    ("Mirror", "src/mirror/mod.rs"),
+    ("Mirror", "src/mirror/lib.rs"),
     ("TopicReconciler", "src/sync/topics/mod.rs"),
 ];
 

@@ -1,33 +1,9 @@
-//! Imports follow the table of `src/lib.rs`, and form no circle.
+//! The imports inside a crate form no circle.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::circles::{Graph, keep_circles};
-use super::source::{code_text, files, module, module_path, report};
-
-/// For each module of the crate, the modules that it may import. All but `domain` and `wire` may also import `host`.
-#[rustfmt::skip]
-const MAY_IMPORT: &[(&str, &[&str])] = &[
-    ("app", &["config", "coordinator", "domain", "http", "kafka", "metrics", "mirror", "removal", "security", "server", "sync", "takeover", "wire"]),
-    ("cli", &["config", "coordinator", "domain", "kafka", "removal", "security", "takeover", "verify", "wire"]),
-    ("config", &["domain"]),
-    ("coordinator", &["domain", "kafka", "metrics", "wire"]),
-    ("domain", &[]),
-    ("host", &[]),
-    ("http", &["config", "domain", "metrics", "security", "wire"]),
-    ("journey", &["app", "cli", "config", "domain", "metrics", "wire"]),
-    ("kafka", &["config", "domain", "security", "wire"]),
-    ("metrics", &["domain"]),
-    ("mirror", &["config", "coordinator", "domain", "kafka", "metrics", "takeover", "verify", "wire"]),
-    ("removal", &["config", "domain", "kafka", "rescue", "takeover", "verify", "wire"]),
-    ("rescue", &["domain", "kafka", "wire"]),
-    ("security", &["config", "domain", "wire"]),
-    ("server", &["config", "coordinator", "domain", "metrics", "security", "wire"]),
-    ("sync", &["config", "coordinator", "domain", "kafka", "metrics", "removal", "rescue", "takeover", "verify", "wire"]),
-    ("takeover", &["config", "domain", "kafka", "security", "wire"]),
-    ("verify", &["domain", "kafka", "wire"]),
-    ("wire", &["domain"]),
-];
+use super::source::{code_text, files, module_path, report};
 
 /// How long the name at the start of `text` is.
 fn name_length(text: &str) -> usize {
@@ -62,7 +38,7 @@ fn read_path<'t>(mut text: &'t str, before: &[&'t str], found: &mut Vec<Vec<&'t 
     }
 }
 
-/// The paths in `code` that begin in this crate, as seen from its root. `module` is the path of the file.
+/// The paths in `code` that begin in this crate, as seen from `src`. `module` is the path of the file.
 fn paths<'t>(code: &'t str, module: &[&'t str]) -> Vec<Vec<&'t str>> {
     let mut found = Vec::new();
     for start in ["crate::", "self::", "super::"] {
@@ -76,49 +52,12 @@ fn paths<'t>(code: &'t str, module: &[&'t str]) -> Vec<Vec<&'t str>> {
     for path in &mut found {
         let ups = path.iter().take_while(|name| **name == "super").count();
         let above = match path.first() {
-            Some(&"crate") => &[],
+            Some(&"crate") => &module[..1],
             _ => module.get(..module.len() - ups).unwrap(),
         };
         path.splice(..ups.max(1), above.iter().copied());
     }
     found
-}
-
-#[test]
-fn modules_import_exactly_the_modules_of_the_table() {
-    let files = files("src", ".rs");
-    let modules: BTreeSet<_> = files.iter().map(|(name, _)| module(name)).collect();
-    let mut unused: BTreeSet<_> = MAY_IMPORT
-        .iter()
-        .flat_map(|(importer, allowed)| allowed.iter().map(move |imported| (*importer, *imported)))
-        .collect();
-    let mut faults = Vec::new();
-    for (name, text) in &files {
-        let importer = module(name);
-        if matches!(importer, "main" | "move_states" | "lib") {
-            continue;
-        }
-        let Some((_, allowed)) = MAY_IMPORT.iter().find(|(module, _)| *module == importer) else {
-            faults.push(format!("{name}: module {importer} is not in MAY_IMPORT"));
-            continue;
-        };
-        let code = code_text(text).replace("$crate", "crate");
-        let paths = paths(&code, &module_path(name));
-        let first_names: BTreeSet<_> = paths.iter().filter_map(|path| path.first()).collect();
-        for imported in modules.iter().filter(|module| first_names.contains(module)) {
-            unused.remove(&(importer, *imported));
-            let is_host = *imported == "host" && !matches!(importer, "domain" | "wire");
-            if *imported != importer && !is_host && !allowed.contains(imported) {
-                faults.push(format!("{name}: {importer} may not import {imported}"));
-            }
-        }
-    }
-    for (importer, imported) in unused {
-        faults.push(format!(
-            "{importer} does not import {imported}: remove it from MAY_IMPORT and from src/lib.rs"
-        ));
-    }
-    report(&faults);
 }
 
 #[test]
@@ -165,7 +104,7 @@ fn the_reader_of_paths_reads_them() {
         "x::b::C",
         "x::b::D",
         "x::f",
-        "g::h",
+        "x::g::h",
         "x::y::i::j::",
         "l",
     ];

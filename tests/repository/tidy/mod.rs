@@ -3,7 +3,7 @@
 mod calls;
 mod circles;
 mod imports;
-mod source;
+pub(crate) mod source;
 
 use std::fs;
 
@@ -11,9 +11,8 @@ use truemirror::config::Config;
 
 use self::source::{code, files, module, report, root};
 
-/// The paths that pure modules must not use: sockets, tasks, clocks, randomness, the environment.
+/// The parts of `std` that pure crates must not use. Their manifests keep other crates out.
 const IMPURE: &[&str] = &[
-    "tokio",
     "std::net",
     "std::fs",
     "std::env",
@@ -21,8 +20,6 @@ const IMPURE: &[&str] = &[
     "std::process",
     "Instant",
     "SystemTime",
-    "rand::",
-    "tracing::",
 ];
 
 fn sources() -> Vec<(String, String)> {
@@ -42,22 +39,6 @@ fn domain_and_wire_are_pure() {
             for word in IMPURE.iter().filter(|word| line.contains(**word)) {
                 faults.push(format!(
                     "{name}:{number}: {word} has no place in a pure module"
-                ));
-            }
-            let outside = line
-                .trim()
-                .strip_prefix("use ")
-                .and_then(|path| path.split("::").next());
-            if module(&name) == "domain"
-                && outside.is_some_and(|first| {
-                    !matches!(
-                        first,
-                        "std" | "core" | "thiserror" | "crate" | "super" | "self"
-                    )
-                })
-            {
-                faults.push(format!(
-                    "{name}:{number}: domain uses std and thiserror only: {line}"
                 ));
             }
         }
@@ -102,7 +83,7 @@ fn nothing_is_left_for_later() {
     report(&faults);
 }
 
-/// These tests run the library and the program with the clouds' real addresses. Only unit tests, whose build lacks them, log in at a cloud.
+/// These tests run the program, which has the clouds' real addresses.
 #[test]
 fn no_test_of_the_program_configures_a_cloud_login() {
     // Built from parts, so that this file does not find itself.
@@ -113,7 +94,7 @@ fn no_test_of_the_program_configures_a_cloud_login() {
     let faults: Vec<_> = files("tests", ".rs")
         .into_iter()
         .filter(|(_, text)| words.iter().any(|word| text.contains(word.as_str())))
-        .map(|(name, _)| format!("{name}: test a cloud login in src/kafka/login/cloud"))
+        .map(|(name, _)| format!("{name}: test a cloud login in src/kafka/network/login/cloud"))
         .collect();
     report(&faults);
 }

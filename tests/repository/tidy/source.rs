@@ -6,12 +6,12 @@ use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
 
-pub(super) fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
 /// Files below `dir` whose names end with `suffix`, build output aside, as (path from the root, text).
-pub(super) fn files(dir: &str, suffix: &str) -> Vec<(String, String)> {
+pub(crate) fn files(dir: &str, suffix: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut open = vec![root().join(dir)];
     while let Some(dir) = open.pop() {
@@ -38,19 +38,19 @@ pub(super) fn files(dir: &str, suffix: &str) -> Vec<(String, String)> {
 }
 
 /// The module of a file in `src`, by the first part of its path.
-pub(super) fn module(name: &str) -> &str {
+pub(crate) fn module(name: &str) -> &str {
     let rest = name.strip_prefix("src/").unwrap();
     rest.split('/').next().unwrap().trim_end_matches(".rs")
 }
 
-pub(super) fn report(faults: &[String]) {
+pub(crate) fn report(faults: &[String]) {
     assert!(faults.is_empty(), "\n{}\n", faults.join("\n"));
 }
 
-/// The path of a file's module, from the root of the crate.
-pub(super) fn module_path(name: &str) -> Vec<&str> {
+/// The path of a file's module, from `src`.
+pub(crate) fn module_path(name: &str) -> Vec<&str> {
     let name = name.strip_prefix("src/").unwrap();
-    let name = name.strip_suffix("/mod.rs").unwrap_or(name);
+    let name = name.trim_end_matches("/mod.rs").trim_end_matches("/lib.rs");
     name.trim_end_matches(".rs").split('/').collect()
 }
 
@@ -74,7 +74,7 @@ fn without_comments(text: &str) -> String {
 }
 
 /// Takes the lines of the next item, field or statement, in the layout of rustfmt.
-pub(super) fn take_item<'t>(lines: impl Iterator<Item = &'t str>) -> Vec<&'t str> {
+pub(crate) fn take_item<'t>(lines: impl Iterator<Item = &'t str>) -> Vec<&'t str> {
     let (mut item, mut depth, mut has_bounds) = (Vec::new(), 0, false);
     for line in lines {
         item.push(line);
@@ -90,8 +90,8 @@ pub(super) fn take_item<'t>(lines: impl Iterator<Item = &'t str>) -> Vec<&'t str
 }
 
 /// The lines of product code with their numbers.
-pub(super) fn code(text: &str) -> Vec<(usize, String)> {
-    let text = without_comments(text);
+pub(crate) fn code(text: &str) -> Vec<(usize, String)> {
+    let text = without_comments(text).replace(r#"any(test, feature = "testing")"#, "test");
     let mut lines = (1..).zip(text.lines());
     let mut code = Vec::new();
     while let Some((number, line)) = lines.next() {
@@ -105,7 +105,7 @@ pub(super) fn code(text: &str) -> Vec<(usize, String)> {
 }
 
 /// The same as one text.
-pub(super) fn code_text(text: &str) -> String {
+pub(crate) fn code_text(text: &str) -> String {
     let lines: Vec<String> = code(text).into_iter().map(|(_, line)| line).collect();
     lines.join("\n")
 }

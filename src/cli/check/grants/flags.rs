@@ -2,9 +2,9 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgAction, ArgMatches};
+use truemirror_kafka::cluster::Side;
 
 use super::needed::Extras;
-use crate::kafka::cluster::Side;
 
 /// The flags of `check` about rights. They stand apart from its other arguments, whose type is released.
 #[derive(Clone, Debug, Default)]
@@ -18,7 +18,7 @@ pub struct GrantFlags {
 }
 
 impl GrantFlags {
-    pub(in crate::cli) fn definitions() -> [Arg; 5] {
+    pub(crate) fn definitions() -> [Arg; 5] {
         let flag = |name: &'static str| Arg::new(name).long(name);
         [
             flag("grants")
@@ -50,7 +50,7 @@ impl GrantFlags {
     }
 
     /// The flags in `matches`, if its subcommand is `check`.
-    pub(in crate::cli) fn from_matches(matches: &ArgMatches) -> Self {
+    pub(crate) fn from_matches(matches: &ArgMatches) -> Self {
         let Some(flags) = matches.subcommand_matches("check") else {
             return Self::default();
         };

@@ -10,19 +10,19 @@ use std::fmt;
 
 use futures::future::join_all;
 use serde::Serialize;
+use truemirror_config::Config;
+use truemirror_domain::address::Address;
+use truemirror_kafka::admin::permissions::CLUSTER_ACTION;
+use truemirror_kafka::cluster::Side;
+use truemirror_kafka::cluster::tools::{Tools, quoted};
 
 pub use self::flags::GrantFlags;
 pub(super) use self::needed::ORIGINAL;
 use self::needed::{Account, Extras, Version, needed};
 pub(super) use self::rights::{Kind, Rights};
 pub(super) use self::scope::Scope;
-use crate::cli::mirrors::Endpoint;
-use crate::cli::survey::{self, Connected};
-use crate::config::Config;
-use crate::domain::address::Address;
-use crate::kafka::cluster::Side;
-use crate::kafka::permissions::CLUSTER_ACTION;
-use crate::kafka::tools::{Tools, quoted};
+use crate::mirrors::Endpoint;
+use crate::survey::{self, Connected};
 
 /// The clusters that have responded.
 pub(super) type Reached<'c> = [(Endpoint<'c>, Connected)];

@@ -1,23 +1,24 @@
 //! Decides which rights a configuration needs; `docs/permissions.md` has the same as a table. Must not send requests, nor depend on the
 //! topics and groups that exist: a principal without rights sees none.
 
-use super::rights::{Kind, Rights};
-use super::scope::Scope;
-use crate::cli::mirrors::Endpoint;
-use crate::config::{Config, Mirror};
-use crate::domain::address::Address;
-use crate::domain::failback::recreate::OnDivergence;
-use crate::domain::topics::drill;
-use crate::domain::topics::read_only::ReadOnlyPolicy;
-use crate::domain::topics::rescue::rescue_prefix;
-use crate::kafka::permissions::{
+use truemirror_config::{Config, Mirror};
+use truemirror_domain::address::Address;
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::topics::drill;
+use truemirror_domain::topics::read_only::ReadOnlyPolicy;
+use truemirror_domain::topics::rescue::rescue_prefix;
+use truemirror_kafka::admin::permissions::{
     ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation,
     READ, WRITE,
 };
-use crate::kafka::tools::Tools;
+use truemirror_kafka::cluster::tools::Tools;
+
+use super::rights::{Kind, Rights};
+use super::scope::Scope;
+use crate::mirrors::Endpoint;
 
 /// On a topic at the source.
-pub(in crate::cli::check) const ORIGINAL: &[Operation] = &[READ, DESCRIBE, DESCRIBE_CONFIGS];
+pub(in crate::check) const ORIGINAL: &[Operation] = &[READ, DESCRIBE, DESCRIBE_CONFIGS];
 
 /// On a topic at the destination. DeleteRecords needs `Delete`, and CreatePartitions needs `Alter`.
 const COPY: &[Operation] = &[
@@ -277,7 +278,7 @@ mod tests {
 
     #[test]
     fn the_documented_script_is_that_of_a_minimal_configuration() {
-        let page = include_str!("../../../../docs/permissions.md");
+        let page = std::fs::read_to_string("../../docs/permissions.md").unwrap();
         let documented = ["$SOURCE", "$DESTINATION"].map(|server| {
             let start = format!(
                 "kafka-acls.sh --bootstrap-server {server} --add --allow-principal User:truemirror "

@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::topics::read_only::rule;
+use truemirror_kafka::admin::acls;
+use truemirror_kafka::admin::describe_groups;
+use truemirror_kafka::admin::permissions::{
+    ALTER, DESCRIBE, Operation, READ, WRITE, allowed, lacks, takes_markers_with_alter,
+};
+use truemirror_kafka::consumer_groups::configs::knows_group_configs;
+use truemirror_kafka::network::connection::Connection;
+use truemirror_wire::error_code::ErrorCode;
+
 use super::needed::Version;
 use super::rights::{Kind, Rights};
 use super::scope::Scope;
-use crate::cli::survey::Connected;
-use crate::domain::topics::read_only::rule;
-use crate::kafka::acls;
-use crate::kafka::admin::describe_groups;
-use crate::kafka::connection::Connection;
-use crate::kafka::group_configs::knows_group_configs;
-use crate::kafka::permissions::{
-    ALTER, DESCRIBE, Operation, READ, WRITE, allowed, lacks, takes_markers_with_alter,
-};
-use crate::wire::error_code::ErrorCode;
+use crate::survey::Connected;
 
 /// The version of the oldest broker.
 pub(super) fn version(connected: &Connected) -> Version {

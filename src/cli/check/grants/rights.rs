@@ -3,12 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::scope::Scope;
-use crate::kafka::permissions::{
+use truemirror_kafka::admin::permissions::{
     ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation,
     READ, WRITE,
 };
-use crate::kafka::tools::{PREFIXED, Tools};
+use truemirror_kafka::cluster::tools::{PREFIXED, Tools};
+
+use super::scope::Scope;
 
 /// The order of operations in a command.
 const ORDER: [Operation; 9] = [
@@ -25,7 +26,7 @@ const ORDER: [Operation; 9] = [
 
 /// The type of a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::cli::check) enum Kind {
+pub(in crate::check) enum Kind {
     Topic,
     Group,
     TransactionalId,
@@ -35,15 +36,10 @@ pub(in crate::cli::check) enum Kind {
 
 /// The operations of each resource, one bit per code.
 #[derive(Clone, Debug, Default)]
-pub(in crate::cli::check) struct Rights(BTreeMap<(Kind, Scope), u32>);
+pub(in crate::check) struct Rights(BTreeMap<(Kind, Scope), u32>);
 
 impl Rights {
-    pub(in crate::cli::check) fn add(
-        &mut self,
-        kind: Kind,
-        scopes: &[Scope],
-        operations: &[Operation],
-    ) {
+    pub(in crate::check) fn add(&mut self, kind: Kind, scopes: &[Scope], operations: &[Operation]) {
         // The pattern `[*]` matches no topic, but an ACL for the name `*` applies to all topics.
         let is_possible = |scope: &&Scope| kind != Kind::Topic || scope.can_have_topics();
         for scope in scopes.iter().filter(is_possible) {
@@ -66,7 +62,7 @@ impl Rights {
 
     /// One command for all resources with the same type, pattern type and operations, because Kafka's tool takes seconds to start. Leaves
     /// out a resource if wider scopes have all of its operations.
-    pub(in crate::cli::check) fn commands(&self, tools: &Tools) -> Vec<String> {
+    pub(in crate::check) fn commands(&self, tools: &Tools) -> Vec<String> {
         let mut lines: BTreeMap<(Kind, Reverse<u32>, bool), Vec<&str>> = BTreeMap::new();
         for ((kind, scope), bits) in &self.0 {
             let wider = scope.wider().into_iter();

@@ -1,13 +1,12 @@
 //! Turns patterns of names into the names and prefixes that an ACL can have. Must not know operations.
 
 use regex_syntax::hir::literal::{Extractor, Literal};
-
-use crate::config::NamePatterns;
-use crate::domain::types::LONGEST_NAME;
+use truemirror_config::NamePatterns;
+use truemirror_domain::types::LONGEST_NAME;
 
 /// The names that one ACL applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::cli::check) enum Scope {
+pub(in crate::check) enum Scope {
     Name(String),
     Prefix(String),
     All,
@@ -15,12 +14,12 @@ pub(in crate::cli::check) enum Scope {
 
 impl Scope {
     /// The scopes of all patterns.
-    pub(in crate::cli::check) fn of_all(patterns: &NamePatterns) -> Vec<Self> {
+    pub(in crate::check) fn of_all(patterns: &NamePatterns) -> Vec<Self> {
         patterns.texts().flat_map(Self::of).collect()
     }
 
     /// Scopes that together have the matches of a pattern. They are wider if an ACL cannot express the pattern.
-    pub(in crate::cli::check) fn of(pattern: &str) -> Vec<Self> {
+    pub(in crate::check) fn of(pattern: &str) -> Vec<Self> {
         let Ok(parsed) = regex_syntax::parse(&with_literal_dots(pattern)) else {
             return vec![Self::All];
         };
@@ -70,7 +69,7 @@ impl Scope {
     }
 
     /// A name that only an ACL of this scope, or of a wider scope, applies to.
-    pub(in crate::cli::check) fn example(&self) -> String {
+    pub(in crate::check) fn example(&self) -> String {
         match self {
             Self::Name(name) => name.clone(),
             Self::Prefix(prefix) => format!("{prefix}truemirror-probe"),

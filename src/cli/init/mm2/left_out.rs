@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::output::counted;
+use crate::output::counted;
 
 /// Keys of a flow that the import takes, or has a note of its own for.
 const HANDLED: [&str; 19] = [

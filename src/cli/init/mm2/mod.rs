@@ -5,10 +5,11 @@ mod left_out;
 
 use std::collections::BTreeMap;
 
+use truemirror_config::{NamePatterns, split_list};
+use truemirror_domain::address::Address;
+
 use super::arguments::Servers;
 use super::text::Settings;
-use crate::config::{NamePatterns, split_list};
-use crate::domain::address::Address;
 
 /// The default of `topics.exclude` since Kafka 4.0, without the internal topics.
 const TOPICS_EXCLUDE: &str = r".*\.replica";

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::cli::plan::rows::{Action, Row};
-use crate::cli::survey::{Connected, Pair};
-use crate::domain::error_chain::chain;
-use crate::domain::groups::config_changes;
-use crate::domain::state_topic::group_records::copied_configs;
-use crate::kafka::admin::Refusal;
-use crate::kafka::group_configs::{find_group_configs, read_group_configs};
-use crate::wire::error_code::ErrorCode;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::groups::config_changes;
+use truemirror_domain::state_topic::group_records::copied_configs;
+use truemirror_kafka::admin::Refusal;
+use truemirror_kafka::consumer_groups::configs::{find_group_configs, read_group_configs};
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::plan::rows::{Action, Row};
+use crate::survey::{Connected, Pair};
 
 const WHAT: &str = "group config";
 

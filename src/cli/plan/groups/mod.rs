@@ -6,11 +6,12 @@ mod offsets;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use truemirror_domain::state_topic::group_records::Ends;
+
 use super::existing::Restarts;
 use super::rows::Row;
-use crate::cli::survey::topics::MirrorTopics;
-use crate::cli::survey::{self, Pair};
-use crate::domain::state_topic::group_records::Ends;
+use crate::survey::topics::MirrorTopics;
+use crate::survey::{self, Pair};
 
 /// The rows of all groups.
 pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Restarts) -> Vec<Row> {

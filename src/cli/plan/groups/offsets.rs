@@ -5,22 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::join_all;
-
-use crate::cli::plan::rows::{Action, Row};
-use crate::cli::survey::topics::MirrorTopics;
-use crate::cli::survey::{Connected, Pair};
-use crate::domain::error_chain::chain;
-use crate::domain::groups::{OffsetVerdict, offset_verdict};
-use crate::domain::state_topic::group_records::{
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::groups::{OffsetVerdict, offset_verdict};
+use truemirror_domain::state_topic::group_records::{
     Ends, GroupRecords, all_commits, inherited_topics, keep_lower, own_commits,
 };
-use crate::domain::types::{BrokerId, TopicPartition};
-use crate::kafka::cluster::Lane;
-use crate::kafka::group_offsets::{
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::consumer_groups::offsets::{
     Committed, GroupCallError, GroupOffsets, Logs, has_members, list_groups, logs, read_groups,
 };
-use crate::kafka::share_offsets::knows_share_groups;
-use crate::wire::error_code::ErrorCode;
+use truemirror_kafka::consumer_groups::share_offsets::knows_share_groups;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::plan::rows::{Action, Row};
+use crate::survey::topics::MirrorTopics;
+use crate::survey::{Connected, Pair};
 
 const WHAT: &str = "group offsets";
 

@@ -3,24 +3,24 @@
 use std::sync::Arc;
 
 use tracing::debug;
-
-use super::Topic;
-use crate::domain::failover::additions::is_new;
-use crate::domain::records::align::Shared;
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::{PartitionValue, TopicValue};
-use crate::domain::topics::desired::{
+use truemirror_domain::failover::additions::is_new;
+use truemirror_domain::records::align::Shared;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
+use truemirror_domain::topics::desired::{
     Step, TopicGate, TopicIdentity, belongs_to_its_owner, next_step, sight,
 };
-use crate::domain::types::TopicId;
-use crate::kafka::cluster::{Metadata, Side, TopicMetadata};
-use crate::sync::topics::context::Context;
-use crate::sync::topics::describe::{count, is_led};
-use crate::sync::topics::events::{Effect, Effects, Ready, Work};
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::cluster::{Metadata, Side, TopicMetadata};
+
+use super::Topic;
+use crate::topics::context::Context;
+use crate::topics::describe::{count, is_led};
+use crate::topics::events::{Effect, Effects, Ready, Work};
 
 /// Whether the listed topics are the mirrored topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::sync::topics) enum Identity {
+pub(in crate::topics) enum Identity {
     Same,
     /// The topic has failed, or waits for a later round.
     Other,

@@ -8,15 +8,15 @@ mod results;
 use std::sync::Arc;
 
 use tracing::{error, warn};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
+use truemirror_domain::status::with_command;
+use truemirror_domain::topics::desired::{TopicEntry, TopicGate, refused_for};
+use truemirror_domain::types::TopicId;
 
 pub(super) use self::listing::Identity;
 use super::context::Context;
 use super::events::{Effect, Effects, Event, Ready, Work};
-use crate::domain::state_topic::state::DesiredState;
-use crate::domain::state_topic::values::{PartitionValue, TopicValue};
-use crate::domain::status::with_command;
-use crate::domain::topics::desired::{TopicEntry, TopicGate, refused_for};
-use crate::domain::types::TopicId;
 
 /// A topic of the mirror.
 #[derive(Debug)]

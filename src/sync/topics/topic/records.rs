@@ -1,14 +1,15 @@
 //! Changes a topic by its records in the state topic: finds out that it was started, recovered, recreated, compared or stopped. Must not
 //! write a record.
 
+use truemirror_domain::failback::recreate::{OnDivergence, Repair, divergence};
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{PartitionValue, Raise, TopicValue};
+use truemirror_domain::topics::desired::TopicGate;
+
 use super::Topic;
-use crate::domain::failback::recreate::{OnDivergence, Repair, divergence};
-use crate::domain::state_topic::state::{DesiredState, PartitionState};
-use crate::domain::state_topic::values::{PartitionValue, Raise, TopicValue};
-use crate::domain::topics::desired::TopicGate;
-use crate::sync::topics::context::Context;
-use crate::sync::topics::events::{Effect, Effects, Work};
-use crate::sync::topics::reasons;
+use crate::topics::context::Context;
+use crate::topics::events::{Effect, Effects, Work};
+use crate::topics::reasons;
 
 impl Topic {
     /// True if the topic failed for good, and an operator has recovered it since.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
+use truemirror_domain::topics::desired::{Hold, RefusedPartitions, TopicGate};
 
 use super::Topic;
-use crate::domain::topics::desired::{Hold, RefusedPartitions, TopicGate};
-use crate::sync::topics::context::Context;
-use crate::sync::topics::events::{Effect, Effects, Event, StepResult, Work};
-use crate::sync::topics::step_error::StepError;
+use crate::topics::context::Context;
+use crate::topics::events::{Effect, Effects, Event, StepResult, Work};
+use crate::topics::step_error::StepError;
 
 /// Two mirrors can begin with the same topic at the same time. They write to different partitions of the state topic, so each waits this
 /// long for the record of the other.

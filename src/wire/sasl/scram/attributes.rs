@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
 use super::ScramError;
-use crate::wire::sasl::MAX_MESSAGE_BYTES;
+use crate::sasl::MAX_MESSAGE_BYTES;
 
 /// The names of the RFC's attributes. No extension may have one of them.
 const RESERVED: [&str; 10] = ["a", "n", "m", "r", "c", "s", "i", "p", "v", "e"];
@@ -150,8 +150,9 @@ pub(super) fn unescaped(name: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn names_are_escaped_as_kafka_does_it() {

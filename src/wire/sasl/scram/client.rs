@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 
 use super::attributes::{Attributes, escaped, is_nonce, text};
 use super::{Iterations, Keys, ScramError, ScramHash, masked};
-use crate::wire::sasl::quoted;
+use crate::sasl::quoted;
 
 const CLIENT_FIRST: &str = "client-first";
 const SERVER_FIRST: &str = "server-first";
@@ -186,8 +186,9 @@ fn refused(text: &str) -> Result<(), ScramError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn client() -> ScramClient {
         ScramClient::new(ScramHash::Sha256, "user", "pencil", "mine").unwrap()

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
 use super::{Iterations, IterationsError, Keys, ScramHash};
-use crate::wire::sasl::Mechanism;
+use crate::sasl::Mechanism;
 
 /// Bytes of a salt. All credentials have salts of one length, or a client could tell invented ones from real ones.
 pub const SALT_BYTES: usize = 16;
@@ -219,8 +219,9 @@ impl FromStr for ScramCredential {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     /// Computed by Python's hashlib and hmac, for the password "pencil" and the salt of RFC 7677.
     const SHA_256: &str = "SCRAM-SHA-256$4096:W22ZaJ0SNY7soEsUEjb6gQ==$WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=$\

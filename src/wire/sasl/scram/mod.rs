@@ -18,13 +18,12 @@ mod credential;
 mod exchange;
 mod server;
 
-pub use client::ScramClient;
-pub use credential::{CredentialError, SALT_BYTES, ScramCredential};
-pub use server::ScramServer;
-
 use std::num::NonZeroU32;
 
+pub use client::ScramClient;
+pub use credential::{CredentialError, SALT_BYTES, ScramCredential};
 use ring::{digest, hmac, pbkdf2};
+pub use server::ScramServer;
 use zeroize::Zeroizing;
 
 use super::{MAX_MESSAGE_BYTES, Mechanism};

@@ -183,9 +183,10 @@ impl std::fmt::Debug for ScramServer {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::wire::sasl::Iterations;
     use proptest::prelude::*;
+
+    use super::*;
+    use crate::sasl::Iterations;
 
     const HASH: ScramHash = ScramHash::Sha256;
 

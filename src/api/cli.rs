@@ -1,0 +1,68 @@
+//! The commands and their arguments.
+
+pub use crate::legacy::cli::{Cli, parse};
+pub use truemirror_cli::{CheckArgs, Command, ConfigArgs, DEFAULT_CONFIG, Flags};
+
+pub mod check {
+    pub use crate::legacy::cli::check;
+    pub use truemirror_cli::check::{
+        CheckReport, Findings, GrantFlags, Grants, Row, Verdict, check as check_with, grants,
+    };
+}
+
+pub mod drill {
+    pub use truemirror_cli::drill::{DrillArgs, DrillError, DrillReport, Loss, drill};
+}
+
+pub mod exit {
+    pub use truemirror_cli::exit::{ABOVE_LIMIT, BAD_CONFIG, DONE, FAILED, USAGE};
+}
+
+pub mod init {
+    pub use crate::legacy::cli::init;
+    pub use truemirror_cli::init::{InitArgs, InitError, InitFlags, init as init_with};
+}
+
+pub mod mirrors {
+    pub use truemirror_cli::mirrors::{NotOneMirror, UnknownMirror};
+}
+
+pub mod operate {
+    pub use crate::legacy::cli::{recover, resume, start};
+    pub use truemirror_cli::operate::{
+        ChangeArgs, DeleteArgs, DescribeArgs, LimitArgs, ListArgs, MirrorArgs, OperateError,
+        RemovalFlags, ServerArgs, StartArgs, StopArgs, SwitchArgs, TopicArgs, delete, describe,
+        list, pause, recover as recover_with, resume as resume_with, start as start_with, stop,
+        switch,
+    };
+}
+
+pub mod plan {
+    pub use truemirror_cli::plan::{Action, Plan, PlanArgs, Row, plan};
+}
+
+pub mod reverse {
+    pub use truemirror_cli::reverse::{ReverseArgs, ReverseError, reverse};
+}
+
+pub mod stdin {
+    pub use crate::legacy::renamed::TypedError;
+    pub use truemirror_cli::stdin::StdinError;
+}
+
+pub mod strimzi {
+    pub use truemirror_cli::strimzi::{StrimziArgs, StrimziError, strimzi};
+}
+
+pub mod typed {
+    pub use crate::legacy::renamed::TypedError;
+    pub use truemirror_cli::stdin::StdinError;
+}
+
+pub mod user {
+    pub use truemirror_cli::user::{UserArgs, UserError, user};
+}
+
+pub mod verify {
+    pub use truemirror_cli::verify::{VerifyArgs, VerifyCommandError, run};
+}

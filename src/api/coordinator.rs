@@ -1,0 +1,13 @@
+//! The states of mirrors: coordinates them in the state topic.
+
+pub use crate::legacy::renamed::{ReadAnswer, WriteAnswer};
+pub use truemirror_coordinator::{
+    CoordinatorParts, Coordinators, Deletion, Earlier, Handle, MirrorWork, ReadModel, ReadResponse,
+    Sharing, StateTopic, StateTopicError, Unavailable, WriteResponse, read_elsewhere,
+};
+
+pub mod messages {
+    pub use truemirror_coordinator::messages::{
+        read_result, refused, unavailable, write_of, write_result,
+    };
+}

@@ -1,0 +1,4 @@
+//! The data path of one mirror: fetch from the source, append to the destination.
+
+pub use crate::legacy::tasks::run_mirror as run;
+pub use truemirror_mirror::MirrorParts;

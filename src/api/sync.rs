@@ -1,0 +1,39 @@
+//! Syncs everything around the records: topics, configs, committed offsets of groups, ACLs and quotas.
+
+pub mod acls {
+    pub use crate::legacy::tasks::run_acls as run;
+}
+
+pub mod configs {
+    pub use truemirror_sync::configs::run;
+}
+
+pub mod context {
+    pub use truemirror_sync::jobs::context::MirrorContext;
+}
+
+pub mod forecast {
+    pub use truemirror_failover::forecast::Forecaster;
+}
+
+pub mod groups {
+    pub use crate::legacy::tasks::run_groups as run;
+    pub use truemirror_sync::groups::LastRound;
+}
+
+pub mod jobs {
+    pub use truemirror_sync::jobs::{Jobs, RoundError};
+}
+
+pub mod quotas {
+    pub use truemirror_sync::access::quotas::run;
+}
+
+pub mod read_only {
+    pub use truemirror_sync::access::read_only::{ReadOnly, run};
+}
+
+pub mod topics {
+    pub use crate::legacy::tasks::run_topics as run;
+    pub use truemirror_sync::topics::{TopicsError, TopicsOptions};
+}

@@ -1,0 +1,52 @@
+//! Starts the log of the process: text or JSON on standard error. Must not log anything but panics.
+
+mod targets;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io::{self, IsTerminal};
+use std::panic;
+
+use tracing::error;
+use tracing_subscriber::EnvFilter;
+use truemirror_config::{Log, LogFormat};
+
+use self::targets::{ReleasedTargets, directives_for_modules};
+
+pub(crate) fn start_logging(log: &Log) -> Result<(), String> {
+    let variable = std::env::var("RUST_LOG").unwrap_or_default();
+    let directives = if variable.is_empty() {
+        &log.level
+    } else {
+        &variable
+    };
+    let filter = EnvFilter::try_new(directives_for_modules(directives))
+        .map_err(|error| format!("RUST_LOG: found {variable:?}: {error}"))?;
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(io::stderr);
+    let has_colours = io::stderr().is_terminal();
+    match log.format {
+        LogFormat::Text => builder
+            .with_ansi(has_colours)
+            .map_event_format(|format| ReleasedTargets::text(format.with_ansi(has_colours)))
+            .init(),
+        LogFormat::Json => builder
+            .json()
+            .flatten_event(true)
+            .map_event_format(ReleasedTargets::json)
+            .init(),
+    }
+    panic::set_hook(Box::new(log_panic));
+    Ok(())
+}
+
+fn log_panic(info: &panic::PanicHookInfo<'_>) {
+    let message = info.payload_as_str().unwrap_or("of an unknown kind");
+    let place = info.location().map(ToString::to_string).unwrap_or_default();
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        error!(message = "panic", panic = message, place, %backtrace);
+    } else {
+        error!(message = "panic", panic = message, place);
+    }
+}

@@ -1,0 +1,150 @@
+//! Keeps the released targets of log lines, such as `truemirror::kafka`, in filters and in the output. The modules have other paths.
+//! Must not change the target of a dependency.
+
+use std::fmt;
+
+use tracing::{Event, Subscriber};
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::registry::LookupSpan;
+
+/// The beginning of a module path, and the beginning of its target. The first row that fits a path applies.
+#[rustfmt::skip]
+const TARGETS: &[(&str, &str)] = &[
+    ("truemirror_failover", "truemirror::sync"),
+    ("truemirror_kafka::cluster::contact", "truemirror::kafka::contact"),
+    ("truemirror_kafka::membership", "truemirror::kafka::group"),
+    ("truemirror_kafka::network", "truemirror::kafka"),
+    ("truemirror_kafka::records", "truemirror::kafka"),
+    ("truemirror_mirror::takeovers", "truemirror::mirror::turns"),
+    ("truemirror_sync::access", "truemirror::sync"),
+    ("truemirror_sync::configs::bulk_fill", "truemirror::sync::fill_configs"),
+    ("truemirror_sync::groups::configs", "truemirror::sync::group_configs"),
+    ("truemirror_cli::logging", "truemirror"),
+    ("truemirror_cli::program", "truemirror"),
+    ("truemirror_", "truemirror::"),
+];
+
+fn target_of(module: &str) -> Option<String> {
+    TARGETS
+        .iter()
+        .find_map(|(path, target)| Some(format!("{target}{}", module.strip_prefix(path)?)))
+}
+
+/// Translates the directives of `RUST_LOG` or `log.level` from targets to module paths.
+pub(super) fn directives_for_modules(directives: &str) -> String {
+    let mut ours: Vec<(&str, &str)> = directives
+        .split(',')
+        .map(str::trim)
+        .map(|one| one.split_at(one.find(['=', '[']).unwrap_or(one.len())))
+        .filter(|(wanted, _)| wanted.starts_with("truemirror::"))
+        .collect();
+    // Of two directives for one path the later applies, and the longer target must win.
+    ours.sort_by_key(|(wanted, _)| wanted.len());
+    let mut all = vec![directives.to_owned()];
+    for (wanted, level) in ours {
+        for (path, target) in TARGETS {
+            let below = wanted
+                .strip_prefix(target)
+                .or_else(|| target.starts_with(wanted).then_some(""));
+            all.extend(below.map(|below| format!("{path}{below}{level}")));
+        }
+    }
+    all.join(",")
+}
+
+/// A format whose lines have the target in place of the module path.
+pub(super) struct ReleasedTargets<F> {
+    format: F,
+    /// The text in front of the path. In JSON, the fields of the event come first.
+    key: &'static str,
+}
+
+impl<F> ReleasedTargets<F> {
+    pub(super) fn text(format: F) -> Self {
+        Self { format, key: "" }
+    }
+
+    pub(super) fn json(format: F) -> Self {
+        Self {
+            format,
+            key: r#""target":""#,
+        }
+    }
+}
+
+impl<S, N, F> FormatEvent<S, N> for ReleasedTargets<F>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+    F: FormatEvent<S, N>,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let (key, module) = (self.key, event.metadata().target());
+        let mut line = String::new();
+        self.format
+            .format_event(context, Writer::new(&mut line), event)?;
+        if let Some(target) = target_of(module) {
+            line = line.replacen(&format!("{key}{module}"), &format!("{key}{target}"), 1);
+        }
+        writer.write_str(&line)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+    use tracing_subscriber::filter::Targets;
+
+    use super::*;
+
+    #[test]
+    fn a_filter_selects_a_module_as_it_selected_the_released_target() {
+        let modules = [
+            ("truemirror_app", "truemirror::app"),
+            ("truemirror_cli::program", "truemirror"),
+            ("truemirror_kafka::cluster", "truemirror::kafka::cluster"),
+            (
+                "truemirror_kafka::network::login::oauth",
+                "truemirror::kafka::login::oauth",
+            ),
+            (
+                "truemirror_kafka::membership::calls",
+                "truemirror::kafka::group::calls",
+            ),
+            (
+                "truemirror_failover::switch::run",
+                "truemirror::sync::switch::run",
+            ),
+            ("truemirror_sync::access::acls", "truemirror::sync::acls"),
+            ("truemirror_sync::topics", "truemirror::sync::topics"),
+        ];
+        for directives in [
+            "info",
+            "truemirror=debug",
+            "info,truemirror::kafka=debug",
+            "debug,truemirror::kafka::login=warn",
+            "truemirror::kafka::group=debug,truemirror::kafka=warn",
+            "warn,truemirror::sync=debug,truemirror::sync::switch=off",
+            "truemirror::sync::acls",
+        ] {
+            let released: Targets = directives.parse().unwrap();
+            let now: Targets = directives_for_modules(directives).parse().unwrap();
+            for (module, target) in modules {
+                assert_eq!(target_of(module).unwrap(), target);
+                for level in [Level::WARN, Level::INFO, Level::DEBUG] {
+                    assert_eq!(
+                        now.would_enable(module, &level),
+                        released.would_enable(target, &level),
+                        "{directives}: {module} at {level}"
+                    );
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Fingerprints of `[[mirror]]` tables, by which processes notice that their files differ. Must not depend on the compiler, nor on TLS and
+//! logins, which may differ from host to host.
+
+use std::fmt::Display;
+
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::fill::Method;
+use truemirror_domain::records::align::OnGap;
+use truemirror_domain::topics::read_only::ReadOnlyPolicy;
+
+use super::{AddedMirrorKeys, Config, FullConfig, Mirror, OnUnselected};
+
+/// The upper half of each fingerprint. Versions 0.1.0 and 0.2.0 have 64 bits of another hash.
+const SCHEME: u64 = 0x746d_0001;
+
+/// False if a fingerprint is absent or of another scheme, as during an upgrade.
+pub fn are_known_to_differ(one: u64, other: u64) -> bool {
+    one >> 32 == other >> 32 && one != other
+}
+
+#[derive(Default)]
+struct Checksum(u32);
+
+impl Checksum {
+    /// A key without values adds nothing. Give a new key no value while it has its default, so that fingerprints stay.
+    fn add(&mut self, key: &str, values: impl IntoIterator<Item: Display>) {
+        for value in values {
+            self.0 = crc32c::crc32c_append(self.0, format!("{key}={value}\0").as_bytes());
+        }
+    }
+
+    #[rustfmt::skip]
+    fn mirror(mut self, mirror: &Mirror, added: &AddedMirrorKeys) -> Self {
+        let Mirror { source, topics, groups, fetch, append, fill, policy, retry, .. } = mirror;
+        let AddedMirrorKeys { join_exclude } = added;
+        self.add("name", [&mirror.name]);
+        self.add("pair", &mirror.pair);
+        self.add("servers", &source.bootstrap_servers);
+        self.add("cluster_id", &source.cluster_id);
+        self.add("topics.include", topics.filter.include.texts());
+        self.add("topics.exclude", topics.filter.exclude.texts());
+        self.add("config_exclude", topics.config_exclude.texts());
+        self.add("join_exclude", join_exclude.texts());
+        self.add("groups.include", groups.filter.include.texts());
+        self.add("groups.exclude", groups.filter.exclude.texts());
+        self.add("acls", mirror.acls.texts());
+        self.add("replicas", [topics.replication_factor, append.acks.number()]);
+        self.add("sizes", [fetch.max_bytes, fetch.partition_max_bytes, fetch.min_bytes]);
+        self.add("requests", [fetch.fetchers_per_broker, append.max_in_flight]);
+        self.add("fetch.rate", fetch.max_bytes_per_second);
+        self.add("append.rate", append.max_bytes_per_second);
+        self.add("limits", [fill.prefix_limit, retry.max_attempts.into()]);
+        let times = [mirror.metadata_refresh_interval, groups.interval, fetch.max_wait, fill.threshold, retry.initial, retry.max];
+        self.add("times", times.map(|time| time.as_nanos()));
+        self.add("switches", [groups.sync, mirror.quotas.sync, fetch.has_fixed_sizes, append.back_off, policy.rescue]);
+        self.add("read_only", [mirror.read_only == ReadOnlyPolicy::Acl]);
+        self.add("on_unselected", [topics.on_unselected == OnUnselected::Keep]);
+        self.add("on_gap", [policy.on_gap == OnGap::Fail]);
+        self.add("method", [Method::Append, Method::Takeover].map(|one| one == fill.method));
+        self.add("on_divergence", [OnDivergence::Fail, OnDivergence::Recreate].map(|one| one == policy.on_divergence));
+        self
+    }
+
+    fn fingerprint(self) -> u64 {
+        SCHEME << 32 | u64::from(self.0)
+    }
+}
+
+impl FullConfig {
+    /// A fingerprint of all mirrors: processes that share work should have the same.
+    pub fn fingerprint(&self) -> u64 {
+        let add =
+            |sum: Checksum, mirror: &Mirror| sum.mirror(mirror, &self.added_keys(&mirror.name));
+        self.mirrors
+            .iter()
+            .fold(Checksum::default(), add)
+            .fingerprint()
+    }
+
+    /// The fingerprint of one mirror for its record in the state topic.
+    pub fn fingerprint_of(&self, mirror: &Mirror) -> i64 {
+        let sum = Checksum::default().mirror(mirror, &self.added_keys(&mirror.name));
+        sum.fingerprint().cast_signed()
+    }
+}
+
+impl Config {
+    /// A fingerprint of all mirrors: processes that share work should have the same.
+    pub fn fingerprint(&self) -> u64 {
+        FullConfig::from(self.clone()).fingerprint()
+    }
+}
+
+impl Mirror {
+    /// The fingerprint of one mirror. Never 0, which means unknown.
+    pub fn fingerprint(&self) -> i64 {
+        let sum = Checksum::default().mirror(self, &AddedMirrorKeys::default());
+        sum.fingerprint().cast_signed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn config(keys: &str) -> FullConfig {
+        let text = format!(
+            "destination.bootstrap_servers = ['d:1']\n[[mirror]]\nname = 'm'\nsource.bootstrap_servers = ['s:1']\ntopics.include = ['t']\n{keys}"
+        );
+        FullConfig::parse("test", &text).unwrap()
+    }
+
+    #[test]
+    fn the_fingerprint_of_a_file_is_the_same_in_every_version() {
+        assert_eq!(config("").fingerprint(), 0);
+        assert_eq!(
+            config("groups.sync = true").fingerprint(),
+            config("").fingerprint()
+        );
+    }
+
+    #[test]
+    fn other_keys_give_another_fingerprint_and_a_changed_mirror() {
+        let mut seen = BTreeSet::new();
+        for keys in [
+            "pair = 'n'",
+            "read_only = 'acl'",
+            "metadata_refresh_interval = '7s'",
+            "source.cluster_id = 'x'",
+            "topics.exclude = ['x']",
+            "topics.join_exclude = ['x']",
+            "topics.config_exclude = ['x']",
+            "topics.on_unselected = 'keep'",
+            "topics.replication_factor = 2",
+            "groups.sync = false",
+            "groups.exclude = ['x']",
+            "fetch.min_bytes = 7",
+            "append.max_in_flight = 2",
+            "fill.method = 'control-records'",
+            "policy.on_divergence = 'recreate'",
+        ] {
+            let (old, new) = (config(""), config(keys));
+            assert!(seen.insert(new.fingerprint()), "{keys}");
+            assert!(are_known_to_differ(old.fingerprint(), new.fingerprint()));
+            assert_eq!(old.changes_to(&new).changed, ["m"], "{keys}");
+        }
+    }
+
+    #[test]
+    fn the_fingerprint_of_an_older_version_raises_no_alarm() {
+        for theirs in [0, 0x9d3c_51e2_07aa_41f8] {
+            assert!(!are_known_to_differ(config("").fingerprint(), theirs));
+        }
+    }
+}

@@ -1,0 +1,531 @@
+//! The configuration file: every key, every default, every check, all faults at once. Must not open connections or ports.
+//!
+//! Other modules get their part of [`Config`] parsed and checked, and do not check it again.
+
+mod acls;
+mod changes;
+mod client_properties;
+mod client_settings;
+mod cloud;
+mod document;
+mod filter;
+mod fingerprint;
+mod full;
+mod jaas;
+mod keys;
+mod lists;
+mod location;
+mod placeholders;
+mod properties;
+mod security;
+mod servers;
+mod takeover;
+mod text;
+mod variables;
+
+use std::fmt;
+use std::fs::File;
+use std::io::Read;
+use std::net::{Ipv6Addr, SocketAddr};
+use std::num::NonZeroU16;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use truemirror_domain::address::Address;
+use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::fill::{Method, THRESHOLD};
+use truemirror_domain::partition::retry::RetryPolicy;
+use truemirror_domain::records::align::OnGap;
+use truemirror_domain::topics::read_only::ReadOnlyPolicy;
+
+pub use self::acls::AclFilter;
+pub use self::changes::Changes;
+pub use self::cloud::{AwsLogin, CloudProvider};
+pub use self::document::{ConfigError, ConfigErrors};
+use self::document::{Document, Section};
+pub use self::filter::{NameFilter, NamePatterns};
+pub use self::fingerprint::are_known_to_differ;
+pub use self::full::{AddedMirrorKeys, FullConfig};
+pub use self::keys::{HTTP_BIND, LISTENER_BIND, is_topic_name};
+pub use self::lists::split_list;
+pub use self::location::Location;
+pub use self::location::Property;
+pub use self::properties::PropertiesError;
+pub use self::properties::{Properties, read_limited, refuse_pipe};
+pub use self::security::{
+    ClientTls, Identity, Login, Oauth, OauthClient, Sasl, SecretSource, Security, ServerTls,
+    TokenOrigin,
+};
+pub use self::servers::{Server, split_servers};
+pub use self::takeover::Takeover;
+pub use self::text::decode;
+pub use self::variables::{resolved, variable_remedy};
+
+/// The environment variable with the id of the broker beside this process. Processes beside several brokers can share one file.
+const BROKER_ID: &str = "TRUEMIRROR_BROKER_ID";
+
+/// The whole configuration of one process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Config {
+    /// The cluster to copy to.
+    pub destination: Destination,
+    /// The port for other truemirror processes and operators.
+    pub listener: Listener,
+    /// The port for metrics, health and status.
+    pub http: Http,
+    /// The state topic.
+    pub state: State,
+    /// The consumer group that shares the work between processes.
+    pub group: Group,
+    /// TLS and login of connections to other truemirror processes.
+    pub peers: Security,
+    /// Limits of memory and connections.
+    pub limits: Limits,
+    /// Background comparison of copies with their source.
+    pub verify: Verify,
+    /// Log output.
+    pub log: Log,
+    /// At least one mirror, their names all different.
+    pub mirrors: Vec<Mirror>,
+}
+
+/// `[destination]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Destination {
+    /// At least one.
+    pub bootstrap_servers: Vec<Address>,
+    /// The broker on the host of this process: the process gets the partitions that this broker leads.
+    pub broker_id: Option<i32>,
+    /// Settings of all connections, also to sources.
+    pub connection: Connection,
+    /// TLS and login at the destination.
+    pub security: Security,
+    /// `[destination.takeover]`: truemirror as a broker, to remove the end of logs.
+    pub takeover: Option<Takeover>,
+}
+
+/// The keys of `[destination]` that apply to every connection of the process, to the destination and to sources.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Connection {
+    /// The client name in logs and quotas of brokers.
+    pub client_id: String,
+    /// Time limit of a response.
+    pub request_timeout: Duration,
+    /// Time limit of connecting, with TLS and login.
+    pub connect_timeout: Duration,
+    /// Size of the send buffer and of the receive buffer. Without it the system adapts both to the distance.
+    pub socket_buffer_bytes: Option<u32>,
+}
+
+/// `[listener]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listener {
+    /// The address of the port. Must be a loopback address without TLS and a login, unless `insecure` is set.
+    pub bind: SocketAddr,
+    /// The address that other processes call. Default: `bind`, or the host name with the port of `bind` if `bind` is `0.0.0.0` or
+    /// `[::]`.
+    pub advertised: Option<Address>,
+    /// Allows other addresses than loopback without a login.
+    pub insecure: bool,
+    /// `[listener.tls]`
+    pub tls: Option<ServerTls>,
+    /// `[listener.sasl]`: the users and their roles.
+    pub users_file: Option<PathBuf>,
+}
+
+/// `[http]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Http {
+    /// The address of the port. Must be a loopback address without TLS and a token, unless `insecure` is set.
+    pub bind: SocketAddr,
+    /// Allows other addresses than loopback without a token.
+    pub insecure: bool,
+    /// `[http.tls]`
+    pub tls: Option<ServerTls>,
+    /// The bearer token of every request, except for `/livez` and `/readyz`.
+    pub token: Option<SecretSource>,
+}
+
+/// `[state]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct State {
+    /// The state topic at the destination.
+    pub topic: String,
+    /// Its number of partitions, fixed after the first start.
+    pub partitions: i32,
+    /// Its replicas; fewer if the cluster has fewer brokers.
+    pub replication_factor: i16,
+}
+
+/// `[group]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Group {
+    /// The consumer group at the destination.
+    pub id: String,
+    /// The unique name of this process. Default: `destination.broker_id`, else the host name.
+    pub member_id: Option<String>,
+    /// After this time without a heartbeat, other processes take over the work of a process.
+    pub session_timeout: Duration,
+}
+
+/// `[limits]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// Bytes of records between fetch and acknowledged append, for all mirrors together.
+    pub memory_bytes: usize,
+    /// Open connections to the listener.
+    pub connections: usize,
+    /// The largest request to the listener, in bytes.
+    pub request_max_bytes: usize,
+}
+
+/// `[verify]`
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Verify {
+    /// Switches the comparison on.
+    pub enabled: bool,
+    /// Bytes to read from each cluster, in percent of the mirrored bytes.
+    pub percent: u64,
+    /// Compare every partition at least this often.
+    pub interval: Duration,
+}
+
+/// `[log]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Log {
+    /// Directives in the syntax of RUST_LOG.
+    pub level: String,
+    /// Text or JSON.
+    pub format: LogFormat,
+    /// Hides keys and values of records in logs, reasons and the output of commands.
+    pub hide_records: bool,
+}
+
+/// The format of log lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogFormat {
+    /// For people.
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+/// `[[mirror]]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mirror {
+    /// A unique name: 1 to 249 characters of topic names.
+    pub name: String,
+    /// The mirror in the other direction. When either has stopped a topic, the other continues it.
+    pub pair: Option<String>,
+    /// Interval for reading topics, leaders and configs of both clusters.
+    pub metadata_refresh_interval: Duration,
+    /// Detect or deny other writers.
+    pub read_only: ReadOnlyPolicy,
+    /// `[mirror.source]`
+    pub source: Source,
+    /// `[mirror.topics]`
+    pub topics: Topics,
+    /// `[mirror.groups]`
+    pub groups: Groups,
+    /// `[mirror.acls]`: the ACLs to copy.
+    pub acls: AclFilter,
+    /// `[mirror.quotas]`
+    pub quotas: Quotas,
+    /// `[mirror.fetch]`
+    pub fetch: Fetch,
+    /// `[mirror.append]`
+    pub append: Append,
+    /// `[mirror.fill]`
+    pub fill: Fill,
+    /// `[mirror.policy]`
+    pub policy: Policy,
+    /// `[mirror.retry]`
+    pub retry: RetryPolicy,
+}
+
+/// `[mirror.source]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Source {
+    /// At least one, and none of the destination's.
+    pub bootstrap_servers: Vec<Address>,
+    /// The expected cluster id of the source. Default: the id of the first contact.
+    pub cluster_id: Option<String>,
+    /// TLS and login at the source.
+    pub security: Security,
+}
+
+/// `[mirror.topics]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Topics {
+    /// The topics to mirror.
+    pub filter: NameFilter,
+    /// Topic configs that truemirror does not copy.
+    pub config_exclude: NamePatterns,
+    /// Replication factor of new destination topics; -1: the destination's default.
+    pub replication_factor: i16,
+    /// The treatment of a mirrored topic that `filter` no longer selects.
+    pub on_unselected: OnUnselected,
+}
+
+/// `mirror.topics.on_unselected`
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnUnselected {
+    /// A reload of the file stops the topic, as `truemirror stop` does.
+    #[default]
+    Stop,
+    /// The copy stays read-only, and goes on when the topic is selected again.
+    Keep,
+}
+
+/// `[mirror.groups]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Groups {
+    /// Copy committed offsets of consumer groups.
+    pub sync: bool,
+    /// The groups to sync.
+    pub filter: NameFilter,
+    /// Interval of the sync.
+    pub interval: Duration,
+}
+
+/// `[mirror.quotas]`
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Quotas {
+    /// Copy client quotas.
+    pub sync: bool,
+}
+
+/// `[mirror.fetch]`
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fetch {
+    /// Long polls at each source broker.
+    pub fetchers_per_broker: usize,
+    /// Maximum bytes of a response.
+    pub max_bytes: i32,
+    /// Maximum bytes of one partition in a response, at most `max_bytes`.
+    pub partition_max_bytes: i32,
+    /// The file names `max_bytes` or `partition_max_bytes`. Both then limit the responses for a backlog, too.
+    pub has_fixed_sizes: bool,
+    /// A broker delays its response until it has this many bytes, at most for `max_wait`.
+    pub min_bytes: i32,
+    /// Maximum delay of a response, below the request timeout.
+    pub max_wait: Duration,
+    /// Maximum bytes that this process fetches in a second. Default: no limit.
+    pub max_bytes_per_second: Option<usize>,
+}
+
+impl Fetch {
+    /// The sizes of a response and of a partition in it, with at most `bytes`.
+    pub fn sizes(&self, bytes: usize) -> (usize, usize) {
+        let at_most = |limit| usize::try_from(limit).unwrap_or(bytes).min(bytes).max(1);
+        (at_most(self.max_bytes), at_most(self.partition_max_bytes))
+    }
+
+    /// The same for the backlog of some partitions.
+    pub fn backlog_sizes(&self, bytes: usize, partitions: usize) -> (usize, usize) {
+        let (max_bytes, partition_bytes) = self.sizes(bytes);
+        if self.has_fixed_sizes {
+            return (max_bytes, partition_bytes);
+        }
+        (bytes, partition_bytes.max(bytes / partitions.max(1)))
+    }
+}
+
+/// `[mirror.append]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Append {
+    /// Replicas that must have a batch before the leader acknowledges it.
+    pub acks: Acks,
+    /// Produce requests in flight per partition, 1 to 5: a broker remembers five batches per producer.
+    pub max_in_flight: usize,
+    /// Appends a backlog more slowly while the destination answers late and may have other producers.
+    pub back_off: bool,
+    /// Maximum bytes that this process appends in a second. Default: no limit.
+    pub max_bytes_per_second: Option<usize>,
+}
+
+/// `[mirror.fill]`
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fill {
+    /// Maximum number of offsets to fill in front of a log that starts above 0. A partition with more becomes FAILED, unless
+    /// it can jump there as the leader.
+    pub prefix_limit: i64,
+    /// How the copy passes offsets without records, where plain appends are slow.
+    pub method: Method,
+    /// Plain appends are slow if they take a topic longer than this.
+    pub threshold: Duration,
+}
+
+impl Fill {
+    /// The highest start of a source log at which a copy can begin. A jump has no limit.
+    pub const fn longest_prefix(&self) -> i64 {
+        match self.method {
+            Method::Takeover => i64::MAX,
+            Method::Append | Method::ControlRecords => self.prefix_limit,
+        }
+    }
+}
+
+/// `[mirror.policy]`
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Policy {
+    /// Reaction to records that the source removed before the copy.
+    pub on_gap: OnGap,
+    /// Reaction to a destination topic that differs from its source.
+    pub on_divergence: OnDivergence,
+    /// Saves the records that only the destination has, before truemirror deletes a topic.
+    pub rescue: bool,
+}
+
+/// The acknowledgement that Produce asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acks {
+    /// 1: the leader.
+    Leader,
+    /// -1, written "all": every replica in sync.
+    All,
+}
+
+impl Acks {
+    /// The number in a Produce request.
+    pub const fn number(self) -> i16 {
+        match self {
+            Self::Leader => 1,
+            Self::All => -1,
+        }
+    }
+}
+
+/// A text that is not `host:port`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "found {found:?}, allowed: host:port, such as \"kafka-1.example.org:9092\" or \"[::1]:9092\""
+)]
+pub struct HostPortError {
+    /// The text.
+    pub found: String,
+}
+
+/// Reads `host:port`; an IPv6 address is written in brackets, and the port is never 0.
+fn read_address(text: &str) -> Result<Address, HostPortError> {
+    let bad = || HostPortError {
+        found: text.to_owned(),
+    };
+    let (host, port) = text.rsplit_once(':').ok_or_else(bad)?;
+    let port = port.parse::<NonZeroU16>().map_err(|_| bad())?.get();
+    let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+    let in_brackets = host
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    let host = match in_brackets {
+        Some(inner) if inner.parse::<Ipv6Addr>().is_ok() => inner,
+        None if !host.is_empty() && host.chars().all(plain) => host,
+        _ => return Err(bad()),
+    };
+    let host = host.to_ascii_lowercase().into();
+    Ok(Address { host, port })
+}
+
+fn read_advertised(section: &Section<'_>) -> Option<Address> {
+    let text = section.optional_text("advertised")?;
+    let report = |error: HostPortError| section.report("advertised", text.at, &error.to_string());
+    read_address(&text.text).map_err(report).ok()
+}
+
+impl Config {
+    /// Reads and checks the file at `path`. The error has all faults of the file. `TRUEMIRROR_BROKER_ID` wins over `destination.broker_id`.
+    pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
+        Ok(FullConfig::load(path)?.released)
+    }
+
+    /// Does the same, and also returns the tables as they are in the file.
+    ///
+    /// # Errors
+    /// All faults of the file.
+    pub fn load_tables(path: &Path) -> Result<(Self, toml::Table), ConfigErrors> {
+        let (file, text) = read_file(path)?;
+        let config = Self::parse(&file, &text)?;
+        let tables = toml::from_str(&text);
+        let tables =
+            tables.map_err(|error| ConfigErrors::whole_file(&file, error.message().to_owned()))?;
+        Ok((config, tables))
+    }
+
+    /// Checks `text`; `file` is its name in messages.
+    pub fn parse(file: &str, text: &str) -> Result<Self, ConfigErrors> {
+        Ok(FullConfig::parse(file, text)?.released)
+    }
+}
+
+impl Security {
+    /// Reads the keys of a `[....security]` table from a file without tables, or the properties file of a Kafka client, for commands
+    /// that call a listener.
+    ///
+    /// # Errors
+    /// All faults of the file.
+    pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
+        let (file, bytes) = read_bytes(path)?;
+        let text = decode(&bytes).map_err(|why| unreadable(&file, &why));
+        let as_toml = text.and_then(|text| Self::parse(&file, &text));
+        match Properties::parse(&bytes) {
+            // A line of a long TOML text can look like a key of Kafka.
+            _ if as_toml.is_ok() => as_toml,
+            Ok(all) if client_properties::is_of_kafka(&all) => {
+                refuse_pipe(path).map_err(|why| unreadable(&file, &why))?;
+                client_properties::read(path, &all, "")
+            }
+            Err(why) if file.ends_with(".properties") => Err(unreadable(&file, &why)),
+            _ => as_toml,
+        }
+    }
+
+    /// Reads the same keys from `text`; `file` is its name in messages.
+    ///
+    /// # Errors
+    /// All faults of the text.
+    pub fn parse(file: &str, text: &str) -> Result<Self, ConfigErrors> {
+        parse(file, text, security::read_security)
+    }
+}
+
+fn parse<T>(
+    file: &str,
+    text: &str,
+    read: impl FnOnce(&Section<'_>) -> T,
+) -> Result<T, ConfigErrors> {
+    let (document, table) = Document::parse(file, text)?;
+    let root = document.root(table.get_ref());
+    let found = read(&root);
+    root.finish();
+    let faults = document.into_errors();
+    if faults.is_empty() {
+        Ok(found)
+    } else {
+        Err(ConfigErrors { faults })
+    }
+}
+
+/// The file's name in messages, and its text.
+fn read_file(path: &Path) -> Result<(String, String), ConfigErrors> {
+    let (file, bytes) = read_bytes(path)?;
+    let text = decode(&bytes).map_err(|why| unreadable(&file, &why))?;
+    Ok((file, text.into_owned()))
+}
+
+fn unreadable(file: &str, why: &dyn fmt::Display) -> ConfigErrors {
+    ConfigErrors::whole_file(file, format!("cannot be read: {why}"))
+}
+
+fn read_bytes(path: &Path) -> Result<(String, Vec<u8>), ConfigErrors> {
+    // A limit, because a wrong path such as /dev/zero has no end.
+    const LARGEST: u64 = 1 << 20;
+    let file = path.display().to_string();
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|opened| opened.take(LARGEST + 1).read_to_end(&mut bytes));
+    let length = read.map_err(|error| unreadable(&file, &error))?;
+    if u64::try_from(length).is_ok_and(|length| length > LARGEST) {
+        let message = "the file is larger than 1 MiB, so it is not a configuration";
+        return Err(ConfigErrors::whole_file(&file, message.to_owned()));
+    }
+    Ok((file, bytes))
+}

@@ -1,0 +1,603 @@
+//! The states of mirrors: coordinates them in the state topic. Must not know the data path, the listener or the sync jobs; they use
+//! [`Handle`].
+//!
+//! ```text
+//! owner of a partition ──Handle──► actor of its state partition ──append──► state topic
+//! operator, sync       ──Handle──►   (decide, append, apply, answer)            │
+//!                          ▲                                                    ▼
+//!                          └────────────── read model ◄───────── tail of the whole topic
+//! ```
+//!
+//! # When the state topic is deleted
+//!
+//! The log is the truth, and memory is a cache of it. If the log is gone, the memory of the running processes replaces it.
+//!
+//! - Each process detects the deletion itself: two metadata responses in a row lack the topic or have another id. The process logs an
+//!   ERROR, ends its coordinators (callers retry), and creates the topic again, unless another process was faster. Copying goes on,
+//!   because it depends on the destination logs and not on the states.
+//! - The read model keeps the states of the lost log. It drops them, per state partition, when a coordinator has taken over the new log.
+//! - The coordinator of a state partition reads the new log and appends the missing states from its read model. It keeps their state
+//!   epochs, so that epochs never fall. Its coordinator record comes last. A log without this record may be incomplete, and the next
+//!   coordinator completes it. A log with this record is the truth again. Compare-and-append decides between two coordinators.
+//! - No state is lost if the coordinator of each state partition had read all of it. A process that starts while the topic is gone
+//!   has no memory, and the state partitions that it takes over first start empty. Then topics and partitions begin again from
+//!   their logs, operators must repeat their commands, and the mirror records the source cluster id again.
+
+mod actor;
+mod earlier;
+mod epochs;
+mod fill_configs;
+mod groups;
+mod handle;
+#[cfg(any(test, feature = "testing"))]
+mod in_memory;
+mod log;
+pub mod messages;
+mod model;
+mod pairing;
+mod partitions;
+mod sharing;
+mod source_watch;
+mod switches;
+mod tail;
+mod topic;
+mod turns;
+mod upstream;
+mod writable;
+mod write_fence;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::fmt;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info, warn};
+use truemirror_domain::assign::STATE_TOPIC;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::route;
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_host::random::random;
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::membership::{GroupHandle, Membership};
+use truemirror_kafka::network::backoff::Backoff;
+use truemirror_kafka::network::dial::Secured;
+use truemirror_kafka::network::peer::Peers;
+use truemirror_metrics::Metrics;
+
+use self::actor::{Actor, Identity, Job};
+pub use self::earlier::Earlier;
+pub use self::groups::LastRounds;
+use self::handle::ShardHandle;
+pub use self::handle::{Handle, ReadResponse, Unavailable, WriteResponse};
+#[cfg(any(test, feature = "testing"))]
+pub use self::in_memory::InMemory;
+use self::log::StateLog;
+pub use self::model::{Deletion, ReadModel};
+pub use self::pairing::Pairing;
+use self::pairing::Pairings;
+pub use self::sharing::{MirrorWork, Sharing};
+use self::tail::{PANIC_PAUSE, Tail};
+use self::topic::TopicIds;
+pub use self::topic::{StateTopic, StateTopicError};
+pub use self::turns::TurnError;
+pub use self::upstream::Upstream;
+pub use self::writable::Unwritable;
+
+/// Maximum number of requests that wait for one state partition.
+const QUEUE: usize = 1024;
+
+/// Delay between marking a mirror as deleted and removing its states. All processes must see the mark, or they would start the mirror
+/// again.
+const FORGET_PAUSE: Duration = Duration::from_secs(2);
+
+/// At a stop, appends have this time to finish.
+const STOP_GRACE: Duration = Duration::from_millis(2_500);
+
+/// Pauses between attempts to prepare the state topic.
+const RETRIES: Backoff = Backoff {
+    first: Duration::from_millis(100),
+    cap: Duration::from_secs(5),
+};
+
+/// Pauses until the brokers show the state topic after its creation.
+const POLLS: Backoff = Backoff {
+    first: Duration::from_millis(10),
+    cap: Duration::from_millis(100),
+};
+
+/// Reads the state topic of another cluster into a separate model, until `stop`.
+pub fn read_elsewhere(
+    cluster: Cluster,
+    topic: Arc<str>,
+    partitions: i32,
+    request_timeout: Duration,
+    stop: CancellationToken,
+) -> (ReadModel, impl Future<Output = ()> + Send + 'static) {
+    let model = ReadModel::default();
+    model.begin(partitions);
+    let tail = Tail {
+        cluster,
+        topic,
+        topic_id: None,
+        partitions,
+        request_timeout,
+        model: model.clone(),
+    };
+    (model, tail.run(stop))
+}
+
+/// The dependencies of the coordinators of one process.
+pub struct CoordinatorParts {
+    /// The destination, with separate connections.
+    pub cluster: Cluster,
+    /// The state topic.
+    pub topic: StateTopic,
+    /// Assigns state partitions to this process.
+    pub group: GroupHandle,
+    /// One token per mirror. The state topic is created after all are cancelled, because a mirror from a cluster to itself must not
+    /// create it.
+    pub created_after: Vec<CancellationToken>,
+    /// The member id of this process.
+    pub sidecar: Arc<str>,
+    /// A random id of this run of the process.
+    pub incarnation: Arc<str>,
+    /// The listener, `host:port`.
+    pub address: Arc<str>,
+    /// Time limit of one request.
+    pub request_timeout: Duration,
+    /// TLS and login for connections to other processes.
+    pub to_peers: Secured,
+    /// The wall clock, in milliseconds since 1970.
+    pub wall_clock_ms: fn() -> i64,
+    /// Metrics of the process.
+    pub metrics: Metrics,
+}
+
+impl fmt::Debug for CoordinatorParts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CoordinatorParts")
+            .field("topic", &self.topic)
+            .field("sidecar", &self.sidecar)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Why the coordination ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ended {
+    Stopped,
+    TopicLost,
+}
+
+/// The coordinators of this process, before their start.
+#[derive(Debug)]
+pub struct Coordinators {
+    parts: CoordinatorParts,
+    shards: watch::Sender<Arc<BTreeMap<i32, ShardHandle>>>,
+    loaded: watch::Sender<BTreeSet<i32>>,
+    model: ReadModel,
+}
+
+impl Coordinators {
+    /// The coordinators of this process, and the handle to call them.
+    pub fn new(parts: CoordinatorParts) -> (Self, Handle) {
+        let shards = watch::Sender::new(Arc::default());
+        let loaded = watch::Sender::new(BTreeSet::new());
+        let model = ReadModel::default();
+        let handle = Handle {
+            shards: shards.subscribe(),
+            loaded: loaded.subscribe(),
+            model: model.clone(),
+            membership: parts.group.membership(),
+            peers: Arc::new(Peers::new(parts.to_peers.clone())),
+            pairings: Pairings::default(),
+            incarnation: Arc::clone(&parts.incarnation),
+            metrics: parts.metrics.clone(),
+        };
+        let coordinators = Self {
+            parts,
+            shards,
+            loaded,
+            model,
+        };
+        (coordinators, handle)
+    }
+
+    /// Runs until `stop`: prepares the state topic, follows it, and coordinates the assigned state partitions. Starts over if the topic
+    /// is deleted.
+    #[truemirror_host::boxed]
+    pub async fn run(self, stop: CancellationToken) {
+        let mut ids = TopicIds::default();
+        let mut logged = None;
+        loop {
+            let id = tokio::select! {
+                () = stop.cancelled() => return,
+                id = self.prepare(&ids) => id,
+                never = self.release_until_topic_exists() => match never {},
+            };
+            if ids.found(id) {
+                self.model.begin(self.parts.topic.partitions);
+            }
+            if logged.is_some() {
+                info!(topic = %self.parts.topic.name, topic_id = %id, "the state topic exists again");
+            }
+            if self.coordinate(id, &ids, &stop).await == Ended::Stopped {
+                return;
+            }
+            if logged.replace(id) != Some(id) {
+                error!(
+                    topic = %self.parts.topic.name, topic_id = %id,
+                    "the state topic was deleted; truemirror creates it again and restores the states from memory. Do not restart \
+                     truemirror processes now. Copying goes on, commands fail until the topic is restored"
+                );
+            }
+        }
+    }
+
+    /// Follows the topic with this id and coordinates, until `stop` or until the topic is deleted.
+    async fn coordinate(&self, id: TopicId, ids: &TopicIds, stop: &CancellationToken) -> Ended {
+        let until = stop.child_token();
+        let tail = Tail {
+            cluster: self.parts.cluster.clone(),
+            topic: Arc::clone(&self.parts.topic.name),
+            topic_id: Some(id),
+            partitions: self.parts.topic.partitions,
+            request_timeout: self.parts.request_timeout,
+            model: self.model.clone(),
+        };
+        let mut following = JoinSet::new();
+        following.spawn(tail.run(until.clone()));
+        let lost = topic::until_lost(&self.parts.cluster, &self.parts.topic.name, ids);
+        tokio::pin!(lost);
+        let reported = self.log_loaded();
+        tokio::pin!(reported);
+        let mut actors: JoinSet<i32> = JoinSet::new();
+        let mut running: BTreeMap<i32, CancellationToken> = BTreeMap::new();
+        let mut membership = self.parts.group.membership();
+        let mut changes = self.model.watch();
+        let mut check_at = None;
+        let mut marked = BTreeMap::new();
+        let ended = loop {
+            let now = Arc::clone(&membership.borrow_and_update());
+            self.reconcile_actors(id, &now, &mut running, &mut actors, &until);
+            self.release_revoked(&now, &running);
+            tokio::select! {
+                () = stop.cancelled() => break Ended::Stopped,
+                () = &mut lost => break Ended::TopicLost,
+                never = &mut reported => match never {},
+                Ok(()) = membership.changed() => {}
+                // If this process still has the state partition, the next round starts another actor.
+                Some(Ok(index)) = actors.join_next() => {
+                    running.remove(&index);
+                }
+                Ok(()) = changes.changed(), if check_at.is_none() => {
+                    check_at = Some(Instant::now() + FORGET_PAUSE);
+                }
+                () = sleep_until(check_at.unwrap_or_else(Instant::now)), if check_at.is_some() => {
+                    let again = self.forget_deleted(&now.state, &mut marked);
+                    check_at = again.then(|| Instant::now() + FORGET_PAUSE);
+                }
+            }
+        };
+        until.cancel();
+        match ended {
+            Ended::Stopped => {
+                self.shards.send_replace(Arc::default());
+            }
+            // Keep the handles: our state partitions count as loading.
+            Ended::TopicLost => {
+                self.loaded.send_replace(BTreeSet::new());
+            }
+        }
+        let ends = async {
+            while actors.join_next().await.is_some() {}
+            while following.join_next().await.is_some() {}
+        };
+        if ended == Ended::Stopped {
+            // After this time the next coordinator finds the outcome of the append in the log.
+            timeout(STOP_GRACE, ends).await.ok();
+        } else {
+            ends.await;
+        }
+        ended
+    }
+
+    /// Releases revoked state partitions at once while there is no state topic.
+    async fn release_until_topic_exists(&self) -> Infallible {
+        let mut membership = self.parts.group.membership();
+        loop {
+            let now = Arc::clone(&membership.borrow_and_update());
+            self.release_revoked(&now, &BTreeMap::new());
+            if membership.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// Logs one line when all state partitions of this process are loaded. A line for each partition would hide errors at the start.
+    async fn log_loaded(&self) -> Infallible {
+        let mut membership = self.parts.group.membership();
+        let mut loaded = self.loaded.subscribe();
+        let mut reported = BTreeSet::new();
+        loop {
+            let now = Arc::clone(&membership.borrow_and_update());
+            let complete = now.state.is_subset(&loaded.borrow_and_update());
+            if complete && now.state != reported {
+                reported.clone_from(&now.state);
+                info!(partitions = reported.len(), "state partitions loaded");
+            }
+            tokio::select! {
+                Ok(()) = membership.changed() => {}
+                Ok(()) = loaded.changed() => {}
+                else => return std::future::pending().await,
+            }
+        }
+    }
+
+    /// Releases revoked state partitions that have no running actor.
+    fn release_revoked(&self, now: &Membership, running: &BTreeMap<i32, CancellationToken>) {
+        let silent = now
+            .revoking
+            .iter()
+            .filter(|tp| &*tp.topic == STATE_TOPIC && !running.contains_key(&tp.partition));
+        self.parts.group.given_up(now.round, silent);
+    }
+
+    /// Removes the states of deleted mirrors from the state partitions of this process. The record of the mirror goes last. True if a
+    /// deletion is not due yet.
+    fn forget_deleted(
+        &self,
+        own: &BTreeSet<i32>,
+        marked: &mut BTreeMap<Arc<str>, Instant>,
+    ) -> bool {
+        let mut again = false;
+        let mut deleting = self.model.mirrors();
+        deleting.retain(|_, value| value.deleting);
+        marked.retain(|mirror, _| deleting.contains_key(mirror));
+        for mirror in deleting.keys() {
+            let since = *marked
+                .entry(Arc::clone(mirror))
+                .or_insert_with(Instant::now);
+            if since.elapsed() < FORGET_PAUSE {
+                again = true;
+                continue;
+            }
+            let home = route::of_mirror(mirror, self.parts.topic.partitions);
+            let shard_indexes = self.model.shards_of(mirror);
+            let shards = self.shards.borrow();
+            for shard_index in &shard_indexes {
+                let last = *shard_index == home && shard_indexes.len() > 1;
+                let Some(shard) = shards
+                    .get(shard_index)
+                    .filter(|_| own.contains(shard_index) && !last)
+                else {
+                    continue;
+                };
+                let mirror = Arc::clone(mirror);
+                let job = Job(Box::new(move |draft| {
+                    draft.forget_mirror(&mirror);
+                    Box::new(|| {})
+                }));
+                // If the queue is full, the next change of the model retries.
+                let _sent = shard.jobs.try_send(job);
+            }
+        }
+        again
+    }
+
+    /// Starts actors for new state partitions and stops actors of revoked partitions. Restarts all actors after a gap in the membership,
+    /// because another process may have coordinated their partitions.
+    fn reconcile_actors(
+        &self,
+        id: TopicId,
+        now: &Membership,
+        running: &mut BTreeMap<i32, CancellationToken>,
+        actors: &mut JoinSet<i32>,
+        stop: &CancellationToken,
+    ) {
+        let (own, gaps) = (&now.state, now.gaps);
+        let mut shards = BTreeMap::clone(&self.shards.borrow());
+        shards.retain(|index, _| own.contains(index));
+        let stays = |index| shards.get(index).is_some_and(|shard| shard.gaps == gaps);
+        for (index, stop) in running.iter().filter(|(index, _)| !stays(index)) {
+            stop.cancel();
+            self.loaded.send_if_modified(|loaded| loaded.remove(index));
+        }
+        for index in own {
+            // If the previous actor of the partition still runs, the next one starts after its end.
+            if running.contains_key(index) {
+                continue;
+            }
+            let stop_actor = stop.child_token();
+            let (jobs, queue) = mpsc::channel(QUEUE);
+            shards.insert(*index, ShardHandle { jobs, gaps });
+            running.insert(*index, stop_actor.clone());
+            let (index, actor) = (*index, self.actor(id, *index, queue, gaps));
+            let loaded = self.loaded.clone();
+            actors.spawn(async move {
+                let work = actor.run(stop_actor.clone());
+                until_ended(index, work, &loaded, &stop_actor).await;
+                index
+            });
+        }
+        self.shards.send_replace(Arc::new(shards));
+    }
+
+    fn actor(&self, id: TopicId, index: i32, jobs: mpsc::Receiver<Job>, gaps: u64) -> Actor {
+        let parts = &self.parts;
+        let partition = TopicPartition::of(&parts.topic.name, index);
+        let loaded = self.loaded.clone();
+        let group = parts.group.clone();
+        Actor {
+            index,
+            identity: Identity {
+                sidecar: Arc::clone(&parts.sidecar),
+                incarnation: Arc::clone(&parts.incarnation),
+                address: Arc::clone(&parts.address),
+            },
+            log: StateLog::new(
+                parts.cluster.clone(),
+                partition,
+                id,
+                parts.wall_clock_ms,
+                parts.metrics.clone(),
+            ),
+            model: self.model.clone(),
+            jobs,
+            wall_clock_ms: parts.wall_clock_ms,
+            // Keep this order: after a gap, the membership shows the gap before the lease returns.
+            may_decide: Box::new(move || {
+                group.lease().may_decide() && group.membership().borrow().gaps == gaps
+            }),
+            loaded: Box::new(move |is| {
+                loaded.send_if_modified(|all| {
+                    if is {
+                        all.insert(index)
+                    } else {
+                        all.remove(&index)
+                    }
+                });
+            }),
+        }
+    }
+
+    /// Waits until the state topic exists with the right settings, and returns its id.
+    async fn prepare(&self, ids: &TopicIds) -> TopicId {
+        let topic = &self.parts.topic;
+        let (mut failures, mut polls) = (0_u32, 0_u32);
+        let mut logged: Option<String> = None;
+        let id = loop {
+            let parts = &self.parts;
+            let prepared = topic::prepare(
+                &parts.cluster,
+                topic,
+                parts.request_timeout,
+                &parts.created_after,
+                ids,
+            );
+            match prepared.await {
+                Ok(Some(id)) => break id,
+                Ok(None) => {
+                    polls = polls.saturating_add(1);
+                    sleep(POLLS.pause(polls, 0.0)).await;
+                    continue;
+                }
+                Err(fault) => {
+                    failures = failures.saturating_add(1);
+                    let message = chain(&fault).to_string();
+                    if logged.as_ref() != Some(&message) {
+                        if fault.needs_operator() {
+                            error!(topic = %topic.name, error = %message, "cannot use the state topic; no mirror can start or change until you correct this");
+                        } else {
+                            warn!(topic = %topic.name, error = %message, "cannot use the state topic yet, retrying");
+                        }
+                        logged = Some(message);
+                    }
+                    sleep(RETRIES.pause(failures, random())).await;
+                }
+            }
+        };
+        if logged.is_some() {
+            info!(topic = %topic.name, "the state topic is ready");
+        }
+        self.parts.cluster.set_topics([Arc::clone(&topic.name)]);
+        id
+    }
+}
+
+/// Runs an actor. After a panic it logs an ERROR, marks the state partition as not loaded, and delays the next actor.
+async fn until_ended(
+    index: i32,
+    work: impl Future<Output = ()>,
+    loaded: &watch::Sender<BTreeSet<i32>>,
+    stop: &CancellationToken,
+) {
+    if AssertUnwindSafe(work).catch_unwind().await.is_ok() {
+        return;
+    }
+    loaded.send_if_modified(|loaded| loaded.remove(&index));
+    error!(
+        partition = index,
+        "the coordinator of a state partition panicked; it restarts in {} s, and commands for its mirrors fail until then",
+        PANIC_PAUSE.as_secs()
+    );
+    tokio::select! {
+        () = stop.cancelled() => {}
+        () = sleep(PANIC_PAUSE) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_state_partition_whose_actor_panics_is_not_loaded() {
+        let loaded = watch::Sender::new([0, 1].into());
+        let stop = CancellationToken::new();
+        let ended = until_ended(0, async { panic!("as a test wants it") }, &loaded, &stop);
+        ended.await;
+        assert_eq!(*loaded.borrow(), [1].into());
+    }
+    use truemirror_kafka::cluster::{ClusterOptions, Side};
+    use truemirror_kafka::membership::{GroupMember, GroupOptions, Identity};
+
+    #[tokio::test]
+    async fn after_a_gap_a_state_partition_that_is_still_ours_is_coordinated_anew() {
+        let options = ClusterOptions::new(Side::Destination, vec!["127.0.0.1:1".into()]);
+        let cluster = Cluster::new(options).unwrap();
+        let identity = Identity {
+            sidecar_id: "s".into(),
+            broker_id: None,
+            advertised: "h:9".parse().unwrap(),
+            version: "1".into(),
+            config_fingerprint: 0,
+        };
+        let wanted = watch::Sender::default().subscribe();
+        let options = GroupOptions::new("g", identity);
+        let (_member, group) = GroupMember::new(cluster.clone(), options, wanted);
+        let (coordinators, handle) = Coordinators::new(CoordinatorParts {
+            cluster,
+            topic: StateTopic {
+                name: "states".into(),
+                partitions: 1,
+                replication_factor: 1,
+            },
+            group,
+            created_after: Vec::new(),
+            sidecar: "s".into(),
+            incarnation: "i".into(),
+            address: "h:9".into(),
+            request_timeout: Duration::from_secs(1),
+            to_peers: Secured::default(),
+            wall_clock_ms: || 0,
+            metrics: Metrics::new("0").unwrap(),
+        });
+        let (mut running, mut actors) = (BTreeMap::new(), JoinSet::new());
+        let stop = CancellationToken::new();
+        let mut reconcile = |gaps| {
+            let now = Membership {
+                state: [0].into(),
+                gaps,
+                ..Membership::default()
+            };
+            coordinators.reconcile_actors(
+                TopicId::default(),
+                &now,
+                &mut running,
+                &mut actors,
+                &stop,
+            );
+            running[&0].is_cancelled()
+        };
+        assert_eq!([0, 0, 1].map(&mut reconcile), [false, false, true]);
+        assert_eq!(handle.loading(), [0], "it is ours all the while");
+    }
+}

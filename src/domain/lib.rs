@@ -1,0 +1,24 @@
+//! Decisions as functions of values. Must not know sockets, tasks, clocks, randomness or globals.
+
+pub mod access;
+pub mod address;
+pub mod append;
+pub mod assign;
+pub mod error_chain;
+pub mod failback;
+pub mod failover;
+pub mod fill;
+pub mod groups;
+pub mod memory;
+pub mod names;
+pub mod partition;
+pub mod records;
+#[cfg(test)]
+mod rng;
+pub mod shard;
+pub mod state_topic;
+pub mod status;
+pub mod takeover;
+pub mod throughput;
+pub mod topics;
+pub mod types;

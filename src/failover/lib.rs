@@ -1,0 +1,11 @@
+//! The work around a failover and the way back: forecasts, the switch, its write fence, leader epochs and the watch for forgotten
+//! producers. Must not stop a partition: its owner does.
+
+pub mod epochs;
+pub mod forecast;
+pub mod listing;
+pub mod removals;
+pub mod source_watch;
+pub mod switch;
+mod unmatched;
+pub mod write_fence;

@@ -1,0 +1,382 @@
+//! Watches the source of stopped topics for a day, in the process that coordinates the mirror, and records the writes of forgotten
+//! producers. Must not decide: `domain::failover::forgotten_producers` does. A stop never waits for this job.
+
+mod reads;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use tokio::time::{Instant, sleep, timeout_at};
+use tracing::{debug, info, warn};
+use truemirror_config::NameFilter;
+use truemirror_coordinator::Upstream;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failover::forgotten_producers::{
+    Look, Successor, add_producers, aged, deleted, go_on_at, listed,
+};
+use truemirror_domain::state_topic::source_watch::{LateWrites, SourceWatch};
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
+use truemirror_domain::status::with_command;
+use truemirror_domain::topics::drill::is_of_drill;
+use truemirror_domain::types::{ProducerId, TopicPartition};
+use truemirror_kafka::cluster::{Metadata, Topics};
+use truemirror_kafka::offsets::transactions::transactional_ids;
+use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_wire::error_code::ErrorCode;
+
+use self::reads::{Log, ends};
+
+/// The least time between two passes over the read model.
+const SPACING: Duration = Duration::from_millis(200);
+
+/// The reads of one round end after this time. The next round begins with the rest.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The logs that are read at the same time.
+const READ_AT_ONCE: usize = 8;
+
+/// The most characters of a `transactional.id` that are recorded.
+const NAME_CHARS: usize = 200;
+
+/// Runs until the mirror stops. Topics outside of `filter` are not watched: their stop was no failover.
+#[truemirror_host::boxed]
+pub async fn run(context: MirrorContext, filter: NameFilter, upstream: Upstream) {
+    let stop = context.stop.clone();
+    let job = WatchJob {
+        context,
+        filter,
+        upstream,
+        since: BTreeMap::new(),
+        missing: BTreeSet::new(),
+        first_read: None,
+    };
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => {}
+        () = Box::pin(job.run()) => {}
+    }
+}
+
+struct WatchJob {
+    context: MirrorContext,
+    filter: NameFilter,
+    upstream: Upstream,
+    /// Since when this process runs each watch.
+    since: BTreeMap<Arc<str>, Instant>,
+    /// The topics that the source did not have when it was last asked.
+    missing: BTreeSet<Arc<str>>,
+    /// Where the time of a round last ran out.
+    first_read: Option<TopicPartition>,
+}
+
+/// A topic in one round.
+struct Watched {
+    record: TopicValue,
+    watch: SourceWatch,
+    /// Records below a baseline that was taken in this round, and that the stop could not see.
+    old_tail: i64,
+}
+
+type Round = BTreeMap<Arc<str>, Watched>;
+
+impl WatchJob {
+    async fn run(mut self) {
+        let mut changes = self.context.states.model().watch();
+        let mut next = Instant::now();
+        loop {
+            let is_due = Instant::now() >= next;
+            let mut round = self.topics(is_due);
+            if !round.is_empty() {
+                Box::pin(self.observe(&mut round)).await;
+                self.record(round).await;
+            }
+            if is_due {
+                next = Instant::now() + self.context.refresh_interval;
+            }
+            sleep(SPACING).await;
+            // A stop gets its baseline at once.
+            timeout_at(next, changes.changed()).await.ok();
+        }
+    }
+
+    /// The stopped topics that have no watch yet, and with `is_due` those with a running watch too.
+    fn topics(&mut self, is_due: bool) -> Round {
+        let MirrorContext { mirror, states, .. } = &self.context;
+        let model = states.model();
+        let mut records = BTreeMap::new();
+        if states.coordinates(mirror) && model.is_loaded() {
+            records = model.topics(mirror);
+        }
+        records.retain(|name, record| {
+            let is_wanted = match &record.source_watch {
+                Some(watch) => !watch.is_over,
+                None => self.filter.matches(name) && !is_of_drill(name),
+            };
+            is_wanted && !record.is_unfinished()
+        });
+        self.since.retain(|name, _| {
+            records
+                .get(name)
+                .is_some_and(|record| record.source_watch.is_some())
+        });
+        self.missing.retain(|name| records.contains_key(name));
+        let now_ms = (self.context.wall_clock_ms)();
+        let mut round = Round::new();
+        for (name, record) in records {
+            let is_ready = match record.source_watch {
+                Some(_) => is_due,
+                None => is_stopped(&self.context, &name),
+            };
+            if is_ready {
+                let since = self
+                    .since
+                    .entry(Arc::clone(&name))
+                    .or_insert_with(Instant::now);
+                let watch = aged(record.source_watch.as_ref(), now_ms, since.elapsed());
+                round.insert(
+                    name,
+                    Watched {
+                        record,
+                        watch,
+                        old_tail: 0,
+                    },
+                );
+            }
+        }
+        round
+    }
+
+    /// Brings the watches up to date. A partition without a response stays as it is.
+    async fn observe(&mut self, round: &mut Round) {
+        let Some(metadata) = self.list(round).await else {
+            return;
+        };
+        let MirrorContext {
+            source,
+            request_timeout,
+            ..
+        } = &self.context;
+        let ends = ends(source, &metadata, *request_timeout).await;
+        // A way back records its stop before clients can write. So this view explains all of their records below the ends.
+        if has_news(round, &ends) {
+            self.upstream.catch_up(source).await;
+        }
+        let mut looks = self.looks(round, &ends);
+        go_on_at(&mut looks, self.first_read.as_ref(), |(log, _)| {
+            &log.partition
+        });
+        let (mut reads, mut unread) = (Vec::new(), VecDeque::new());
+        for (log, look) in looks {
+            unread.push_back(log.partition.clone());
+            reads.push(async move {
+                let sample = Box::pin(log.sample(&look)).await;
+                (log.partition, look, sample)
+            });
+        }
+        let mut reads = stream::iter(reads).buffer_unordered(READ_AT_ONCE);
+        let (deadline, mut unnamed) = (Instant::now() + READ_TIMEOUT, BTreeSet::new());
+        while let Ok(Some((partition, look, sample))) = timeout_at(deadline, reads.next()).await {
+            // Reads end in another order. By their number, a log that never responds cannot hold up the next round too.
+            unread.pop_front();
+            let sample = match sample {
+                Ok(sample) => sample,
+                Err(error) => {
+                    debug!(%partition, error = %chain(&error), "new records of the source are not counted yet");
+                    continue;
+                }
+            };
+            let Some(topic) = round.get_mut(&partition.topic) else {
+                continue;
+            };
+            let index = usize::try_from(partition.partition).ok();
+            if let Some(known) = index.and_then(|index| topic.watch.partitions.get_mut(index)) {
+                *known = look.result(&sample);
+            }
+            if look.is_old_tail {
+                topic.old_tail = topic.old_tail.saturating_add(sample.records());
+            } else {
+                unnamed.extend(add_producers(&mut topic.watch, &sample));
+            }
+        }
+        if let Some(next) = unread.pop_front() {
+            self.first_read = Some(next);
+        }
+        self.name_producers(round, unnamed.into_iter().collect())
+            .await;
+    }
+
+    /// Requests the watched topics of a source that responds, and notes their ids and partitions.
+    async fn list(&mut self, round: &mut Round) -> Option<Arc<Metadata>> {
+        let running = round.iter().filter(|(_, topic)| !topic.watch.is_over);
+        let names: Vec<_> = running.map(|(name, _)| Arc::clone(name)).collect();
+        let context = &self.context;
+        if names.is_empty()
+            || !context.source_contact.view().reachable
+            || !context.has_topic(|desired| desired == DesiredState::Stopped)
+        {
+            return None;
+        }
+        let metadata = context.source.refresh(Topics::Named(names)).await.ok()?;
+        for (name, found) in &metadata.topics {
+            let Some(topic) = round.get_mut(name) else {
+                continue;
+            };
+            if found.error.is_none() {
+                self.missing.remove(name);
+                listed(&mut topic.watch, found.topic_id, found.partitions.len());
+            } else if found.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                && !self.missing.insert(Arc::clone(name))
+            {
+                // A single response can come from a broker that has just started.
+                deleted(&mut topic.watch);
+            }
+        }
+        Some(metadata)
+    }
+
+    /// The looks at all logs with a known end. Ends the watches of topics whose producers belong at the source again.
+    fn looks(&self, round: &mut Round, ends: &BTreeMap<TopicPartition, i64>) -> Vec<(Log, Look)> {
+        let MirrorContext {
+            mirror,
+            source,
+            destination,
+            states,
+            request_timeout,
+            ..
+        } = &self.context;
+        let (model, cluster_id) = (states.model(), destination.cluster_id());
+        let mut looks = Vec::new();
+        for (name, Watched { record, watch, .. }) in round {
+            let ids = (watch.topic_id, record.destination_topic_id);
+            let count = i32::try_from(watch.partitions.len()).unwrap_or(0);
+            let here = (mirror, model, cluster_id.as_ref());
+            let successors = self.upstream.successors(here, name, ids, count);
+            if successors.contains(&Successor::HasReturned) {
+                *watch = watch.ended();
+            }
+            for ((index, known), successor) in (0..).zip(&watch.partitions).zip(successors) {
+                let key = MirrorPartition::new(mirror, name, index);
+                let Some(end) = ends.get(&key.partition) else {
+                    continue;
+                };
+                // The stop has reported the records that it left at a living source.
+                let tail_start = record.source_watch.as_ref().map(|_| {
+                    let copy = model.history(&key).filter(|copy| copy.ids() == ids);
+                    copy.map_or(0, |copy| copy.copied_end)
+                });
+                let log = Log {
+                    source: source.clone(),
+                    partition: key.partition,
+                    topic_id: watch.topic_id,
+                    timeout: *request_timeout,
+                };
+                looks.push((log, Look::new(*known, *end, successor, tail_start)));
+            }
+        }
+        looks
+    }
+
+    async fn name_producers(&self, round: &mut Round, unnamed: Vec<ProducerId>) {
+        if unnamed.is_empty() {
+            return;
+        }
+        let context = &self.context;
+        let names = transactional_ids(&context.source, &unnamed, context.request_timeout).await;
+        for producer in round
+            .values_mut()
+            .flat_map(|topic| &mut topic.watch.producers)
+        {
+            if let Some(name) = names.get(&producer.producer_id) {
+                let name: String = name.chars().take(NAME_CHARS).collect();
+                producer.transactional_id = Some(name.into());
+            }
+        }
+    }
+
+    /// Writes the watches that have changed, and then logs their news. After a failure the next round finds the same again.
+    async fn record(&self, mut round: Round) {
+        let MirrorContext { mirror, states, .. } = &self.context;
+        let mut changed = Vec::new();
+        round.retain(|name, Watched { record, watch, .. }| {
+            if watch.late_writes().is_none() {
+                watch.producers.clear();
+            }
+            let is_new = record.source_watch.as_ref() != Some(&*watch);
+            if is_new {
+                changed.push((Arc::clone(name), record.state_epoch, watch.clone()));
+            }
+            is_new
+        });
+        if changed.is_empty() {
+            return;
+        }
+        let written = states.record_watches(mirror, changed).await;
+        let mut begun = 0_usize;
+        for ((name, topic), is_written) in round.iter().zip(written.unwrap_or_default()) {
+            if is_written {
+                begun = begun.saturating_add(usize::from(topic.record.source_watch.is_none()));
+                log_news(mirror, name, topic);
+            }
+        }
+        if begun > 0 {
+            info!(%mirror, topics = begun, "truemirror watches the source of stopped topics for a day");
+        }
+    }
+}
+
+/// True if a log ends elsewhere than its watch knows.
+fn has_news(round: &Round, ends: &BTreeMap<TopicPartition, i64>) -> bool {
+    let known = |name: &TopicPartition| {
+        let partitions = &round.get(&name.topic)?.watch.partitions;
+        Some(partitions.get(usize::try_from(name.partition).ok()?)?.end)
+    };
+    ends.iter().any(|(name, end)| known(name) != Some(*end))
+}
+
+/// True if the mirror has copied the topic, and all of its partitions are STOPPED.
+fn is_stopped(context: &MirrorContext, topic: &Arc<str>) -> bool {
+    let key = |index| MirrorPartition::new(&context.mirror, topic, index);
+    let states = (0..i32::MAX).map_while(|index| context.states.model().partition(&key(index)));
+    let mut states = states.peekable();
+    states.peek().is_some() && states.all(|value| value.state == PartitionState::Stopped)
+}
+
+fn log_news(mirror: &str, topic: &str, watched: &Watched) {
+    if watched.old_tail > 0 {
+        warn!(
+            mirror,
+            topic,
+            records = watched.old_tail,
+            "the source answers again, and has records of this stopped topic that the destination lacks; truemirror does not copy them; \
+             on_divergence of the way back decides about them"
+        );
+    }
+    match (watched.record.late_writes(), watched.watch.late_writes()) {
+        (Some(before), Some(now)) if before.producers.len() == now.producers.len() => {}
+        (_, Some(now)) => {
+            let remedy = with_command(LateWrites::REMEDY, mirror, topic);
+            warn!(
+                mirror,
+                topic,
+                records = now.records,
+                "{now}; truemirror does not copy them; {remedy}"
+            );
+        }
+        (Some(_), None) if watched.watch.is_over => {
+            info!(
+                mirror,
+                topic, "truemirror no longer watches the source for records after the stop"
+            );
+        }
+        (Some(_), None) => {
+            info!(
+                mirror,
+                topic, "the source no longer has records from after the stop"
+            );
+        }
+        (None, None) => {}
+    }
+}

@@ -1,0 +1,89 @@
+//! The parts of a mirror that a switch needs, and its requests about rights, transactions and commits. Must not decide the next step.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_config::NameFilter;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failover::switch::Event;
+use truemirror_domain::state_topic::switch::SwitchOptions;
+use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::offsets::transactions::open_transactions;
+use truemirror_sync::configs::ConfigSync;
+use truemirror_sync::groups::SwitchRounds;
+use truemirror_sync::jobs::RoundError;
+use truemirror_sync::jobs::context::MirrorContext;
+
+use crate::epochs::missing_right;
+use crate::listing::Lister;
+use crate::write_fence::WriteFence;
+
+/// Switches the topics of one mirror. Cheap to clone.
+#[derive(Clone)]
+pub struct Switcher {
+    pub lister: Lister,
+    pub configs: ConfigSync,
+    /// Absent if groups are not synced.
+    pub groups: Option<SwitchRounds>,
+    pub group_filter: NameFilter,
+    pub fence: WriteFence,
+}
+
+impl Switcher {
+    pub(super) fn context(&self) -> &MirrorContext {
+        &self.lister.context
+    }
+
+    /// Checks the rights for the write fence, the elections and the commits. For the commits it runs an ordinary round of the group sync.
+    pub(super) async fn check_rights(&self, topics: &[Arc<str>], options: &SwitchOptions) -> Event {
+        if let Some(obstacle) = self.context().states.late_appender() {
+            return Event::Obstacle(obstacle);
+        }
+        if options.fence
+            && let Err(error) = self.fence.check(topics).await
+        {
+            return Event::Obstacle(chain(&error).to_string());
+        }
+        if options.raise_epochs
+            && let Some(missing) = Box::pin(missing_right(self.context())).await
+        {
+            return Event::Obstacle(format!("--raise-epochs: {missing}"));
+        }
+        match self.copy_commits(topics).await {
+            Err(obstacle @ Event::Obstacle(_)) => obstacle,
+            Ok(_) | Err(_) => Event::Allowed,
+        }
+    }
+
+    /// A transaction without a record, as after a write that the fence has refused, holds back no last stable offset. Its marker would
+    /// land behind the stop, where the way back must copy a record. `topics` is sorted.
+    pub(super) async fn check_transactions(&self, topics: &[Arc<str>]) -> Result<(), Event> {
+        let context = self.context();
+        let open = open_transactions(&context.source, context.request_timeout).await;
+        let mut open = open.map_err(Event::Waiting)?.into_iter();
+        match open.find(|(_, topic)| topics.binary_search(topic).is_ok()) {
+            None => Ok(()),
+            Some((id, topic)) => Err(Event::Waiting(format!(
+                "transactional.id {} has an open transaction in topic {topic} at the source; end the transaction, or wait for its \
+                 transaction.timeout.ms",
+                in_prose(&id)
+            ))),
+        }
+    }
+
+    pub(super) async fn copy_commits(&self, topics: &[Arc<str>]) -> Result<(), Event> {
+        let Some(groups) = &self.groups else {
+            return Ok(());
+        };
+        let topics: BTreeSet<_> = topics.iter().cloned().collect();
+        groups.copy(topics).await.map_err(|error| match error {
+            RoundError::Unreached(what) => {
+                Event::Waiting(format!("a broker does not respond about {what}"))
+            }
+            RoundError::Passing(reason) => Event::Waiting(reason),
+            RoundError::Failed(reason) | RoundError::Said(reason) => {
+                Event::Obstacle(format!("the commits of groups cannot be copied: {reason}"))
+            }
+        })
+    }
+}

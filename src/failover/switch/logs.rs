@@ -1,0 +1,241 @@
+//! Reads the states of a switch's partitions, and the ends of their logs at both clusters. Must not judge the ends.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::timeout;
+use truemirror_config::NamePatterns;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failover::source_liveness::SILENT;
+use truemirror_domain::failover::switch::{Ends, Event, Logs};
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::switch::{IS_PAUSED, WAS_STOPPED};
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::topics::desired::TopicGate;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
+use truemirror_kafka::offsets::{OffsetKind, list_offsets};
+use truemirror_sync::jobs::source_topics::is_same;
+
+use super::context::Switcher;
+
+/// The partitions of each leader, with its epochs.
+pub(super) type ByLeader = BTreeMap<BrokerId, Vec<(TopicPartition, LeaderEpoch)>>;
+
+/// The partitions of a switch, as the source has them now.
+#[derive(Debug, Default)]
+pub(super) struct Listed {
+    /// The partitions that are MIRRORING.
+    pub(super) partitions: Vec<TopicPartition>,
+    /// The partitions whose copy has not begun.
+    pub(super) lacking: Vec<TopicPartition>,
+    /// New topics that the patterns select.
+    pub(super) added: Vec<Arc<str>>,
+}
+
+pub(super) fn by_leader(cluster: &Cluster, names: &[TopicPartition]) -> Result<ByLeader, String> {
+    let (known, mut found) = (cluster.leaders(), ByLeader::new());
+    for name in names {
+        let Some((leader, epoch)) = known.leader(name) else {
+            cluster.request_refresh();
+            return Err(format!("{name} has no leader at the {}", cluster.side()));
+        };
+        found.entry(leader).or_default().push((name.clone(), epoch));
+    }
+    Ok(found)
+}
+
+/// One offset of every partition, with one request for each leader. A former leader refuses the request.
+pub(super) async fn offsets(
+    cluster: &Cluster,
+    names: &[TopicPartition],
+    kind: OffsetKind,
+    limit: Duration,
+) -> Result<BTreeMap<TopicPartition, i64>, String> {
+    let (side, leaders) = (cluster.side(), by_leader(cluster, names)?);
+    let requests = leaders.iter().map(|(leader, parts)| async move {
+        let connection = cluster.broker(*leader, Lane::Control).await;
+        let connection = connection.map_err(|error| chain(&error).to_string())?;
+        let listed = list_offsets(&connection, kind, parts, limit).await;
+        listed.map_err(|error| chain(&error).to_string())
+    });
+    let responses = join_all(requests).await;
+    let failed = |reason: String| {
+        cluster.request_refresh();
+        reason
+    };
+    let mut found = BTreeMap::new();
+    for (leader, response) in leaders.keys().zip(responses) {
+        let silent = |error| failed(format!("{side} broker {leader} does not respond: {error}"));
+        for (name, listed) in response.map_err(silent)? {
+            let refused = |error| failed(format!("the {side} gives no end of {name}: {error}"));
+            let offset = listed.map_err(refused)?.offset;
+            found.insert(name, offset);
+        }
+    }
+    Ok(found)
+}
+
+/// Runs requests to the source, and gives them the time that a stop gives a silent source.
+async fn of_source<T>(requests: impl Future<Output = Result<T, String>>) -> Result<T, Event> {
+    let silent = || Err(format!("the source did not respond within {SILENT:?}"));
+    let response = timeout(SILENT, requests).await;
+    response.unwrap_or_else(|_| silent()).map_err(Event::Silent)
+}
+
+impl Switcher {
+    /// Lists the source, and checks the states of its partitions.
+    pub(super) async fn list(
+        &self,
+        topics: &[Arc<str>],
+        patterns: &[Arc<str>],
+    ) -> Result<Listed, Event> {
+        let context = self.context();
+        // An operator who stops the topics because the source is dead must not wait for the source.
+        self.check_desired(topics)?;
+        let listing = async {
+            let listed = context.source.refresh(Topics::All).await;
+            listed.map_err(|error| format!("the source does not respond: {}", chain(&error)))
+        };
+        let source = of_source(listing).await?;
+        context.source_contact.answered();
+        let mut listed = Listed {
+            added: self.added(topics, patterns, &source)?,
+            ..Listed::default()
+        };
+        for topic in topics {
+            self.check_partitions(topic, &source, &mut listed)?;
+        }
+        Ok(listed)
+    }
+
+    fn check_desired(&self, topics: &[Arc<str>]) -> Result<(), Event> {
+        let context = self.context();
+        for topic in topics {
+            let record = context.states.model().topic(&context.mirror, topic);
+            // The claim of a new topic is a stopped record for a moment.
+            let state = match record.filter(|one| !one.is_copied() && one.claim.is_none()) {
+                None => continue,
+                Some(record) => match record.desired {
+                    DesiredState::Paused => IS_PAUSED,
+                    DesiredState::Stopped => WAS_STOPPED,
+                    DesiredState::Mirroring => "is being recreated or truncated",
+                },
+            };
+            return Err(Event::Obstacle(format!("topic {topic} {state}")));
+        }
+        Ok(())
+    }
+
+    /// The topics that the patterns select and the switch does not have. `topics` is sorted.
+    fn added(
+        &self,
+        topics: &[Arc<str>],
+        patterns: &[Arc<str>],
+        source: &Metadata,
+    ) -> Result<Vec<Arc<str>>, Event> {
+        let context = self.context();
+        let (model, mirror) = (context.states.model(), &context.mirror);
+        let mut matcher = NamePatterns::default();
+        for pattern in patterns {
+            matcher.push(pattern).map_err(Event::Obstacle)?;
+        }
+        let is_new = |name: &Arc<str>| {
+            let is_stopped = || {
+                let record = model.topic(mirror, name);
+                record
+                    .is_some_and(|one| one.desired == DesiredState::Stopped && one.claim.is_none())
+            };
+            topics.binary_search(name).is_err() && matcher.matches(name) && !is_stopped()
+        };
+        // A refused topic has no record, and no copy.
+        let prepared = Arc::clone(&context.topics.borrow());
+        for (name, entry) in &prepared.topics {
+            if let TopicGate::Failed { reason, .. } = &entry.gate
+                && is_new(name)
+                && model.rival(mirror, name).is_none()
+                && model.stopped_by(mirror, name).is_none()
+            {
+                return Err(Event::Obstacle(format!("topic {name} is FAILED: {reason}")));
+            }
+        }
+        let selected = self.lister.selected(source).into_keys();
+        Ok(selected.filter(is_new).collect())
+    }
+
+    fn check_partitions(
+        &self,
+        topic: &Arc<str>,
+        source: &Metadata,
+        listed: &mut Listed,
+    ) -> Result<(), Event> {
+        let context = self.context();
+        let (model, mirror) = (context.states.model(), &context.mirror);
+        let record = model.topic(mirror, topic);
+        let topic_id = record.as_ref().map(|record| record.source_topic_id);
+        let topic_id = topic_id.unwrap_or_default();
+        let found = source.topics.get(topic);
+        let Some(found) = found.filter(|found| is_same(topic_id, found)) else {
+            // A broker that has just started may not know the topic yet.
+            return Err(Event::Silent(format!(
+                "the source does not show topic {topic}, or has another topic of this name"
+            )));
+        };
+        for index in found.partitions.keys() {
+            let key = MirrorPartition::new(mirror, topic, *index);
+            let (value, name) = (model.partition(&key).unwrap_or_default(), key.partition);
+            match value.state {
+                PartitionState::Failed => {
+                    let reason = value
+                        .error_message
+                        .as_deref()
+                        .unwrap_or("no reason is known");
+                    return Err(Event::Obstacle(format!("{name} is FAILED: {reason}")));
+                }
+                _ if value.fill_stage != FillStage::None => {
+                    return Err(Event::Obstacle(format!(
+                        "{name} still has fillers that consumers would see; switch when truemirror describe shows it as MIRRORING"
+                    )));
+                }
+                PartitionState::Unknown => listed.lacking.push(name),
+                PartitionState::Mirroring if record.is_some() => listed.partitions.push(name),
+                state => return Err(Event::Waiting(format!("{name} is {state}"))),
+            }
+        }
+        Ok(())
+    }
+
+    /// The ends of both logs. The log end is read after the last stable offset: if both are equal, no record was undecided.
+    pub(super) async fn logs(&self, names: &[TopicPartition]) -> Result<Logs, Event> {
+        let context = self.context();
+        let limit = context.request_timeout;
+        let source = of_source(async {
+            let stable = offsets(&context.source, names, OffsetKind::LastStable, limit).await?;
+            let ends = offsets(&context.source, names, OffsetKind::LogEnd, limit).await?;
+            Ok((stable, ends))
+        });
+        let copies = offsets(
+            &context.destination,
+            names,
+            OffsetKind::HighWatermark,
+            limit,
+        );
+        let (source, copies) = tokio::join!(source, copies);
+        let ((stable, ends), copies) = (source?, copies.map_err(Event::Waiting)?);
+        // Each map has every partition, so their orders are equal.
+        let all = stable.into_iter().zip(ends.into_values());
+        let all = all.zip(copies.into_values());
+        let logs = all.map(|(((name, stable), end), copied)| {
+            let ends = Ends {
+                stable,
+                end,
+                copied,
+            };
+            (name, ends)
+        });
+        Ok(logs.collect())
+    }
+}

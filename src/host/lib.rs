@@ -1,0 +1,111 @@
+//! The ports, clocks, random numbers, workers and standard streams of the machine. A simulation replaces them for its thread. Must not know their users.
+
+pub mod random;
+#[cfg(any(test, feature = "testing"))]
+pub mod simulated;
+pub mod workers;
+
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::time::{Duration, SystemTime};
+
+use rustix::time::{ClockId, clock_gettime};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
+
+/// Makes an `async fn` return a boxed future. Each crate that awaits a plain `async fn` compiles its whole body again, so large functions
+/// that other crates call have this attribute. It costs an allocation for each call.
+pub use async_recursion::async_recursion as boxed;
+
+/// A connection, with or without TLS.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+/// An open port. Dropping it closes the port.
+#[derive(Debug)]
+pub enum Listener {
+    Tcp(TcpListener),
+    #[cfg(any(test, feature = "testing"))]
+    Simulated(simulated::Listener),
+}
+
+impl Listener {
+    pub async fn bind(address: SocketAddr) -> io::Result<Self> {
+        #[cfg(any(test, feature = "testing"))]
+        if simulated::is_active() {
+            return simulated::Listener::bind(address).map(Self::Simulated);
+        }
+        TcpListener::bind(address).await.map(Self::Tcp)
+    }
+
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        match self {
+            Self::Tcp(listener) => listener.local_addr(),
+            #[cfg(any(test, feature = "testing"))]
+            Self::Simulated(listener) => Ok(listener.address()),
+        }
+    }
+
+    /// The next connection and its peer. Cancel safe.
+    pub async fn accept(&mut self) -> io::Result<(Box<dyn Stream>, SocketAddr)> {
+        match self {
+            Self::Tcp(listener) => {
+                let (stream, peer) = listener.accept().await?;
+                // Responses are whole frames, so waiting for more bytes gains nothing. If the peer is gone, the first read says so.
+                stream.set_nodelay(true).ok();
+                Ok((Box::new(stream), peer))
+            }
+            #[cfg(any(test, feature = "testing"))]
+            Self::Simulated(listener) => {
+                Ok((Box::new(listener.accept().await), listener.address()))
+            }
+        }
+    }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the one place where the wall clock is read"
+)]
+pub fn wall_clock() -> SystemTime {
+    #[cfg(any(test, feature = "testing"))]
+    if let Some(now) = simulated::now() {
+        return SystemTime::UNIX_EPOCH + now;
+    }
+    SystemTime::now()
+}
+
+/// The wall clock in milliseconds since 1970.
+pub fn wall_clock_ms() -> i64 {
+    let since = wall_clock()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
+
+/// CLOCK_BOOTTIME.
+pub fn boot_time() -> Duration {
+    #[cfg(any(test, feature = "testing"))]
+    if let Some(now) = simulated::now() {
+        return now;
+    }
+    // The system's answer is never negative.
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
+}
+
+pub fn stdout() -> Box<dyn Write + Send> {
+    #[cfg(any(test, feature = "testing"))]
+    if simulated::is_active() {
+        return Box::new(simulated::Output::Stdout);
+    }
+    Box::new(io::stdout())
+}
+
+pub fn stderr() -> Box<dyn Write + Send> {
+    #[cfg(any(test, feature = "testing"))]
+    if simulated::is_active() {
+        return Box::new(simulated::Output::Stderr);
+    }
+    Box::new(io::stderr())
+}

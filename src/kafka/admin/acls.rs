@@ -1,0 +1,270 @@
+//! Requests that describe, create and delete access rules, and that find out which rules apply to us. Must not retry, nor decide
+//! which rules there should be.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::describe_acls_response::DescribeAclsResource;
+use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use truemirror_domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use truemirror_domain::topics::read_only::{denied_of_cluster, probe, probe_group};
+use truemirror_wire::api::admin::text;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::admin::{
+    AdminError, Refusal, describe_cluster, describe_group, granted, left_out, outcome,
+};
+use crate::network::connection::Connection;
+
+/// The most rules in one request. Controllers limit the records that one request may write (`max.records.per.user.op`).
+pub const ACLS_AT_ONCE: usize = 200;
+
+/// The number for every type and every operation in a filter (`ANY` in each of Kafka's enumerations).
+const ANY: i8 = 1;
+
+/// Rules with longer names are left out. The records that say which rules are ours have no room for such names.
+const LONGEST_NAME: usize = 16_384;
+
+const SUBJECT: &str = "ACLs";
+
+/// Reads the rules of a cluster. Leaves out rules with a number that this version does not know, because their meaning is unknown.
+///
+/// # Errors
+/// See [`AdminError`]; SECURITY_DISABLED from a cluster without an authorizer.
+pub async fn describe_acls(
+    connection: &Connection,
+    timeout: Duration,
+) -> Result<BTreeSet<AclRule>, AdminError> {
+    let all = DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY)
+        .with_resource_name_filter(None)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_pattern_type_filter(ANY)
+        .with_operation(ANY)
+        .with_permission_type(ANY);
+    describe(connection, &all, timeout).await
+}
+
+/// Reads the rules that are in force at the broker at the other end and that equal `rule`. With `of_any_name` the name of the
+/// resource may differ.
+///
+/// # Errors
+/// As [`describe_acls`].
+#[truemirror_host::boxed]
+pub async fn describe_acls_like(
+    connection: &Connection,
+    rule: &AclRule,
+    of_any_name: bool,
+    timeout: Duration,
+) -> Result<BTreeSet<AclRule>, AdminError> {
+    let like = of_kind(rule)
+        .with_resource_name_filter((!of_any_name).then(|| text(&rule.resource_name)))
+        .with_principal_filter(Some(text(&rule.principal)));
+    describe(connection, &like, timeout).await
+}
+
+/// Like [`describe_acls_like`], for any name of the resource and any principal.
+pub async fn describe_acls_of_kind(
+    connection: &Connection,
+    rule: &AclRule,
+    timeout: Duration,
+) -> Result<BTreeSet<AclRule>, AdminError> {
+    describe(connection, &of_kind(rule), timeout).await
+}
+
+fn of_kind(rule: &AclRule) -> DescribeAclsRequest {
+    DescribeAclsRequest::default()
+        .with_resource_type_filter(rule.resource_type.number())
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(rule.pattern_type.number())
+        .with_principal_filter(None)
+        .with_host_filter(Some(text(&rule.host)))
+        .with_operation(rule.operation.number())
+        .with_permission_type(rule.permission.number())
+}
+
+/// True if the cluster says that it has no authorizer.
+pub async fn has_no_authorizer(connection: &Connection, timeout: Duration) -> bool {
+    let found = describe_acls_like(connection, &probe(&probe_group(0)), false, timeout).await;
+    found.is_err_and(|error| error.code() == Some(ErrorCode::SECURITY_DISABLED))
+}
+
+async fn describe(
+    connection: &Connection,
+    request: &DescribeAclsRequest,
+    timeout: Duration,
+) -> Result<BTreeSet<AclRule>, AdminError> {
+    let response = connection.call(request, timeout).await?;
+    let message = response.error_message.as_ref();
+    granted("DescribeAcls", SUBJECT, response.error_code, message)?;
+    Ok(response.resources.into_iter().flat_map(rules).collect())
+}
+
+fn rules(resource: DescribeAclsResource) -> impl Iterator<Item = AclRule> {
+    let is_short = |name: &str| name.len() <= LONGEST_NAME;
+    let acls = resource.acls.into_iter();
+    acls.filter_map(move |acl| {
+        let names = [&resource.resource_name, &acl.principal, &acl.host];
+        names.iter().all(|name| is_short(name)).then_some(())?;
+        let [resource_name, principal, host] = names.map(|name| name.as_str().into());
+        Some(AclRule {
+            resource_type: ResourceType::from_number(resource.resource_type)?,
+            resource_name,
+            pattern_type: PatternType::from_number(resource.pattern_type)?,
+            principal,
+            host,
+            operation: Operation::from_number(acl.operation)?,
+            permission: Permission::from_number(acl.permission_type)?,
+        })
+    })
+}
+
+/// Creates rules. Returns a result for each, in the order of `rules`. A rule that exists already counts as created.
+///
+/// # Errors
+/// If there is no usable response to the request. Rules may have been created.
+pub async fn create_acls(
+    connection: &Connection,
+    rules: &[AclRule],
+    timeout: Duration,
+) -> Result<Vec<Result<(), Refusal>>, AdminError> {
+    let creations = rules.iter().map(|rule| {
+        AclCreation::default()
+            .with_resource_type(rule.resource_type.number())
+            .with_resource_name(text(&rule.resource_name))
+            .with_resource_pattern_type(rule.pattern_type.number())
+            .with_principal(text(&rule.principal))
+            .with_host(text(&rule.host))
+            .with_operation(rule.operation.number())
+            .with_permission_type(rule.permission.number())
+    });
+    let request = CreateAclsRequest::default().with_creations(creations.collect());
+    let response = connection.call(&request, timeout).await?;
+    if response.results.len() != rules.len() {
+        return Err(left_out("CreateAcls", SUBJECT));
+    }
+    let results = response.results.into_iter();
+    Ok(results
+        .map(|result| outcome(result.error_code, result.error_message.as_ref()))
+        .collect())
+}
+
+/// Deletes exactly these rules. Returns a result for each, in the order of `rules`. A rule that does not exist counts as deleted.
+///
+/// # Errors
+/// If there is no usable response to the request. Rules may have been deleted. SECURITY_DISABLED from a cluster without an
+/// authorizer.
+pub async fn delete_acls(
+    connection: &Connection,
+    rules: &[AclRule],
+    timeout: Duration,
+) -> Result<Vec<Result<(), Refusal>>, AdminError> {
+    let filters = rules.iter().map(|rule| {
+        DeleteAclsFilter::default()
+            .with_resource_type_filter(rule.resource_type.number())
+            .with_resource_name_filter(Some(text(&rule.resource_name)))
+            .with_pattern_type_filter(rule.pattern_type.number())
+            .with_principal_filter(Some(text(&rule.principal)))
+            .with_host_filter(Some(text(&rule.host)))
+            .with_operation(rule.operation.number())
+            .with_permission_type(rule.permission.number())
+    });
+    let request = DeleteAclsRequest::default().with_filters(filters.collect());
+    let response = connection.call(&request, timeout).await?;
+    if response.filter_results.len() != rules.len() {
+        return Err(left_out("DeleteAcls", SUBJECT));
+    }
+    // The response has no error code for the whole request: each filter has the code instead.
+    if let Some(first) = response.filter_results.first()
+        && first.error_code == ErrorCode::SECURITY_DISABLED.0
+    {
+        let message = first.error_message.as_ref();
+        granted("DeleteAcls", SUBJECT, first.error_code, message)?;
+    }
+    let results = response.filter_results.into_iter().map(|result| {
+        outcome(result.error_code, result.error_message.as_ref())?;
+        let mut matching = result.matching_acls.into_iter();
+        matching.try_for_each(|acl| outcome(acl.error_code, acl.error_message.as_ref()))
+    });
+    Ok(results.collect())
+}
+
+/// True if the broker at the other end lets us describe this group. Every broker can answer this, not only the group's coordinator.
+/// A rule that the broker shows ([`describe_acls_like`]) is in force for this response too.
+///
+/// # Errors
+/// See [`AdminError`]. Other errors do not tell whether we may describe the group.
+pub async fn may_describe_group(
+    connection: &Connection,
+    group: &Arc<str>,
+    timeout: Duration,
+) -> Result<bool, AdminError> {
+    match describe_group(connection, group, timeout).await {
+        Ok(_) => Ok(true),
+        Err(error) => match error.code() {
+            Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => Ok(false),
+            // The broker sends these codes only for groups that we may describe.
+            Some(code) if code.is_of_coordinator() => Ok(true),
+            _ => Err(error),
+        },
+    }
+}
+
+/// Explains why we are not a super user at the broker at the other end. `None` is no proof that we are one: rules may allow us
+/// everything. `group` must be a group that no rule names.
+///
+/// # Errors
+/// See [`AdminError`].
+#[truemirror_host::boxed]
+pub async fn no_super_user(
+    connection: &Connection,
+    group: &Arc<str>,
+    timeout: Duration,
+) -> Result<Option<String>, AdminError> {
+    let cluster = describe_cluster(connection, timeout).await?;
+    let denied = denied_of_cluster(cluster.cluster_authorized_operations);
+    if !denied.is_empty() {
+        let names: Vec<&str> = denied.iter().map(|operation| operation.name()).collect();
+        return Ok(Some(format!(
+            "it lacks the cluster operations {}",
+            names.join(", ")
+        )));
+    }
+    let may = may_describe_group(connection, group, timeout).await?;
+    Ok((!may).then(|| "it may not describe every group".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::describe_acls_response::AclDescription;
+    use truemirror_domain::access::acls::example_rule as rule;
+
+    use super::*;
+
+    #[test]
+    fn rules_with_unknown_numbers_are_left_out() {
+        let acl = AclDescription::default()
+            .with_principal("User:u".into())
+            .with_host("*".into())
+            .with_operation(3)
+            .with_permission_type(3);
+        let resource = |resource_type, name: &str, acls| {
+            DescribeAclsResource::default()
+                .with_resource_type(resource_type)
+                .with_resource_name(text(name))
+                .with_pattern_type(3)
+                .with_acls(acls)
+        };
+        let unknown = acl.clone().with_operation(99);
+        let known = resource(2, "t", vec![acl.clone(), unknown]);
+        assert_eq!(rules(known).collect::<Vec<_>>(), [rule("t")]);
+        // KIP-1279's CLUSTER_MIRROR.
+        assert_eq!(rules(resource(8, "m", vec![acl.clone()])).count(), 0);
+        let long = "t".repeat(LONGEST_NAME + 1);
+        assert_eq!(rules(resource(2, &long, vec![acl])).count(), 0);
+    }
+}

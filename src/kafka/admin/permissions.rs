@@ -1,0 +1,95 @@
+//! Reads the allowed operations of topics (KIP-430). Must not decide which operations are needed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use truemirror_wire::api::admin::text;
+use truemirror_wire::api::groups::FindCoordinatorRequest;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::network::connection::{Connection, RequestError};
+
+/// An ACL operation: its name in Kafka's tools and its code (`AclOperation`).
+pub type Operation = (&'static str, u32);
+
+pub const READ: Operation = ("Read", 3);
+pub const WRITE: Operation = ("Write", 4);
+pub const CREATE: Operation = ("Create", 5);
+pub const DELETE: Operation = ("Delete", 6);
+pub const ALTER: Operation = ("Alter", 7);
+pub const DESCRIBE: Operation = ("Describe", 8);
+pub const CLUSTER_ACTION: Operation = ("ClusterAction", 9);
+pub const DESCRIBE_CONFIGS: Operation = ("DescribeConfigs", 10);
+pub const ALTER_CONFIGS: Operation = ("AlterConfigs", 11);
+
+/// Topics of one request.
+const AT_ONCE: usize = 500;
+
+/// The allowed operations of each topic, one bit per code. Leaves out topics without this information. Without an authorizer all
+/// bits are set. A topic need not exist.
+pub async fn allowed(
+    connection: &Connection,
+    topics: &[Arc<str>],
+    timeout: Duration,
+) -> Result<BTreeMap<Arc<str>, i32>, RequestError> {
+    let mut found = BTreeMap::new();
+    for some in topics.chunks(AT_ONCE) {
+        let named = |name: &Arc<str>| MetadataRequestTopic::default().with_name(Some(text(name)));
+        let request = MetadataRequest::default()
+            .with_topics(Some(some.iter().map(named).collect()))
+            .with_allow_auto_topic_creation(false)
+            .with_include_topic_authorized_operations(true);
+        let response = connection.call(&request, timeout).await?;
+        for topic in response.topics {
+            // Brokers list no operations to a user without Describe, which every other right on a topic implies.
+            let allowed = match ErrorCode(topic.error_code) {
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED => 0,
+                _ => topic.topic_authorized_operations,
+            };
+            if let Some(name) = topic.name
+                && allowed != i32::MIN
+            {
+                found.insert(name.as_str().into(), allowed);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// The names of the operations of `needed` that `allowed` lacks.
+pub fn missing(allowed: i32, needed: &[Operation]) -> Vec<&'static str> {
+    let lacks = |code: u32| (allowed >> code) & 1 == 0;
+    let missing = needed.iter().filter(|(_, code)| lacks(*code));
+    missing.map(|(name, _)| *name).collect()
+}
+
+/// True if `allowed` certainly lacks the operation. A broker that does not show our rights sends `i32::MIN`.
+pub fn lacks(allowed: i32, operation: Operation) -> bool {
+    allowed != i32::MIN && !missing(allowed, &[operation]).is_empty()
+}
+
+/// True if Alter on the cluster is enough for WriteTxnMarkers: from Kafka 3.8 on (KIP-1037). Brokers do not report their version, but
+/// the same release brought version 5 of FindCoordinator.
+pub fn takes_markers_with_alter(connection: &Connection) -> bool {
+    connection.offers::<FindCoordinatorRequest>(5)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operations_that_are_not_allowed_are_missing() {
+        let needed = [READ, WRITE, ALTER_CONFIGS];
+        for (allowed, wanted) in [
+            (0b1001_1111_1000, vec![]),
+            (0b1000_0000_1000, vec!["Write"]),
+            (0, vec!["Read", "Write", "AlterConfigs"]),
+        ] {
+            assert_eq!(missing(allowed, &needed), wanted, "{allowed:b}");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The configs of a source topic that may be a copy itself: in a chain of mirrors, or on the way back. Must not send requests.
+
+use std::sync::Arc;
+
+use truemirror_domain::topics::desired::{SourceConfigs, Values, Wanted, held_configs};
+
+use crate::admin::{ConfigSource, Configs, effective, to_be_copied, topic_configs};
+
+/// The configs of a source topic.
+#[derive(Clone, Debug)]
+pub struct SourceTopic {
+    /// The values in force. They decide which batches the source's log can have.
+    pub in_force: Values,
+    /// The configs as the topic's owner set them.
+    owned: Configs,
+}
+
+impl SourceTopic {
+    /// `restored` has the owner's values of the configs that a mirror into the source cluster holds.
+    pub fn new(described: Configs, restored: &[Wanted]) -> Self {
+        let in_force = effective(&described);
+        let held = held_configs(&Values::new(), &in_force);
+        let is_held = |key: &Arc<str>, value: &str| match &**key {
+            "cleanup.policy" => value.contains("delete"),
+            _ => held.get(key).is_none_or(|rule| rule.is_met_by(value)),
+        };
+        let mut owned = described;
+        for (key, value) in restored {
+            // A value that is not the held one is the owner's: the stop has restored it, or the owner has released the copy by hand.
+            let entry = owned.get_mut(key);
+            let is_ours = in_force.get(key).is_some_and(|found| is_held(key, found));
+            let Some(entry) = entry.filter(|_| is_ours) else {
+                continue;
+            };
+            entry.value = value.clone().or_else(|| entry.default.clone());
+            entry.source = match value {
+                Some(_) => ConfigSource::TOPIC,
+                None => DEFAULT,
+            };
+        }
+        Self { in_force, owned }
+    }
+
+    /// The owner's configs for a topic at the `destination`: see [`to_be_copied`].
+    pub fn to_be_copied(&self, destination: &Configs) -> Configs {
+        to_be_copied(&self.owned, destination)
+    }
+
+    /// The owner's values to copy, and the values in force.
+    pub fn configs(&self, destination: &Configs) -> SourceConfigs {
+        SourceConfigs {
+            own: topic_configs(&self.to_be_copied(destination)).own,
+            effective: self.in_force.clone(),
+        }
+    }
+}
+
+/// `DEFAULT_CONFIG` of `DescribeConfigsResponse.ConfigSource`.
+const DEFAULT: ConfigSource = ConfigSource(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::ConfigEntry;
+
+    #[test]
+    fn held_values_give_way_to_the_owners_and_other_values_stay() {
+        const WEEK: &str = "604800000";
+        // (key, value at the source, the source's default, value to restore, value to copy)
+        for (key, found, default, restored, copied) in [
+            ("retention.ms", "-1", WEEK, Some("5"), Some("5")),
+            ("retention.ms", "-1", WEEK, None, None),
+            ("retention.ms", "-1", "7", None, Some("7")),
+            ("retention.ms", "9", WEEK, Some("5"), Some("9")),
+            (
+                "cleanup.policy",
+                "compact,delete",
+                "delete",
+                Some("compact"),
+                Some("compact"),
+            ),
+            (
+                "max.message.bytes",
+                "9000",
+                "1048588",
+                Some("10"),
+                Some("10"),
+            ),
+        ] {
+            let entry = ConfigEntry {
+                value: Some(found.into()),
+                source: ConfigSource::TOPIC,
+                default: Some(default.into()),
+                read_only: false,
+            };
+            let restored = [(key.into(), restored.map(Arc::from))];
+            let source = SourceTopic::new([(key.into(), entry)].into(), &restored);
+            let configs = source.configs(&Configs::new());
+            assert_eq!(configs.own.get(key).map(|own| &**own), copied, "{key}");
+            assert_eq!(&*configs.effective[key], found);
+        }
+    }
+}

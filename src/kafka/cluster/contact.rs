@@ -1,0 +1,90 @@
+//! Remembers whether a cluster answers. Logs once when the cluster stops answering, and once when it answers again. Must not send
+//! requests.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::{info, warn};
+use truemirror_domain::error_chain::chain;
+
+use crate::cluster::Side;
+
+/// Whether one cluster answers. All users of the cluster share this value.
+#[derive(Debug)]
+pub struct Contact {
+    mirror: String,
+    side: Side,
+    seen: Mutex<Seen>,
+}
+
+#[derive(Debug, Default)]
+struct Seen {
+    last_answer: Option<Instant>,
+    error: Option<String>,
+}
+
+/// A snapshot of [`Contact`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ContactView {
+    /// True if the cluster has answered and no request to it as a whole has failed since.
+    pub reachable: bool,
+    /// Time since the last response; `None` before the first one.
+    pub since_last_answer: Option<Duration>,
+    /// Why the cluster cannot be reached.
+    pub error: Option<String>,
+}
+
+impl Contact {
+    /// Begins without a response. `mirror` is the name for the log.
+    pub fn new(mirror: &str, side: Side) -> Self {
+        Self {
+            mirror: mirror.to_owned(),
+            side,
+            seen: Mutex::default(),
+        }
+    }
+
+    /// Notes that a broker of the cluster answered.
+    pub fn answered(&self) {
+        let was = {
+            let mut seen = self.seen();
+            seen.last_answer = Some(Instant::now());
+            seen.error.take()
+        };
+        if was.is_some() {
+            info!(mirror = %self.mirror, side = %self.side, "cluster answers again");
+        }
+    }
+
+    /// Notes that no broker of the cluster could be reached. Logs only the first failure after a response.
+    pub fn failed(&self, error: &(dyn std::error::Error + 'static)) {
+        let message = chain(error).to_string();
+        let first = {
+            let mut seen = self.seen();
+            seen.error.replace(message.clone()).is_none()
+        };
+        if first {
+            warn!(
+                mirror = %self.mirror,
+                side = %self.side,
+                error = %message,
+                "cluster cannot be reached: truemirror retries"
+            );
+        }
+    }
+
+    /// The present state.
+    pub fn view(&self) -> ContactView {
+        let seen = self.seen();
+        ContactView {
+            reachable: seen.error.is_none() && seen.last_answer.is_some(),
+            since_last_answer: seen.last_answer.map(|at| at.elapsed()),
+            error: seen.error.clone(),
+        }
+    }
+
+    fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,563 @@
+//! One cluster: its id, its brokers, the leaders of the topics of interest, and connections to all brokers. Must not send other
+//! requests than Metadata, nor decide how a mirror handles an error.
+
+pub mod contact;
+pub mod leaders;
+pub mod tools;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use futures::StreamExt;
+use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+use tracing::{debug, info};
+use truemirror_config as config;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use truemirror_host::random::{random, shuffle};
+use truemirror_wire::api::admin::text;
+
+use crate::cluster::leaders::LowerEpochs;
+pub use crate::cluster::leaders::{Leaders, Metadata, Node, PartitionMetadata, TopicMetadata};
+use crate::network::backoff::Backoff;
+use crate::network::connect::{Address, BadAddress, Connect, ConnectError, TcpConnector};
+use crate::network::connection::{Connection, ConnectionOptions, LostReason, RequestError};
+use crate::network::dial::Secured;
+use crate::network::pool::{Key, Pool, PoolOptions};
+pub use crate::network::pool::{Lane, cluster_id_of};
+
+/// The shortest time between two refreshes that callers asked for.
+const REFRESH_SPACING: Duration = Duration::from_millis(100);
+
+/// The number of brokers that [`Cluster::any`] tries at the same time.
+const TRIED_AT_ONCE: usize = 3;
+
+/// The most tries of one refresh. A lost connection leads to another try at another broker.
+const REFRESH_TRIES: u32 = 3;
+
+/// The role of a cluster in a mirror, for logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Side {
+    /// The cluster that records are copied from.
+    Source,
+    /// The cluster that records are copied to.
+    Destination,
+}
+
+impl fmt::Display for Side {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Source => "source",
+            Self::Destination => "destination",
+        })
+    }
+}
+
+/// How to reach a cluster.
+#[derive(Clone, Debug)]
+pub struct ClusterOptions {
+    /// The role of the cluster.
+    pub side: Side,
+    /// The addresses for the first contact, and for a new start when all known brokers are gone: `host:port` each.
+    pub bootstrap_servers: Vec<String>,
+    /// TLS and login.
+    pub secured: Secured,
+    /// Our name in the logs and quotas of the brokers.
+    pub client_id: String,
+    /// The time limit of a TCP connection to one address.
+    pub connect_timeout: Duration,
+    /// The time limit of the first request on a connection, and of Metadata.
+    pub request_timeout: Duration,
+    /// The size of the socket buffers in bytes; `None` leaves it to the system.
+    pub socket_buffer_bytes: Option<u32>,
+    /// The largest response frame that is accepted, in bytes.
+    pub max_frame_bytes: usize,
+    /// The pauses between connection attempts to one broker, and between failed refreshes.
+    pub backoff: Backoff,
+    /// Metadata is refreshed after this time, even if nothing is missing (`metadata.max.age.ms`).
+    pub metadata_max_age: Duration,
+}
+
+impl ClusterOptions {
+    /// The usual limits for these servers.
+    pub fn new(side: Side, bootstrap_servers: Vec<String>) -> Self {
+        Self {
+            side,
+            bootstrap_servers,
+            secured: Secured::default(),
+            client_id: "truemirror".to_owned(),
+            connect_timeout: Duration::from_secs(5),
+            request_timeout: Duration::from_secs(10),
+            socket_buffer_bytes: None,
+            max_frame_bytes: ConnectionOptions::default().max_frame_bytes,
+            backoff: Backoff::default(),
+            metadata_max_age: Duration::from_secs(300),
+        }
+    }
+
+    /// Takes the settings that the configuration has for all connections.
+    pub fn configured(
+        side: Side,
+        servers: &[Address],
+        secured: &Secured,
+        connection: &config::Connection,
+    ) -> Self {
+        Self {
+            secured: secured.clone(),
+            client_id: connection.client_id.clone(),
+            connect_timeout: connection.connect_timeout,
+            request_timeout: connection.request_timeout,
+            socket_buffer_bytes: connection.socket_buffer_bytes,
+            ..Self::new(side, servers.iter().map(Address::to_string).collect())
+        }
+    }
+}
+
+/// Which topics a refresh asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Topics {
+    /// All topics that we may describe.
+    All,
+    /// The named topics. An empty list asks for the brokers only.
+    Named(Vec<Arc<str>>),
+}
+
+/// Why a refresh failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ClusterError {
+    /// No broker can be reached.
+    #[error("cannot reach the {side} cluster")]
+    Connect {
+        /// The role of the cluster.
+        side: Side,
+        /// The cause.
+        #[source]
+        source: ConnectError,
+    },
+    /// The broker did not answer.
+    #[error("the {side} cluster did not answer Metadata")]
+    Request {
+        /// The role of the cluster.
+        side: Side,
+        /// The cause.
+        #[source]
+        source: RequestError,
+    },
+    /// The cluster closes every connection at its first request. A listener that asks for a login does this (Kafka's
+    /// `SaslServerAuthenticator`).
+    #[error(
+        "the {side} cluster closes connections at their first request: its listener probably asks for a login, set protocol to \
+         SASL_PLAINTEXT or SASL_SSL, or use the port of a listener without SASL"
+    )]
+    ClosedAtOnce {
+        /// The role of the cluster.
+        side: Side,
+        /// The error of the last request.
+        #[source]
+        source: RequestError,
+    },
+    /// A broker of another cluster answers at an address of this one. Its response was not used.
+    #[error("{address} belongs to cluster {found}, but the {side} cluster is {expected}")]
+    AnotherCluster {
+        /// The role of the cluster.
+        side: Side,
+        /// The cluster id of the first response.
+        expected: Arc<str>,
+        /// The cluster id of this response; "none" if it has none.
+        found: Arc<str>,
+        /// The address of the broker that answered.
+        address: Arc<str>,
+    },
+}
+
+struct Inner {
+    options: ClusterOptions,
+    bootstrap: Vec<Address>,
+    pool: Pool,
+    cluster_id: Arc<OnceLock<Arc<str>>>,
+    leaders: watch::Sender<Arc<Leaders>>,
+    interest: Mutex<Vec<Arc<str>>>,
+    lower_epochs: Mutex<LowerEpochs>,
+    refresh_wanted: Notify,
+    tasks: TaskTracker,
+}
+
+/// A handle on a cluster. Cheap to clone. The background refresh ends with the last handle.
+#[derive(Clone)]
+pub struct Cluster {
+    inner: Arc<Inner>,
+    stop: CancellationToken,
+    _stop_with_last: Arc<DropGuard>,
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cluster")
+            .field("side", &self.inner.options.side)
+            .field("cluster_id", &self.cluster_id())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Cluster {
+    /// A cluster over TCP, with TLS if the options say so. Connects at the first request. Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// If a bootstrap server is not `host:port`.
+    pub fn new(options: ClusterOptions) -> Result<Self, BadAddress> {
+        let tcp = TcpConnector::new(options.connect_timeout, options.socket_buffer_bytes);
+        let connector = options.secured.connector(tcp);
+        Self::with_connector(options, connector)
+    }
+
+    /// A cluster over the streams of `connector`.
+    ///
+    /// # Errors
+    /// If a bootstrap server is not `host:port`.
+    pub fn with_connector(
+        options: ClusterOptions,
+        connector: Arc<dyn Connect>,
+    ) -> Result<Self, BadAddress> {
+        let bootstrap = options.bootstrap_servers.iter().map(|text| text.parse());
+        let bootstrap = bootstrap.collect::<Result<_, _>>()?;
+        let tasks = TaskTracker::new();
+        let cluster_id = Arc::new(OnceLock::new());
+        let pool_options = PoolOptions {
+            cluster_id: Arc::clone(&cluster_id),
+            connection: ConnectionOptions {
+                client_id: options.client_id.as_str().into(),
+                max_frame_bytes: options.max_frame_bytes,
+                ..ConnectionOptions::default()
+            },
+            secured: options.secured.clone(),
+            setup_timeout: options.request_timeout,
+            backoff: options.backoff,
+        };
+        let inner = Arc::new(Inner {
+            bootstrap,
+            pool: Pool::new(connector, pool_options, tasks.clone()),
+            cluster_id,
+            leaders: watch::Sender::new(Arc::default()),
+            interest: Mutex::default(),
+            lower_epochs: Mutex::default(),
+            refresh_wanted: Notify::new(),
+            tasks,
+            options,
+        });
+        let stop = CancellationToken::new();
+        inner
+            .tasks
+            .spawn(keep_fresh(Arc::clone(&inner), stop.clone()));
+        Ok(Self {
+            inner,
+            _stop_with_last: Arc::new(stop.clone().drop_guard()),
+            stop,
+        })
+    }
+
+    /// The same cluster with connections and topics of interest of its own.
+    ///
+    /// # Errors
+    /// As [`Cluster::new`].
+    pub fn anew(&self) -> Result<Self, BadAddress> {
+        Self::new(self.inner.options.clone())
+    }
+
+    pub fn options(&self) -> &ClusterOptions {
+        &self.inner.options
+    }
+
+    /// The role of the cluster.
+    pub fn side(&self) -> Side {
+        self.inner.options.side
+    }
+
+    /// The id that the cluster gave in its first response.
+    pub fn cluster_id(&self) -> Option<Arc<str>> {
+        self.inner.cluster_id.get().cloned()
+    }
+
+    /// Returns the connection to broker `id` for `lane`, and connects again if it broke. After a failure the next call waits for a
+    /// growing pause, so a retry loop needs no pause of its own.
+    ///
+    /// # Errors
+    /// If the broker is unknown (request a refresh) or cannot be reached.
+    pub async fn broker(&self, id: BrokerId, lane: Lane) -> Result<Connection, ConnectError> {
+        let node = self.inner.leaders.borrow().brokers.get(&id).cloned();
+        let Node { address, .. } = node.ok_or(ConnectError::UnknownBroker { id })?;
+        self.inner
+            .pool
+            .connection(Key::Broker(id, lane), &address)
+            .await
+    }
+
+    /// Returns a connection to any broker for `lane`: an open one if there is one. Otherwise tries the known brokers and the
+    /// bootstrap servers, a few at a time, and takes the first that can be reached.
+    ///
+    /// # Errors
+    /// If no broker can be reached.
+    #[truemirror_host::boxed]
+    pub async fn any(&self, lane: Lane) -> Result<Connection, ConnectError> {
+        self.inner.any(lane).await
+    }
+
+    /// Returns a connection to the controller. With ZooKeeper only the controller creates, grows or deletes topics. Without
+    /// ZooKeeper, Metadata names a broker that forwards such requests. If that broker cannot be reached, another one may forward
+    /// them too.
+    ///
+    /// # Errors
+    /// See [`ClusterError`].
+    pub async fn controller(&self) -> Result<Connection, ClusterError> {
+        let brokers_only = Topics::Named(Vec::new());
+        if let Some(controller) = self.refresh(brokers_only).await?.controller
+            && let Ok(connection) = self.broker(controller, Lane::Control).await
+        {
+            return Ok(connection);
+        }
+        let side = self.side();
+        let any = self.any(Lane::Control).await;
+        any.map_err(|source| ClusterError::Connect { side, source })
+    }
+
+    /// Asks a broker for metadata now, and passes the response on to [`Cluster::watch`].
+    ///
+    /// # Errors
+    /// See [`ClusterError`].
+    #[truemirror_host::boxed]
+    pub async fn refresh(&self, topics: Topics) -> Result<Arc<Metadata>, ClusterError> {
+        self.inner.refresh(topics).await
+    }
+
+    /// Requests a refresh of the topics of interest in the background. It begins at once, or a moment later if another refresh has
+    /// just ended. Failed refreshes are retried with growing pauses.
+    pub fn request_refresh(&self) {
+        self.inner.refresh_wanted.notify_one();
+    }
+
+    /// The brokers and leaders that are known, with a notification for every change.
+    pub fn watch(&self) -> watch::Receiver<Arc<Leaders>> {
+        self.inner.leaders.subscribe()
+    }
+
+    /// The brokers and leaders that are known now.
+    pub fn leaders(&self) -> Arc<Leaders> {
+        Arc::clone(&self.inner.leaders.borrow())
+    }
+
+    /// The partition's leader and its epoch, if the leader is known.
+    pub fn leader(&self, tp: &TopicPartition) -> Option<(BrokerId, LeaderEpoch)> {
+        self.inner.leaders.borrow().leader(tp)
+    }
+
+    /// Sets the topics of interest, which background refreshes ask for. Requests a refresh if one of them is new. Forgets all other
+    /// topics.
+    pub fn set_topics(&self, topics: impl IntoIterator<Item = Arc<str>>) {
+        let topics: BTreeSet<_> = topics.into_iter().collect();
+        let news = {
+            let known = &self.inner.leaders.borrow().topics;
+            topics.iter().any(|topic| !known.contains_key(topic))
+        };
+        self.inner.leaders.send_if_modified(|leaders| {
+            let stale = leaders.topics.keys().any(|name| !topics.contains(name));
+            if stale {
+                Arc::make_mut(leaders)
+                    .topics
+                    .retain(|name, _| topics.contains(name));
+            }
+            stale
+        });
+        *self.inner.interest() = topics.into_iter().collect();
+        if news {
+            self.request_refresh();
+        }
+    }
+
+    /// Takes metadata as if a broker had sent it.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn learn(&self, metadata: &Metadata) {
+        self.inner.absorb(metadata, true);
+    }
+
+    /// Ends the background refresh, closes all connections and waits until their tasks have ended.
+    pub async fn close(&self) {
+        self.stop.cancel();
+        self.inner.tasks.close();
+        self.inner.pool.close();
+        self.inner.tasks.wait().await;
+    }
+}
+
+impl Inner {
+    fn interest(&self) -> std::sync::MutexGuard<'_, Vec<Arc<str>>> {
+        self.interest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn any(&self, lane: Lane) -> Result<Connection, ConnectError> {
+        let mut known: Vec<(Key, Address)> = {
+            let brokers = &self.leaders.borrow().brokers;
+            let nodes = brokers.iter();
+            nodes
+                .map(|(id, node)| (Key::Broker(*id, lane), node.address.clone()))
+                .collect()
+        };
+        let servers = self.bootstrap.iter().enumerate();
+        let mut bootstrap: Vec<(Key, Address)> = servers
+            .map(|(position, address)| (Key::Bootstrap(position, lane), address.clone()))
+            .collect();
+        let standing = known.iter().chain(&bootstrap);
+        if let Some(open) = standing.filter_map(|(key, _)| self.pool.open(*key)).next() {
+            return Ok(open);
+        }
+        shuffle(&mut known);
+        shuffle(&mut bootstrap);
+        let tried = known.len() + bootstrap.len();
+        // Known brokers and bootstrap servers take turns. If the whole cluster has moved, all known addresses are dead, and only a
+        // bootstrap name leads to the new ones.
+        let mut bootstrap = bootstrap.into_iter();
+        let mut candidates = Vec::with_capacity(tried);
+        for broker in known {
+            candidates.push(broker);
+            candidates.extend(bootstrap.next());
+        }
+        candidates.extend(bootstrap);
+        let mut attempts = futures::stream::iter(candidates)
+            .map(|(key, address)| async move { self.pool.connection(key, &address).await })
+            .buffer_unordered(TRIED_AT_ONCE);
+        let mut last = None;
+        while let Some(attempt) = attempts.next().await {
+            match attempt {
+                Ok(connection) => return Ok(connection),
+                Err(error) => last = Some(Box::new(error)),
+            }
+        }
+        Err(ConnectError::Nobody { tried, last })
+    }
+
+    async fn refresh(&self, topics: Topics) -> Result<Arc<Metadata>, ClusterError> {
+        let side = self.options.side;
+        let everything = topics == Topics::All;
+        let named = |name: &Arc<str>| MetadataRequestTopic::default().with_name(Some(text(name)));
+        let request = MetadataRequest::default()
+            .with_topics(match topics {
+                Topics::All => None,
+                Topics::Named(names) => Some(names.iter().map(named).collect()),
+            })
+            .with_allow_auto_topic_creation(false);
+        let mut tries = 0;
+        loop {
+            tries += 1;
+            let connection = self
+                .any(Lane::Control)
+                .await
+                .map_err(|source| ClusterError::Connect { side, source })?;
+            let response = connection
+                .call(&request, self.options.request_timeout)
+                .await;
+            match response {
+                Ok(response) => {
+                    let metadata = Metadata::from_response(response);
+                    self.check_cluster_id(&metadata, &connection)?;
+                    self.absorb(&metadata, everything);
+                    return Ok(Arc::new(metadata));
+                }
+                // A second Metadata request does no harm, and the next broker may answer.
+                Err(error) if error.connection_lost() && tries < REFRESH_TRIES => {
+                    debug!(%side, peer = connection.peer(), %error, "metadata asked again");
+                }
+                Err(source) if self.wants_login(&source) => {
+                    return Err(ClusterError::ClosedAtOnce { side, source });
+                }
+                Err(source) => return Err(ClusterError::Request { side, source }),
+            }
+        }
+    }
+
+    /// True if the broker probably asks for a login: it closed the connection, we have no login, and the cluster has never
+    /// answered.
+    fn wants_login(&self, error: &RequestError) -> bool {
+        let closed = matches!(error.lost_reason(), Some(LostReason::ClosedByPeer));
+        closed && self.options.secured.has_no_login() && self.cluster_id.get().is_none()
+    }
+
+    fn check_cluster_id(
+        &self,
+        metadata: &Metadata,
+        connection: &Connection,
+    ) -> Result<(), ClusterError> {
+        let found = metadata.cluster_id.as_ref();
+        let expected = found.map(|found| {
+            self.cluster_id.get_or_init(|| {
+                info!(side = %self.options.side, cluster_id = %found, peer = connection.peer(), "first contact");
+                Arc::clone(found)
+            })
+        });
+        let expected = expected.or_else(|| self.cluster_id.get());
+        let Some(expected) = expected.filter(|expected| Some(*expected) != found) else {
+            return Ok(());
+        };
+        // The connection leads to another cluster, so nothing more is sent on it.
+        connection.close();
+        Err(ClusterError::AnotherCluster {
+            side: self.options.side,
+            expected: Arc::clone(expected),
+            found: found.map_or_else(|| "none".into(), Arc::clone),
+            address: connection.peer().into(),
+        })
+    }
+
+    fn absorb(&self, metadata: &Metadata, everything: bool) {
+        self.leaders.send_if_modified(|leaders| {
+            let mut lower = self.lower_epochs.lock().unwrap_or_else(PoisonError::into_inner);
+            for topic in lower.expired(leaders, metadata, Instant::now()) {
+                info!(
+                    side = %self.options.side, %topic,
+                    "leader epochs have gone back, as after a restore of disks; truemirror follows them"
+                );
+                Arc::make_mut(leaders).topics.remove(&topic);
+            }
+            let changed = leaders.lacks(metadata, everything);
+            if changed {
+                Arc::make_mut(leaders).absorb(metadata, everything);
+            }
+            changed
+        });
+        self.pool.close_moved(|id| {
+            let node = metadata.brokers.get(&id)?;
+            Some(node.address.clone())
+        });
+    }
+}
+
+/// Refreshes metadata when a caller requests it, and when it is old.
+async fn keep_fresh(inner: Arc<Inner>, stop: CancellationToken) {
+    let work = async {
+        loop {
+            tokio::select! {
+                () = inner.refresh_wanted.notified() => {}
+                () = sleep(inner.options.metadata_max_age) => {}
+            }
+            let mut failures = 0_u32;
+            loop {
+                let topics = inner.interest().clone();
+                let Err(error) = inner.refresh(Topics::Named(topics)).await else {
+                    break;
+                };
+                failures = failures.saturating_add(1);
+                debug!(side = %inner.options.side, failures, error = %error, "metadata not refreshed");
+                sleep(inner.options.backoff.pause(failures, random())).await;
+            }
+            sleep(REFRESH_SPACING).await;
+        }
+    };
+    tokio::select! {
+        () = stop.cancelled() => {}
+        () = work => {}
+    }
+}

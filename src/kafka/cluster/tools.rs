@@ -1,0 +1,275 @@
+//! Commands of Kafka's own tools that an operator can paste into a shell. Must not run them, nor decide which rights are needed.
+
+use crate::cluster::{Cluster, ClusterOptions, Side};
+use crate::network::dial::Secured;
+
+/// Stands for a principal that only the broker knows. A shell refuses the command until the variable is set.
+const UNKNOWN_PRINCIPAL: &str = "\"User:${KAFKA_USER:?}\"";
+
+/// The last arguments of a grant whose names are prefixes.
+pub const PREFIXED: [&str; 2] = ["--resource-pattern-type", "prefixed"];
+
+/// Builds commands of Kafka's tools for one cluster.
+#[derive(Clone, Debug)]
+pub struct Tools {
+    side: Side,
+    server: String,
+    /// The client settings of the cluster's administrator, if connections need TLS or a login.
+    admin_file: Option<String>,
+    /// Gives the principal of grants.
+    login: Secured,
+    /// Replaces the principal of `login`.
+    principal: Option<String>,
+}
+
+impl Cluster {
+    /// The commands for this cluster and our principal.
+    pub fn tools(&self) -> Tools {
+        Tools::new(self.options())
+    }
+}
+
+impl Tools {
+    pub fn new(options: &ClusterOptions) -> Self {
+        let server = options.bootstrap_servers.first();
+        let server = server.cloned().unwrap_or_default();
+        // Not named after the side: on the way back, the password of one cluster would go to the other.
+        let name = server.replace(['[', ']'], "").replace(':', "-");
+        let is_secured = !options.secured.is_plaintext();
+        Self {
+            side: options.side,
+            server,
+            admin_file: is_secured.then(|| format!("admin-{name}.properties")),
+            login: options.secured.clone(),
+            principal: None,
+        }
+    }
+
+    /// For a cluster at `b:9092` without TLS and login.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn example(side: Side) -> Self {
+        Self::new(&ClusterOptions::new(side, vec!["b:9092".to_owned()]))
+    }
+
+    /// The same with the principal of another login.
+    pub fn with_login(self, login: Secured) -> Self {
+        Self { login, ..self }
+    }
+
+    /// The same with a principal and an administrator's file that the operator has named.
+    pub fn with_names(self, principal: Option<String>, admin_file: Option<String>) -> Self {
+        Self {
+            principal,
+            admin_file: admin_file.or(self.admin_file),
+            ..self
+        }
+    }
+
+    pub const fn side(&self) -> Side {
+        self.side
+    }
+
+    pub fn server(&self) -> &str {
+        &self.server
+    }
+
+    pub fn admin_file(&self) -> Option<&str> {
+        self.admin_file.as_deref()
+    }
+
+    /// Our principal, unless brokers map names; `None` if only they know it.
+    pub fn own_principal(&self) -> Option<String> {
+        self.principal.clone().or_else(|| self.login.principal())
+    }
+
+    /// True if an IAM policy grants our rights.
+    pub const fn has_iam(&self) -> bool {
+        self.login.has_iam()
+    }
+
+    /// The start of a command: the tool and its connection to the cluster.
+    pub fn command(&self, tool: &str) -> String {
+        let start = format!("{tool} --bootstrap-server {}", quoted(&self.server));
+        match &self.admin_file {
+            Some(file) => format!("{start} --command-config {}", quoted(file)),
+            None => start,
+        }
+    }
+
+    /// The command that grants operations; `resources` are its arguments, `--cluster`, or `--topic` or `--group` and a name. With IAM no
+    /// command does that, so the result is an instruction in words.
+    pub fn grant(&self, operations: &[&str], resources: &[&str]) -> String {
+        if self.has_iam() {
+            let (operations, resources) = (operations.join(", "), in_words(resources));
+            return format!("allow {operations} on {resources} in the IAM policy");
+        }
+        let principal = self.own_principal();
+        let principal = principal.map_or_else(|| UNKNOWN_PRINCIPAL.to_owned(), |it| quoted(&it));
+        let command = self.command("kafka-acls.sh");
+        let mut words = vec![format!("{command} --add --allow-principal {principal}")];
+        words.extend(operations.iter().map(|name| format!("--operation {name}")));
+        words.extend(resources.iter().map(|word| quoted(word)));
+        words.join(" ")
+    }
+
+    /// The command that grants operations on several resources. `kind` is `--topic` or `--group`.
+    pub fn grant_each(&self, operations: &[&str], kind: &str, names: &[impl AsRef<str>]) -> String {
+        let resources = names.iter().flat_map(|name| [kind, name.as_ref()]);
+        self.grant(operations, &resources.collect::<Vec<_>>())
+    }
+
+    /// The end of a message about a missing right.
+    pub fn remedy(&self, operations: &[&str], resources: &[&str]) -> String {
+        let command = self.grant(operations, resources);
+        format!("grant it at the {}: {command}", self.side)
+    }
+
+    /// The command about the configs of a topic. `action` is `--describe` or `--alter`.
+    pub fn topic_configs(&self, action: &str, topic: &str) -> String {
+        let (command, topic) = (self.command("kafka-configs.sh"), quoted(topic));
+        format!("{command} {action} --entity-type topics --entity-name {topic}")
+    }
+
+    /// The command that shows the partitions of a topic.
+    pub fn describe_topic(&self, topic: &str) -> String {
+        let command = self.command("kafka-topics.sh");
+        format!("{command} --describe --topic {}", quoted(topic))
+    }
+
+    /// The command that removes the ACL of `read_only = "acl"` from a topic.
+    pub fn allow_writes(&self, topic: &str) -> String {
+        self.allow_writes_to_each(&[topic])
+    }
+
+    /// The command that removes the ACL that denies Write to all users from each topic.
+    pub fn allow_writes_to_each(&self, topics: &[impl AsRef<str>]) -> String {
+        let topics: Vec<String> = topics.iter().map(|name| quoted(name.as_ref())).collect();
+        format!(
+            "{} --remove --force --deny-principal 'User:*' --operation Write --topic {}",
+            self.command("kafka-acls.sh"),
+            topics.join(" --topic ")
+        )
+    }
+}
+
+/// Names the resources of these arguments of `kafka-acls.sh`. A prefix ends with `*`, as in a policy.
+fn in_words(resources: &[&str]) -> String {
+    let (pairs, ending) = match resources.strip_suffix(&PREFIXED) {
+        Some(pairs) => (pairs, "*"),
+        None => (resources, ""),
+    };
+    let named = pairs.chunks(2).map(|pair| match pair {
+        [kind, name] => {
+            let name = in_prose(&format!("{name}{ending}"));
+            format!("{} {name}", kind.trim_start_matches('-'))
+        }
+        _ => "the cluster".to_owned(),
+    });
+    named.collect::<Vec<_>>().join(", ")
+}
+
+/// A name for the prose of a message. Any client chooses the name of its group, so a name that could pass for a command gets double quotes:
+/// the status page offers no command from between them.
+pub fn in_prose(name: &str) -> String {
+    if name.chars().all(|c| c.is_ascii_graphic() && c != '"') {
+        return name.to_owned();
+    }
+    format!("{name:?}")
+}
+
+/// Quotes a word for the shell.
+pub fn quoted(word: &str) -> String {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "-_.:@/".contains(c);
+    // A dot or a colon at the end of a message would look like punctuation.
+    if !word.is_empty() && word.chars().all(plain) && !word.ends_with(['.', ':']) {
+        return word.to_owned();
+    }
+    // A terminal acts on a pasted control character, also between quotes: it could drop the opening quote.
+    if word.contains(char::is_control) {
+        let escaped = word.bytes().map(|byte| match char::from(byte) {
+            c if plain(c) => c.to_string(),
+            _ => format!("\\{byte:03o}"),
+        });
+        return format!("$'{}'", escaped.collect::<String>());
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use truemirror_config::Security;
+
+    use super::*;
+
+    fn tools(server: &str, keys: &str) -> Tools {
+        let security = Security::parse("f", keys).unwrap();
+        Tools::new(&ClusterOptions {
+            secured: Secured::for_command(&security, "source", Duration::from_secs(1)),
+            ..ClusterOptions::new(Side::Source, vec![server.to_owned()])
+        })
+    }
+
+    #[test]
+    fn commands_name_our_principal() {
+        assert_eq!(
+            tools("b:9092", "").grant(&["Read", "Write"], &["--topic", "t"]),
+            "kafka-acls.sh --bootstrap-server b:9092 --add --allow-principal User:ANONYMOUS --operation Read --operation \
+             Write --topic t"
+        );
+        let login =
+            "protocol = \"SASL_PLAINTEXT\"\nusername = \"o'hara at work\"\npassword_env = \"P\"";
+        assert_eq!(
+            tools("b:9092", login).grant(&["Alter"], &["--cluster"]),
+            r"kafka-acls.sh --bootstrap-server b:9092 --command-config admin-b-9092.properties --add --allow-principal 'User:o'\''hara at work' --operation Alter --cluster"
+        );
+        let token = "protocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_token_file = \"t\"";
+        assert_eq!(
+            tools("[::1]:9092", token).grant(&["Read"], &["--group", "*"]),
+            "kafka-acls.sh --bootstrap-server '[::1]:9092' --command-config admin---1-9092.properties --add --allow-principal \
+             \"User:${KAFKA_USER:?}\" --operation Read --group '*'"
+        );
+    }
+
+    #[test]
+    fn a_name_in_prose_cannot_pass_for_a_command() {
+        for (name, wanted) in [
+            ("billing.v1", "billing.v1"),
+            ("truemirror stop --all", "\"truemirror stop --all\""),
+            ("a\"b\n", r#""a\"b\n""#),
+        ] {
+            assert_eq!(in_prose(name), wanted);
+        }
+    }
+
+    #[test]
+    fn a_name_stays_one_word() {
+        for (word, wanted) in [
+            ("orders.v1", "orders.v1"),
+            ("orders.diverged.", "'orders.diverged.'"),
+            ("", "''"),
+            ("a b;$(c)", "'a b;$(c)'"),
+            ("a\u{15}b'\n", r"$'a\025b\047\012'"),
+        ] {
+            assert_eq!(quoted(word), wanted);
+        }
+    }
+
+    #[test]
+    fn a_policy_grants_the_rights_of_an_iam_login() {
+        let iam =
+            "protocol = \"SASL_SSL\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_provider = \"aws\"";
+        let tools = tools("b:9098", iam);
+        for (resources, wanted) in [
+            (vec!["--cluster"], "the cluster"),
+            (vec!["--group", "g", "--group", "h"], "group g, group h"),
+            ([["--topic", "p-"], PREFIXED].concat(), "topic p-*"),
+        ] {
+            assert_eq!(
+                tools.grant(&["Describe", "Alter"], &resources),
+                format!("allow Describe, Alter on {wanted} in the IAM policy")
+            );
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! The offsets that a group has committed. Must not send requests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_domain::types::TopicPartition;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::records::read_error::may_pass;
+
+/// The offset that a group has committed for one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Committed {
+    /// The next offset that the group reads.
+    pub offset: i64,
+    /// The text that the consumer committed with the offset.
+    pub metadata: Arc<str>,
+}
+
+/// The offsets that a group has committed, or the error of the broker that does not give them.
+pub type GroupOffsets = Result<BTreeMap<TopicPartition, Committed>, ErrorCode>;
+
+/// True for a retriable error: a coordinator moves, or still loads its state.
+pub fn passes(code: ErrorCode) -> bool {
+    code.is_of_coordinator() || may_pass(code)
+}

@@ -1,0 +1,165 @@
+//! Reads and changes the configs of groups (Kafka 4.0 and later). Must not decide which configs are copied.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use kafka_protocol::messages::{DescribeGroupsRequest, ListConfigResourcesRequest};
+use truemirror_domain::topics::desired::{Values, Wanted};
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::admin::{AdminError, ConfigSource, Refusal, alter_configs, describe, left_out};
+use crate::cluster::{Cluster, Lane};
+use crate::consumer_groups::offsets::{GroupCallError, list_groups};
+use crate::network::connection::{Connection, RequestError};
+
+/// `ConfigResource.Type.GROUP`.
+const GROUP: i8 = 32;
+
+/// `DYNAMIC_GROUP_CONFIG`.
+const SET_FOR_GROUP: ConfigSource = ConfigSource(8);
+
+/// No request is new with the configs of groups. This version of DescribeGroups came with the same release.
+const DESCRIBE_GROUPS_OF_KAFKA_4: i16 = 6;
+
+/// The most groups in one request. The response has every key of every group.
+const GROUPS_AT_ONCE: usize = 100;
+
+/// The values that are set for each group itself, or the broker's refusal.
+pub type GroupConfigs = BTreeMap<Arc<str>, Result<Values, Refusal>>;
+
+/// Reads the configs of the `wanted` groups that have any, and of the groups in `more`. `None` if the cluster is too old.
+///
+/// # Errors
+/// [`GroupCallError`].
+pub async fn find_group_configs(
+    cluster: &Cluster,
+    wanted: impl Fn(&str) -> bool + Send,
+    more: impl Iterator<Item = Arc<str>> + Send,
+    timeout: Duration,
+) -> Result<Option<GroupConfigs>, GroupCallError> {
+    let connection = cluster.any(Lane::Groups).await?;
+    if !knows_group_configs(&connection) {
+        return Ok(None);
+    }
+    let mut groups = match configured(&connection, timeout).await? {
+        Some(groups) => groups,
+        None => configurable(cluster, timeout).await?,
+    };
+    groups.extend(more);
+    let groups: Vec<_> = groups.into_iter().filter(|group| wanted(group)).collect();
+    Ok(Some(read(&connection, &groups, timeout).await?))
+}
+
+/// Reads the configs of these groups. `None` if the cluster is too old.
+///
+/// # Errors
+/// [`GroupCallError`].
+pub async fn read_group_configs(
+    cluster: &Cluster,
+    groups: &[Arc<str>],
+    timeout: Duration,
+) -> Result<Option<GroupConfigs>, GroupCallError> {
+    let connection = cluster.any(Lane::Groups).await?;
+    if !knows_group_configs(&connection) {
+        return Ok(None);
+    }
+    Ok(Some(read(&connection, groups, timeout).await?))
+}
+
+/// True from Kafka 4.0 on.
+pub fn knows_group_configs(connection: &Connection) -> bool {
+    connection.offers::<DescribeGroupsRequest>(DESCRIBE_GROUPS_OF_KAFKA_4)
+}
+
+/// The groups with configs. `None` before Kafka 4.1, and without DescribeConfigs on the cluster.
+async fn configured(
+    connection: &Connection,
+    timeout: Duration,
+) -> Result<Option<BTreeSet<Arc<str>>>, RequestError> {
+    if connection
+        .version_of::<ListConfigResourcesRequest>()
+        .is_err()
+    {
+        return Ok(None);
+    }
+    let request = ListConfigResourcesRequest::default().with_resource_types(vec![GROUP]);
+    let response = connection.call(&request, timeout).await?;
+    let resources = response.config_resources.iter();
+    let groups = resources.map(|resource| resource.resource_name.as_str().into());
+    Ok(ErrorCode(response.error_code)
+        .is_none()
+        .then(|| groups.collect()))
+}
+
+/// The existing groups on which configs have an effect: all but classic groups.
+async fn configurable(
+    cluster: &Cluster,
+    timeout: Duration,
+) -> Result<BTreeSet<Arc<str>>, GroupCallError> {
+    let leaders = cluster.leaders();
+    let requested = leaders.brokers.keys().map(async |broker| {
+        list_groups(&cluster.broker(*broker, Lane::Groups).await?, timeout).await
+    });
+    let listed = try_join_all(requested).await?.into_iter().flatten();
+    Ok(listed
+        .filter(|group| {
+            !group.group_type.is_empty() && !group.group_type.eq_ignore_ascii_case("classic")
+        })
+        .map(|group| group.group_id.as_str().into())
+        .collect())
+}
+
+async fn read(
+    connection: &Connection,
+    groups: &[Arc<str>],
+    timeout: Duration,
+) -> Result<GroupConfigs, RequestError> {
+    let mut all = GroupConfigs::new();
+    for groups in groups.chunks(GROUPS_AT_ONCE) {
+        for (group, configs) in describe(connection, GROUP, groups, None, timeout).await? {
+            let own = configs.map(|configs| {
+                let own = (configs.into_iter()).filter(|(_, entry)| entry.source == SET_FOR_GROUP);
+                own.filter_map(|(key, entry)| Some((key, entry.value?)))
+                    .collect()
+            });
+            all.insert(group, own);
+        }
+    }
+    Ok(all)
+}
+
+/// Sets configs of a group, `None` for the broker's default. The broker makes all changes or none.
+///
+/// # Errors
+/// See [`AdminError`].
+pub async fn alter_group_configs(
+    connection: &Connection,
+    group: &Arc<str>,
+    changes: &[Wanted],
+    timeout: Duration,
+) -> Result<Result<(), Refusal>, AdminError> {
+    let mut results = alter_configs(connection, GROUP, [(group, changes)], false, timeout).await?;
+    let response = results.remove(group);
+    response.ok_or_else(|| left_out("IncrementalAlterConfigs", group))
+}
+
+/// The groups among these whose configs the principal may not change. Changes nothing.
+///
+/// # Errors
+/// [`GroupCallError`].
+pub async fn denied_to_alter(
+    cluster: &Cluster,
+    groups: &[Arc<str>],
+    timeout: Duration,
+) -> Result<Vec<Arc<str>>, GroupCallError> {
+    let connection = cluster.any(Lane::Control).await?;
+    let unchanged: Vec<(_, &[Wanted])> = groups.iter().map(|group| (group, &[][..])).collect();
+    let results = alter_configs(&connection, GROUP, unchanged, true, timeout).await?;
+    let denied = results.into_iter().filter(|(_, response)| {
+        (response.as_ref())
+            .is_err_and(|refusal| refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED)
+    });
+    Ok(denied.map(|(group, _)| group).collect())
+}

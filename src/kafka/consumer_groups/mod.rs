@@ -1,0 +1,7 @@
+//! Requests about the applications' groups: members, committed offsets and configs. Must not decide which groups are copied.
+
+pub mod committed;
+pub mod configs;
+pub mod offsets;
+pub mod readers;
+pub mod share_offsets;

@@ -1,0 +1,428 @@
+//! Reads which groups a broker coordinates and which offsets they have committed, and commits offsets for a group without members.
+//! Must not decide which offsets are committed.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use kafka_protocol::messages::list_groups_response::ListedGroup;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use kafka_protocol::messages::{ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest};
+use kafka_protocol::protocol::StrBytes;
+use truemirror_domain::groups::{GroupKind, group_kind};
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition, by_topic};
+use truemirror_wire::api::admin::text;
+use truemirror_wire::api::groups::{FindCoordinatorRequest, FindCoordinatorResponse};
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::cluster::{Cluster, Lane};
+pub use crate::consumer_groups::committed::passes;
+pub use crate::consumer_groups::committed::{Committed, GroupOffsets};
+use crate::consumer_groups::share_offsets::{
+    alter_share_offsets, fetch_share_offsets, knows_share_groups,
+};
+use crate::network::connect::ConnectError;
+use crate::network::connection::{Connection, RequestError};
+use crate::offsets::{OffsetKind, list_offsets};
+
+/// `FindCoordinatorRequest.CoordinatorType.GROUP`.
+const GROUP: i8 = 0;
+
+/// The first version of FindCoordinator, and of OffsetFetch, that asks for several groups at once.
+const MANY_COORDINATORS: i16 = 4;
+const MANY_GROUPS: i16 = 8;
+
+/// The most groups in one request. The response must fit into a frame.
+const GROUPS_AT_ONCE: usize = 50;
+
+/// Why a request about groups has no usable response.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum GroupCallError {
+    /// The broker cannot be reached.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// The broker did not answer.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// The broker refused the whole request.
+    #[error("{api} was refused: {code}")]
+    Refused {
+        /// The name of the request.
+        api: &'static str,
+        /// The error code.
+        code: ErrorCode,
+    },
+}
+
+/// Lists the groups that a broker coordinates.
+///
+/// # Errors
+/// [`GroupCallError`].
+pub async fn list_groups(
+    connection: &Connection,
+    timeout: Duration,
+) -> Result<Vec<ListedGroup>, GroupCallError> {
+    let response = connection
+        .call(&ListGroupsRequest::default(), timeout)
+        .await?;
+    let refused = |code| GroupCallError::Refused {
+        api: "ListGroups",
+        code,
+    };
+    ErrorCode(response.error_code).ok().map_err(refused)?;
+    Ok(response.groups)
+}
+
+/// True if a listed group has members. Brokers before 2.6 do not say it.
+pub fn has_members(group: &ListedGroup) -> bool {
+    !matches!(group.group_state.as_str(), "" | "Empty" | "Dead")
+}
+
+/// True if the error of a commit says that the group has members.
+pub fn refuses_for_members(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::UNKNOWN_MEMBER_ID
+            | ErrorCode::NON_EMPTY_GROUP
+            | ErrorCode::ILLEGAL_GENERATION
+            | ErrorCode::REBALANCE_IN_PROGRESS
+    )
+}
+
+/// The groups that a broker coordinates.
+#[derive(Debug, Default)]
+pub struct BrokerGroups {
+    /// The wanted groups, with their committed offsets.
+    pub offsets: Vec<(Arc<str>, GroupOffsets)>,
+    /// The wanted groups that are share groups.
+    pub shares: Vec<Arc<str>>,
+    /// The number of groups of a kind that truemirror does not copy.
+    pub others: usize,
+    /// The number of wanted groups with an open transactional commit. Their offsets are those of their finished commits.
+    pub unstable: u64,
+    /// The names of these groups.
+    pub open: Vec<Arc<str>>,
+}
+
+/// Asks a broker for its groups, and for the committed offsets of those that are `wanted`.
+///
+/// # Errors
+/// [`GroupCallError`].
+pub async fn read_groups(
+    connection: &Connection,
+    wanted: impl Fn(&str) -> bool,
+    timeout: Duration,
+) -> Result<BrokerGroups, GroupCallError> {
+    let knows_shares = knows_share_groups(connection);
+    let (mut consumers, mut response) = (Vec::new(), BrokerGroups::default());
+    for listed in list_groups(connection, timeout).await? {
+        let is_wanted = wanted(&listed.group_id);
+        let group = listed.group_id.as_str().into();
+        match group_kind(&listed.protocol_type, &listed.group_type) {
+            GroupKind::Consumer if is_wanted => consumers.push(group),
+            GroupKind::Share if is_wanted && knows_shares => response.shares.push(group),
+            GroupKind::Consumer | GroupKind::Share if !is_wanted => {}
+            GroupKind::Consumer | GroupKind::Share | GroupKind::Other => response.others += 1,
+        }
+    }
+    // Only a request for stable offsets shows open commits. It hides the finished commits of their partitions.
+    let mut unstable = Vec::new();
+    for names in consumers.chunks(GROUPS_AT_ONCE) {
+        for (group, offsets) in fetch(connection, names, true, timeout).await? {
+            match offsets {
+                Err(ErrorCode::UNSTABLE_OFFSET_COMMIT) => unstable.push(group),
+                offsets => response.offsets.push((group, offsets)),
+            }
+        }
+    }
+    response.unstable = u64::try_from(unstable.len()).unwrap_or(u64::MAX);
+    let rest = read_offsets(connection, &unstable, &response.shares, timeout).await?;
+    response.offsets.extend(rest);
+    response.open = unstable;
+    Ok(response)
+}
+
+/// Reads the committed offsets of consumer groups and share groups, in as many requests as necessary.
+///
+/// # Errors
+/// [`RequestError`] if the broker does not answer.
+#[truemirror_host::boxed]
+pub async fn read_offsets(
+    connection: &Connection,
+    consumers: &[Arc<str>],
+    shares: &[Arc<str>],
+    timeout: Duration,
+) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
+    let mut all = Vec::with_capacity(consumers.len().saturating_add(shares.len()));
+    for names in consumers.chunks(GROUPS_AT_ONCE) {
+        all.extend(fetch_offsets(connection, names, timeout).await?);
+    }
+    for names in shares.chunks(GROUPS_AT_ONCE) {
+        all.extend(fetch_share_offsets(connection, names, timeout).await?);
+    }
+    Ok(all)
+}
+
+/// Asks a broker for the committed offsets of groups that it coordinates. Leaves out share groups if the broker does not know them.
+///
+/// # Errors
+/// If the broker cannot be reached or does not answer.
+pub async fn read_offsets_at(
+    cluster: &Cluster,
+    coordinator: BrokerId,
+    groups: &[Arc<str>],
+    is_share: impl Fn(&Arc<str>) -> bool,
+    timeout: Duration,
+) -> Result<Vec<(Arc<str>, GroupOffsets)>, GroupCallError> {
+    let connection = cluster.broker(coordinator, Lane::Groups).await?;
+    let (mut shares, consumers): (Vec<_>, Vec<_>) = groups.iter().cloned().partition(is_share);
+    if !knows_share_groups(&connection) {
+        shares.clear();
+    }
+    Ok(read_offsets(&connection, &consumers, &shares, timeout).await?)
+}
+
+/// The start and the high watermark of each log.
+pub type Logs = BTreeMap<TopicPartition, RangeInclusive<i64>>;
+
+/// Asks the leaders of these partitions for the start and the high watermark of each log. Returns the leaders that did not answer
+/// too. Leaves out a partition without a leader, or whose leader has just changed.
+pub async fn logs(
+    cluster: &Cluster,
+    names: impl IntoIterator<Item = TopicPartition>,
+    timeout: Duration,
+) -> (Logs, Vec<(BrokerId, GroupCallError)>) {
+    let mut by_leader: BTreeMap<BrokerId, Vec<(TopicPartition, LeaderEpoch)>> = BTreeMap::new();
+    for name in names {
+        if let Some((leader, epoch)) = cluster.leader(&name) {
+            by_leader.entry(leader).or_default().push((name, epoch));
+        }
+    }
+    let requested = by_leader.iter().map(async |(leader, parts)| {
+        let connection = cluster.broker(*leader, Lane::Groups).await?;
+        let (starts, ends) = tokio::join!(
+            list_offsets(&connection, OffsetKind::LogStart, parts, timeout),
+            list_offsets(&connection, OffsetKind::HighWatermark, parts, timeout),
+        );
+        Ok::<_, GroupCallError>((starts?, ends?))
+    });
+    let (mut logs, mut silent) = (Logs::new(), Vec::new());
+    for (leader, response) in by_leader.keys().zip(join_all(requested).await) {
+        match response {
+            Ok((starts, ends)) => {
+                for ((name, start), (_, end)) in starts.into_iter().zip(ends) {
+                    if let (Ok(start), Ok(end)) = (start, end) {
+                        logs.insert(name, start.offset..=end.offset);
+                    }
+                }
+            }
+            Err(error) => silent.push((*leader, error)),
+        }
+    }
+    (logs, silent)
+}
+
+/// Asks the coordinator of these groups for their committed offsets. A partition with an open transactional commit has the offset
+/// of its last finished commit.
+///
+/// # Errors
+/// [`RequestError`] if the broker does not answer.
+pub async fn fetch_offsets(
+    connection: &Connection,
+    groups: &[Arc<str>],
+    timeout: Duration,
+) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
+    fetch(connection, groups, false, timeout).await
+}
+
+/// With `require_stable`, the result of a group with an open transactional commit is UNSTABLE_OFFSET_COMMIT.
+async fn fetch(
+    connection: &Connection,
+    groups: &[Arc<str>],
+    require_stable: bool,
+    timeout: Duration,
+) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
+    let version = connection.version_of::<OffsetFetchRequest>()?;
+    if version < MANY_GROUPS {
+        let calls = groups.iter().map(async |group| {
+            let request = OffsetFetchRequest::default()
+                .with_group_id(text(group))
+                .with_topics(None)
+                .with_require_stable(require_stable);
+            let response = connection.call(&request, timeout).await?;
+            let all = response.topics.iter().flat_map(|topic| {
+                let partitions = topic.partitions.iter();
+                partitions.map(|one| {
+                    let metadata = one.metadata.as_ref();
+                    let (index, offset) = (one.partition_index, one.committed_offset);
+                    (&*topic.name, index, offset, metadata, one.error_code)
+                })
+            });
+            Ok((Arc::clone(group), offsets(response.error_code, all)))
+        });
+        return join_all(calls).await.into_iter().collect();
+    }
+    let requested = groups.iter().map(|group| {
+        let requested = OffsetFetchRequestGroup::default().with_group_id(text(group));
+        requested.with_topics(None)
+    });
+    let request = OffsetFetchRequest::default()
+        .with_groups(requested.collect())
+        .with_require_stable(require_stable);
+    let response = connection.call(&request, timeout).await?;
+    let groups = response.groups.iter().map(|group| {
+        let all = group.topics.iter().flat_map(|topic| {
+            let partitions = topic.partitions.iter();
+            partitions.map(|one| {
+                let metadata = one.metadata.as_ref();
+                let (index, offset) = (one.partition_index, one.committed_offset);
+                (&*topic.name, index, offset, metadata, one.error_code)
+            })
+        });
+        (
+            group.group_id.as_str().into(),
+            offsets(group.error_code, all),
+        )
+    });
+    Ok(groups.collect())
+}
+
+/// Topic, partition, offset, metadata and error code.
+type FetchedOffset<'a> = (&'a StrBytes, i32, i64, Option<&'a StrBytes>, i16);
+
+fn offsets<'a>(code: i16, partitions: impl Iterator<Item = FetchedOffset<'a>>) -> GroupOffsets {
+    ErrorCode(code).ok()?;
+    let mut found = BTreeMap::new();
+    for (topic, partition, offset, metadata, code) in partitions {
+        if ErrorCode(code) == ErrorCode::UNSTABLE_OFFSET_COMMIT {
+            return Err(ErrorCode(code));
+        }
+        // A refused partition is treated like one without an offset: nothing is copied for it.
+        if ErrorCode(code).is_none() && offset >= 0 {
+            let topic = topic.as_str().into();
+            let metadata = metadata.map_or("", StrBytes::as_str).into();
+            let committed = Committed { offset, metadata };
+            found.insert(TopicPartition { topic, partition }, committed);
+        }
+    }
+    Ok(found)
+}
+
+/// Finds the coordinator of each group, or the error code of a group whose coordinator is unknown now.
+///
+/// # Errors
+/// [`GroupCallError`] if no broker answers.
+pub async fn coordinators(
+    cluster: &Cluster,
+    groups: &[Arc<str>],
+    timeout: Duration,
+) -> Result<BTreeMap<Arc<str>, Result<BrokerId, ErrorCode>>, GroupCallError> {
+    let connection = cluster.any(Lane::Control).await?;
+    let version = connection.version_of::<FindCoordinatorRequest>();
+    let at_once = match version.map_err(RequestError::from)? {
+        ..MANY_COORDINATORS => 1,
+        _ => GROUPS_AT_ONCE,
+    };
+    let calls = groups.chunks(at_once).map(async |groups| {
+        let request = FindCoordinatorRequest {
+            key: groups.first().cloned().unwrap_or_default(),
+            key_type: GROUP,
+            coordinator_keys: groups.to_vec(),
+        };
+        let response = connection.call(&request, timeout).await?;
+        Ok::<_, RequestError>(found(groups, response))
+    });
+    let mut all = BTreeMap::new();
+    for found in join_all(calls).await {
+        all.extend(found?);
+    }
+    let known = cluster.leaders();
+    let is_unknown = |broker: &BrokerId| !known.brokers.contains_key(broker);
+    if all.values().flatten().any(is_unknown) {
+        cluster.request_refresh();
+    }
+    Ok(all)
+}
+
+fn found(
+    groups: &[Arc<str>],
+    response: FindCoordinatorResponse,
+) -> Vec<(Arc<str>, Result<BrokerId, ErrorCode>)> {
+    let one = |code: ErrorCode, broker: BrokerId| {
+        let unknown = Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        code.ok()
+            .and(if broker.0 < 0 { unknown } else { Ok(broker) })
+    };
+    if response.coordinators.is_empty() {
+        let groups = groups.iter().take(1).cloned();
+        return groups
+            .map(|group| (group, one(response.error_code, response.node_id)))
+            .collect();
+    }
+    let found = response.coordinators.into_iter();
+    found
+        .map(|each| (each.key, one(each.error_code, each.node_id)))
+        .collect()
+}
+
+/// Commits offsets of a consumer group, or sets start offsets of a share group, at this coordinator. Sends no request without offsets.
+#[truemirror_host::boxed]
+pub async fn commit_at(
+    (cluster, coordinator): (&Cluster, BrokerId),
+    group: &Arc<str>,
+    is_share: bool,
+    offsets: &BTreeMap<TopicPartition, Committed>,
+    timeout: Duration,
+) -> Result<Vec<(TopicPartition, ErrorCode)>, GroupCallError> {
+    if offsets.is_empty() {
+        return Ok(Vec::new());
+    }
+    let connection = cluster.broker(coordinator, Lane::Groups).await?;
+    if is_share {
+        return Ok(alter_share_offsets(&connection, group, offsets, timeout).await?);
+    }
+    Ok(commit_offsets(&connection, group, offsets, timeout).await?)
+}
+
+/// Commits offsets for a group without members, at its coordinator. Returns an error code for each partition. A group with members
+/// refuses all offsets with UNKNOWN_MEMBER_ID (`GroupMetadataManager`, `ConsumerGroup.validateOffsetCommit`). The request has no
+/// leader epoch, because the epochs of two clusters are unrelated.
+///
+/// # Errors
+/// [`RequestError`] if the broker does not answer. The offsets may have been committed.
+pub async fn commit_offsets(
+    connection: &Connection,
+    group: &Arc<str>,
+    offsets: &BTreeMap<TopicPartition, Committed>,
+    timeout: Duration,
+) -> Result<Vec<(TopicPartition, ErrorCode)>, RequestError> {
+    let partitions = offsets.iter().map(|(name, committed)| {
+        let partition = OffsetCommitRequestPartition::default()
+            .with_partition_index(name.partition)
+            .with_committed_offset(committed.offset)
+            .with_committed_metadata(Some(text(&committed.metadata)));
+        (name, partition)
+    });
+    let topics = by_topic(partitions, |name, partitions| {
+        let topic = OffsetCommitRequestTopic::default().with_name(text(&name));
+        topic.with_partitions(partitions)
+    });
+    let request = OffsetCommitRequest::default()
+        .with_group_id(text(group))
+        .with_topics(topics);
+    let response = connection.call(&request, timeout).await?;
+    let results = response.topics.into_iter().flat_map(|topic| {
+        let name: Arc<str> = topic.name.as_str().into();
+        topic.partitions.into_iter().map(move |partition| {
+            let tp = TopicPartition::of(&name, partition.partition_index);
+            (tp, ErrorCode(partition.error_code))
+        })
+    });
+    Ok(results.collect())
+}

@@ -1,0 +1,288 @@
+//! The requests of a member to the coordinator of the group, one function for each, and their errors. Must not choose the
+//! member's next step.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::timeout;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_wire::api::groups::{
+    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest,
+    JoinGroupRequest, JoinGroupRequestProtocol, LeaveGroupRequest, MemberIdentity,
+    SyncGroupRequest, SyncGroupRequestAssignment,
+};
+use truemirror_wire::bounded::{DecodeError, EncodeError};
+use truemirror_wire::consumer_protocol::{
+    ConsumerProtocolSubscription, PROTOCOL, PROTOCOL_TYPE, encode,
+};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::schema::Request;
+
+use super::lease::boot_time;
+use super::{GroupError, GroupOptions, StateTopicName};
+use crate::cluster::{Cluster, ClusterError, Lane, Topics};
+use crate::network::connect::{Address, ConnectError};
+use crate::network::connection::{Connection, Pending, RequestError};
+
+/// `FindCoordinatorRequest.CoordinatorType.GROUP`.
+const GROUP: i8 = 0;
+
+/// Why a request has no usable response.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CallError {
+    #[error("cannot reach the coordinator of the group")]
+    Connect(#[from] ConnectError),
+    #[error("cannot find out where the coordinator of the group listens")]
+    Cluster(#[from] ClusterError),
+    #[error("no answer of the group's coordinator")]
+    Request(#[from] RequestError),
+    #[error("broker {broker} did not take a connection within {after:?}")]
+    Slow { broker: BrokerId, after: Duration },
+    #[error("{api} was refused: {code}")]
+    Refused { api: &'static str, code: ErrorCode },
+    #[error("the answer to FindCoordinator names no coordinator")]
+    NoCoordinator,
+    #[error("cannot encode a message to the group")]
+    Encode(#[from] EncodeError),
+    #[error("cannot decode the assignment from the leader of the group")]
+    Decode(#[from] DecodeError),
+}
+
+/// A member's next step after a failed request.
+#[derive(Debug)]
+pub(super) enum MemberError {
+    /// The member ends.
+    Fatal(GroupError),
+    /// The member joins again, for this reason.
+    Rejoin(&'static str),
+    /// The member retries after a pause.
+    Retry(CallError),
+}
+
+impl From<CallError> for MemberError {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Request(RequestError::UnsupportedVersion(source)) => {
+                Self::Fatal(GroupError::BrokerTooOld { source })
+            }
+            other => Self::Retry(other),
+        }
+    }
+}
+
+/// Sends the requests of one member.
+#[derive(Debug)]
+pub(super) struct Calls {
+    cluster: Cluster,
+    group_id: Arc<str>,
+    instance_id: Arc<str>,
+    session_timeout: Duration,
+    state_topic: StateTopicName,
+    coordinator: Option<BrokerId>,
+}
+
+impl Calls {
+    pub(super) fn new(cluster: Cluster, options: &GroupOptions) -> Self {
+        Self {
+            cluster,
+            group_id: Arc::clone(&options.group_id),
+            instance_id: Arc::clone(&options.identity.sidecar_id),
+            session_timeout: options.session_timeout,
+            state_topic: options.state_topic.clone(),
+            coordinator: None,
+        }
+    }
+
+    /// The time from the sending of one heartbeat to the next. It is a second at most, because members learn from heartbeats that a
+    /// new generation begins, and no partition moves before all members have joined.
+    pub(super) fn heartbeat_interval(&self) -> Duration {
+        (self.session_timeout / 3).min(Duration::from_secs(1))
+    }
+
+    /// How long a leader waits until it knows the work. After that it assigns only the partitions that members already own.
+    pub(super) fn work_timeout(&self) -> Duration {
+        self.session_timeout / 5
+    }
+
+    /// The time limit of requests that are answered at once. It leaves time to repeat a lost heartbeat before the lease ends.
+    pub(super) fn short(&self) -> Duration {
+        self.session_timeout / 4
+    }
+
+    /// How long the coordinator waits for members to join and to sync. A live member learns of a rebalance within a heartbeat
+    /// interval and joins at once. A dead member is removed at the end of its session, which is before the end of this time. So no
+    /// old claims of a dead member remain in the group.
+    fn rebalance_timeout(&self) -> Duration {
+        self.session_timeout * 2
+    }
+
+    /// The time limit of requests that wait for other members.
+    fn long(&self) -> Duration {
+        self.rebalance_timeout() + self.short()
+    }
+
+    /// Forgets the coordinator. The next request finds it again.
+    pub(super) fn forget_coordinator(&mut self) {
+        self.coordinator = None;
+    }
+
+    async fn find_coordinator(&self) -> Result<BrokerId, CallError> {
+        let any = self.cluster.any(Lane::Control).await?;
+        let request = FindCoordinatorRequest {
+            key: Arc::clone(&self.group_id),
+            key_type: GROUP,
+            coordinator_keys: vec![Arc::clone(&self.group_id)],
+        };
+        let found = coordinator(any.call(&request, self.short()).await?)?;
+        let address = Address {
+            host: found.host,
+            port: u16::try_from(found.port).unwrap_or_default(),
+        };
+        let known = self.cluster.leaders();
+        let known = known.brokers.get(&found.node_id);
+        if known.is_none_or(|node| node.address != address) {
+            self.cluster.refresh(Topics::Named(Vec::new())).await?;
+        }
+        Ok(found.node_id)
+    }
+
+    /// Returns a connection to the coordinator, and finds the coordinator first if it is unknown.
+    pub(super) async fn connection(&mut self, lane: Lane) -> Result<Connection, CallError> {
+        let broker = match self.coordinator {
+            Some(broker) => broker,
+            None => self.find_coordinator().await?,
+        };
+        let after = self.short();
+        let connected = timeout(after, self.cluster.broker(broker, lane)).await;
+        let connection = connected.map_err(|_| CallError::Slow { broker, after })??;
+        self.coordinator = Some(broker);
+        Ok(connection)
+    }
+
+    /// Sends a heartbeat. It has a connection of its own, because a coordinator answers nothing else on a connection on which a
+    /// JoinGroup waits. Returns when the heartbeat was sent, and the error code.
+    pub(super) async fn heartbeat(
+        &mut self,
+        member_id: &Arc<str>,
+        generation_id: i32,
+    ) -> Result<(Duration, ErrorCode), CallError> {
+        let connection = self.connection(Lane::Heartbeat).await?;
+        let request = HeartbeatRequest {
+            group_id: Arc::clone(&self.group_id),
+            generation_id,
+            member_id: Arc::clone(member_id),
+            group_instance_id: Some(Arc::clone(&self.instance_id)),
+        };
+        let sent = boot_time();
+        let response = connection.call(&request, self.short()).await?;
+        Ok((sent, response.error_code))
+    }
+
+    /// Queues a JoinGroup with our identity and the partitions that we claim.
+    pub(super) fn join(
+        &self,
+        connection: &Connection,
+        member_id: &Arc<str>,
+        claim: Claim<'_>,
+    ) -> Result<Pending<JoinGroupRequest>, CallError> {
+        let subscription = ConsumerProtocolSubscription {
+            topics: Vec::new(),
+            user_data: Some(claim.user_data),
+            owned_partitions: self.state_topic.outside(claim.owned),
+            generation_id: claim.generation,
+            rack_id: None,
+        };
+        let request = JoinGroupRequest {
+            group_id: Arc::clone(&self.group_id),
+            session_timeout_ms: millis(self.session_timeout),
+            rebalance_timeout_ms: millis(self.rebalance_timeout()),
+            member_id: Arc::clone(member_id),
+            group_instance_id: Some(Arc::clone(&self.instance_id)),
+            protocol_type: PROTOCOL_TYPE.into(),
+            protocols: vec![JoinGroupRequestProtocol {
+                name: PROTOCOL.into(),
+                metadata: encode(&subscription)?,
+            }],
+            reason: Some(claim.reason.into()),
+        };
+        Ok(connection.enqueue(&request, self.long()))
+    }
+
+    /// Queues a SyncGroup; only the leader has `assignments`.
+    pub(super) fn sync(
+        &self,
+        connection: &Connection,
+        member_id: &Arc<str>,
+        generation_id: i32,
+        assignments: Vec<SyncGroupRequestAssignment>,
+    ) -> Pending<SyncGroupRequest> {
+        let request = SyncGroupRequest {
+            group_id: Arc::clone(&self.group_id),
+            generation_id,
+            member_id: Arc::clone(member_id),
+            group_instance_id: Some(Arc::clone(&self.instance_id)),
+            protocol_type: Some(PROTOCOL_TYPE.into()),
+            protocol_name: Some(PROTOCOL.into()),
+            assignments,
+        };
+        connection.enqueue(&request, self.long())
+    }
+
+    /// Removes this member from the group.
+    pub(super) async fn leave(&mut self, member_id: &Arc<str>) -> Result<(), CallError> {
+        let connection = self.connection(Lane::Heartbeat).await?;
+        let request = LeaveGroupRequest {
+            group_id: Arc::clone(&self.group_id),
+            members: vec![MemberIdentity {
+                member_id: Arc::clone(member_id),
+                group_instance_id: Some(Arc::clone(&self.instance_id)),
+                reason: Some("the sidecar was told to leave".into()),
+            }],
+        };
+        let response = connection.call(&request, self.short()).await?;
+        let ours = response.members.first().map(|member| member.error_code);
+        match response.error_code.ok().err().or(ours).unwrap_or_default() {
+            // A member that the coordinator does not know has already left.
+            ErrorCode::NONE | ErrorCode::UNKNOWN_MEMBER_ID => Ok(()),
+            code => Err(CallError::Refused {
+                api: LeaveGroupRequest::NAME,
+                code,
+            }),
+        }
+    }
+}
+
+/// The data that a member sends in its JoinGroup request.
+pub(super) struct Claim<'a> {
+    pub(super) owned: &'a std::collections::BTreeSet<TopicPartition>,
+    pub(super) generation: i32,
+    pub(super) user_data: Bytes,
+    pub(super) reason: &'a str,
+}
+
+/// Reads the coordinator from a response of any version.
+fn coordinator(response: FindCoordinatorResponse) -> Result<Coordinator, CallError> {
+    let old = Coordinator {
+        node_id: response.node_id,
+        host: response.host,
+        port: response.port,
+        error_code: response.error_code,
+        ..Default::default()
+    };
+    let found = response.coordinators.into_iter().next().unwrap_or(old);
+    if let Err(code) = found.error_code.ok() {
+        return Err(CallError::Refused {
+            api: FindCoordinatorRequest::NAME,
+            code,
+        });
+    }
+    if found.host.is_empty() || found.node_id.0 < 0 {
+        return Err(CallError::NoCoordinator);
+    }
+    Ok(found)
+}
+
+fn millis(time: Duration) -> i32 {
+    i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
+}

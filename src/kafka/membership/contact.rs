@@ -1,0 +1,192 @@
+//! Keeps contact with the coordinator of the group: sends heartbeats, also while the member joins, and interprets the coordinator's
+//! error codes. Must not join, nor change which partitions the member owns.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tracing::{debug, info, warn};
+use truemirror_domain::error_chain::chain;
+use truemirror_host::random::random;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::schema::Request;
+
+use super::calls::{CallError, MemberError};
+use super::{GroupError, GroupMember, until};
+use crate::network::connection::{Connection, Pending};
+
+/// The time between heartbeats while partitions move. Members learn from heartbeats that the next generation has begun, and until
+/// then the moving partitions have no owner.
+pub(super) const MOVING_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The number of failures in a row that leads to a warning in the log: about two seconds.
+const FAILURES_BEFORE_WARNING: u32 = 7;
+
+/// The same number for a coordinator that moves or loads: about half a minute. A new cluster needs some seconds to create the topic
+/// of its groups.
+const SETTLING_FAILURES_BEFORE_WARNING: u32 = 20;
+
+impl GroupMember {
+    /// Sends a heartbeat. An error is a reason to join again. An unreachable coordinator is no such reason.
+    pub(super) async fn heartbeat(&mut self) -> Result<(), MemberError> {
+        self.schedule_heartbeat();
+        let heartbeat = self.calls.heartbeat(&self.member_id, self.generation);
+        let error = match heartbeat.await {
+            Ok((sent, ErrorCode::NONE)) => {
+                self.lease.renew(sent);
+                self.succeeded();
+                return Ok(());
+            }
+            Ok((sent, ErrorCode::REBALANCE_IN_PROGRESS)) => {
+                self.lease.renew(sent);
+                return Err(MemberError::Rejoin("others join or leave"));
+            }
+            Ok((_, code)) => self.refused("Heartbeat", code),
+            Err(error) => error.into(),
+        };
+        let MemberError::Retry(error) = error else {
+            return Err(error);
+        };
+        // The member keeps its place. Only the coordinator is missing, and the same generation goes on at the next one.
+        self.calls.forget_coordinator();
+        self.failed(&error);
+        self.pause(self.failures).await;
+        self.heartbeat_due = Instant::now();
+        Ok(())
+    }
+
+    /// Sets the time of the next heartbeat, one interval from now.
+    pub(super) fn schedule_heartbeat(&mut self) {
+        let now = Instant::now();
+        let moving = self.moving_until.is_some_and(|until| now < until);
+        let usual = self.calls.heartbeat_interval();
+        let interval = if moving {
+            MOVING_INTERVAL.min(usual)
+        } else {
+            usual
+        };
+        self.heartbeat_due = now + interval;
+    }
+
+    /// Waits for the response to a request that waits for other members, and sends heartbeats meanwhile.
+    pub(super) async fn await_with_heartbeats<R: Request>(
+        &mut self,
+        connection: &Connection,
+        response: Pending<R>,
+        generation: i32,
+    ) -> Result<R::Response, MemberError> {
+        let mut response = pin!(response);
+        loop {
+            let known = self.generation >= 0 && self.continuous;
+            let due = known.then_some(self.heartbeat_due);
+            tokio::select! {
+                response = &mut response => return response.map_err(|error| self.lost(error.into())),
+                () = until(due) => {}
+            }
+            self.heartbeat_due = Instant::now() + self.calls.heartbeat_interval();
+            let member_id = Arc::clone(&self.member_id);
+            let heartbeat = self.calls.heartbeat(&member_id, generation);
+            let heartbeat = tokio::select! {
+                response = &mut response => return response.map_err(|error| self.lost(error.into())),
+                heartbeat = heartbeat => heartbeat,
+            };
+            match heartbeat {
+                Ok((sent, ErrorCode::NONE | ErrorCode::REBALANCE_IN_PROGRESS)) => {
+                    self.lease.renew(sent);
+                }
+                Ok((_, ErrorCode::FENCED_INSTANCE_ID)) => return Err(self.fenced()),
+                Ok((_, ErrorCode::UNKNOWN_MEMBER_ID)) => self.disconnected(),
+                // Either our generation is over, and the awaited response is on its way. Or the coordinator moves, and the awaited
+                // answer will report it.
+                Ok((_, code)) => debug!(%code, "heartbeat while joining"),
+                Err(error) => {
+                    // A coordinator that does not answer heartbeats will not answer the waiting request either. The waiting request
+                    // would delay all later ones on its connection, so this connection is closed.
+                    connection.close();
+                    return Err(self.lost(error));
+                }
+            }
+        }
+    }
+
+    /// Notes that another member may own our partitions from now on.
+    pub(super) fn disconnected(&mut self) {
+        self.lease.close();
+        self.continuous = false;
+        // The assignment of an old generation does not show who owns a partition now.
+        self.leading = None;
+        self.shared.set_unowned(0);
+    }
+
+    pub(super) fn fenced(&mut self) -> MemberError {
+        self.disconnected();
+        MemberError::Fatal(GroupError::Fenced {
+            group_id: Arc::clone(&self.options.group_id),
+            sidecar_id: Arc::clone(&self.options.identity.sidecar_id),
+        })
+    }
+
+    /// Forgets a coordinator that has moved or cannot be reached.
+    pub(super) fn lost(&mut self, error: CallError) -> MemberError {
+        self.calls.forget_coordinator();
+        error.into()
+    }
+
+    /// Interprets an error code of the coordinator.
+    pub(super) fn refused(&mut self, api: &'static str, code: ErrorCode) -> MemberError {
+        match code {
+            ErrorCode::FENCED_INSTANCE_ID => self.fenced(),
+            ErrorCode::UNKNOWN_MEMBER_ID => {
+                self.disconnected();
+                self.member_id = "".into();
+                MemberError::Rejoin("the group does not know us any more")
+            }
+            ErrorCode::ILLEGAL_GENERATION => {
+                self.disconnected();
+                MemberError::Rejoin("the group went on without us")
+            }
+            ErrorCode::REBALANCE_IN_PROGRESS => MemberError::Rejoin("others join or leave"),
+            ErrorCode::INVALID_SESSION_TIMEOUT
+            | ErrorCode::INVALID_GROUP_ID
+            | ErrorCode::INCONSISTENT_GROUP_PROTOCOL => MemberError::Fatal(GroupError::Refused {
+                group_id: Arc::clone(&self.options.group_id),
+                api,
+                code,
+            }),
+            code => self.lost(CallError::Refused { api, code }),
+        }
+    }
+
+    /// Counts a failure. Logs one warning if there are many, and no other before the coordinator answers again.
+    pub(super) fn failed(&mut self, error: &CallError) {
+        self.failures = self.failures.saturating_add(1);
+        let message = chain(error);
+        let settles = matches!(error, CallError::Refused { code, .. } if code.is_of_coordinator());
+        let enough = if settles {
+            SETTLING_FAILURES_BEFORE_WARNING
+        } else {
+            FAILURES_BEFORE_WARNING
+        };
+        if self.failures >= enough && !self.warned {
+            self.warned = true;
+            warn!(group = %self.options.group_id, error = %message, "cannot take part in the group: truemirror retries");
+        } else {
+            debug!(group = %self.options.group_id, failures = self.failures, error = %message, "group call failed");
+        }
+    }
+
+    pub(super) fn succeeded(&mut self) {
+        self.failures = 0;
+        if std::mem::take(&mut self.warned) {
+            info!(group = %self.options.group_id, "takes part in the group again");
+        }
+    }
+
+    pub(super) async fn pause(&self, failures: u32) {
+        let pause = self.options.backoff.pause(failures, random());
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+    }
+}

@@ -1,0 +1,430 @@
+//! The partitions that this member owns and those that it must release, and how the other tasks learn of them. Must not talk to the
+//! group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::{Notify, watch};
+use truemirror_domain::assign::STATE_TOPIC;
+use truemirror_domain::assign::offers::Offer;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_wire::consumer_protocol::MemberData;
+
+use super::Lease;
+use crate::network::connect::Address;
+
+/// The data of one member, as it told the others when it last joined.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The sidecar's id, which is the `group.instance.id` of its place in the group. Each process needs an id of its own.
+    pub sidecar_id: Arc<str>,
+    /// The destination broker beside which it runs, if any.
+    pub broker_id: Option<BrokerId>,
+    /// Where the other sidecars reach it.
+    pub advertised: Address,
+    /// The version of its software.
+    pub version: Arc<str>,
+    /// The fingerprint of its configuration.
+    pub config_fingerprint: u64,
+}
+
+impl Identity {
+    pub(super) fn to_data(&self) -> MemberData {
+        MemberData {
+            sidecar_id: Arc::clone(&self.sidecar_id),
+            broker_id: self.broker_id.unwrap_or(BrokerId(-1)),
+            host: Arc::clone(&self.advertised.host),
+            port: i32::from(self.advertised.port),
+            version: Arc::clone(&self.version),
+            config_fingerprint: self.config_fingerprint.cast_signed(),
+            ..MemberData::default()
+        }
+    }
+
+    pub(super) fn from_data(data: MemberData) -> Self {
+        Self {
+            sidecar_id: data.sidecar_id,
+            broker_id: Some(data.broker_id).filter(|id| id.0 >= 0),
+            advertised: Address {
+                host: data.host,
+                port: u16::try_from(data.port).unwrap_or_default(),
+            },
+            version: data.version,
+            config_fingerprint: data.config_fingerprint.cast_unsigned(),
+        }
+    }
+}
+
+/// The partitions that the group assigns to this member.
+///
+/// The process must stop work on a partition that is in none of the three sets *at once*: another member may own it already. It
+/// must finish the work on partitions in `revoking`, and then report them with [`GroupHandle::given_up`]. No other member begins
+/// before that.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Membership {
+    /// A number that grows with every new membership in this process.
+    pub round: u64,
+    /// The group's generation; -1 before the first.
+    pub generation: i32,
+    /// True if this member computes the assignment.
+    pub leads: bool,
+    /// The mirror partitions that this member owns.
+    pub mirror: BTreeSet<TopicPartition>,
+    /// The partitions of the state topic that this member owns.
+    pub state: BTreeSet<i32>,
+    /// Partitions of both kinds that go to another member and are not released yet.
+    pub revoking: BTreeSet<TopicPartition>,
+    /// All members, this one included, in the order of their ids.
+    pub members: Vec<Identity>,
+    /// How often this member may have missed a generation. Another member may have owned its partitions meanwhile.
+    pub gaps: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Shared {
+    /// The revoking partitions, each with the round in which it was revoked.
+    revoking: Mutex<BTreeMap<TopicPartition, u64>>,
+    /// Wakes the member when partitions were released.
+    pub(super) given_up: Notify,
+    /// The fingerprint of the configuration that is in force here.
+    config_fingerprint: AtomicU64,
+    /// Wakes the member when this fingerprint has changed, so that it tells the others.
+    pub(super) reconfigured: Notify,
+    /// The mirrors of this process.
+    offer: Mutex<Option<Arc<Offer>>>,
+    /// Wakes the member when the offer has changed.
+    pub(super) offered: Notify,
+    leave: AtomicBool,
+    /// The number of partitions without an owner, as far as this member knows.
+    unowned: AtomicUsize,
+}
+
+impl Shared {
+    fn revoking(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, u64>> {
+        self.revoking.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn offer(&self) -> Option<Arc<Offer>> {
+        let offer = self.offer.lock();
+        offer.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn leaves(&self) -> bool {
+        self.leave.load(Ordering::Acquire)
+    }
+
+    pub(super) fn config_fingerprint(&self) -> u64 {
+        self.config_fingerprint.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_config_fingerprint(&self, fingerprint: u64) {
+        self.config_fingerprint
+            .store(fingerprint, Ordering::Release);
+    }
+
+    pub(super) fn set_unowned(&self, partitions: usize) {
+        self.unowned.store(partitions, Ordering::Relaxed);
+    }
+}
+
+/// The handle on a [`GroupMember`](super::GroupMember) for the tasks that do its work. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct GroupHandle {
+    pub(super) shared: Arc<Shared>,
+    pub(super) membership: watch::Receiver<Arc<Membership>>,
+    pub(super) lease: Lease,
+}
+
+impl GroupHandle {
+    /// The membership, with a notification for every change.
+    pub fn membership(&self) -> watch::Receiver<Arc<Membership>> {
+        self.membership.clone()
+    }
+
+    /// The lease of this process.
+    pub fn lease(&self) -> &Lease {
+        &self.lease
+    }
+
+    /// The fingerprint of the configuration that is in force here.
+    pub fn config_fingerprint(&self) -> u64 {
+        self.shared.config_fingerprint()
+    }
+
+    /// Sets the fingerprint of a new configuration. The member joins again to tell the others.
+    pub fn set_config_fingerprint(&self, fingerprint: u64) {
+        self.shared.set_config_fingerprint(fingerprint);
+        self.shared.reconfigured.notify_one();
+    }
+
+    /// Sets the mirrors of this process. The member joins again if the leader of the group must know of the change.
+    pub fn set_offer(&self, offer: Offer) {
+        let offer = Some(Arc::new(offer));
+        let known = self.shared.offer.lock();
+        let mut known = known.unwrap_or_else(PoisonError::into_inner);
+        if *known != offer {
+            *known = offer;
+            self.shared.offered.notify_one();
+        }
+    }
+
+    /// The number of partitions that have no owner in the last assignment, if this member leads the group: partitions that move
+    /// between members, and new ones. Zero if another member leads, or if the assignment is from before a restart of this one.
+    pub fn unowned_partitions(&self) -> usize {
+        self.shared.unowned.load(Ordering::Relaxed)
+    }
+
+    /// True while this process may decide about a partition: it owns the partition or has not released it yet, and the lease has
+    /// not ended. For a partition of the state topic, `tp` has the name [`STATE_TOPIC`].
+    pub fn may_decide(&self, tp: &TopicPartition) -> bool {
+        // The lease is checked first: after a gap it opens only when the new membership is published.
+        if !self.lease.may_decide() {
+            return false;
+        }
+        let now = self.membership.borrow();
+        let held = if &*tp.topic == STATE_TOPIC {
+            now.state.contains(&tp.partition)
+        } else {
+            now.mirror.contains(tp)
+        };
+        held || now.revoking.contains(tp)
+    }
+
+    /// Reports that this process has released `partitions`, which were revoking in the membership of this `round`. Ignores
+    /// partitions that were assigned and revoked again since then.
+    pub fn given_up<'a>(
+        &self,
+        round: u64,
+        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+    ) {
+        let mut revoking = self.shared.revoking();
+        for tp in partitions {
+            if revoking.get(tp).is_some_and(|since| *since <= round) {
+                revoking.remove(tp);
+            }
+        }
+        drop(revoking);
+        self.shared.given_up.notify_one();
+    }
+
+    /// Makes the member leave the group when it stops: it releases its partitions and gives up its place, so that the others need
+    /// not wait for the end of its session. Without this call it keeps its place for a restart.
+    pub fn leave_on_stop(&self) {
+        self.shared.leave.store(true, Ordering::Release);
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+impl GroupHandle {
+    /// A handle without a group. The test publishes the membership through the sender. The lease lasts for two thirds of
+    /// `session_timeout` from now on.
+    pub fn alone(session_timeout: std::time::Duration) -> (watch::Sender<Arc<Membership>>, Self) {
+        let (published, membership) = watch::channel(Arc::default());
+        let lease = Lease::new(session_timeout);
+        lease.open(super::lease::boot_time());
+        let handle = Self {
+            shared: Arc::default(),
+            membership,
+            lease,
+        };
+        (published, handle)
+    }
+
+    /// The session ends, or begins anew.
+    pub fn set_contact(&self, is_there: bool) {
+        if is_there {
+            self.lease.open(super::lease::boot_time());
+        } else {
+            self.lease.close();
+        }
+    }
+
+    /// Marks the partition as revoking since this round.
+    pub fn revoke(&self, partition: &TopicPartition, round: u64) {
+        self.shared.revoking().insert(partition.clone(), round);
+    }
+
+    /// True until the partition is released.
+    pub fn is_revoking(&self, partition: &TopicPartition) -> bool {
+        self.shared.revoking().contains_key(partition)
+    }
+}
+
+/// The partitions that the member owns. Only the member changes them.
+#[derive(Debug)]
+pub(super) struct Holdings {
+    shared: Arc<Shared>,
+    published: watch::Sender<Arc<Membership>>,
+    held: BTreeSet<TopicPartition>,
+    round: u64,
+    gaps: u64,
+}
+
+impl Holdings {
+    pub(super) fn new() -> (Self, Arc<Shared>, watch::Receiver<Arc<Membership>>) {
+        let shared = Arc::<Shared>::default();
+        let (published, membership) = watch::channel(Arc::default());
+        let holdings = Self {
+            shared: Arc::clone(&shared),
+            published,
+            held: BTreeSet::new(),
+            round: 0,
+            gaps: 0,
+        };
+        (holdings, shared, membership)
+    }
+
+    /// The partitions that no other member may get yet: those that are owned, and those that are not released.
+    pub(super) fn claims(&self) -> BTreeSet<TopicPartition> {
+        let revoking = self.shared.revoking();
+        self.held.iter().chain(revoking.keys()).cloned().collect()
+    }
+
+    /// The number of owned partitions.
+    pub(super) fn held(&self) -> usize {
+        self.held.len()
+    }
+
+    pub(super) fn is_giving_up(&self) -> bool {
+        !self.shared.revoking().is_empty()
+    }
+
+    /// Puts a new assignment in force. Owned partitions that it does not contain become revoking. If `continuous` is false, another
+    /// member may have owned them in a generation that we missed: then they are dropped at once.
+    pub(super) fn assigned(&mut self, assigned: BTreeSet<TopicPartition>, continuous: bool) {
+        self.round += 1;
+        let mut revoking = self.shared.revoking();
+        if continuous {
+            for lost in std::mem::take(&mut self.held) {
+                revoking.entry(lost).or_insert(self.round);
+            }
+            revoking.retain(|tp, _| !assigned.contains(tp));
+        } else {
+            revoking.clear();
+            self.gaps += 1;
+        }
+        drop(revoking);
+        self.held = assigned;
+    }
+
+    /// Treats all revoking partitions as released, and returns them.
+    pub(super) fn force(&mut self) -> Vec<TopicPartition> {
+        std::mem::take(&mut *self.shared.revoking())
+            .into_keys()
+            .collect()
+    }
+
+    /// Publishes the owned partitions. `change` sets the rest of the membership.
+    pub(super) fn publish(&mut self, change: impl FnOnce(&mut Membership)) {
+        self.round += 1;
+        let mut next = Membership::clone(&self.published.borrow());
+        change(&mut next);
+        next.round = self.round;
+        next.gaps = self.gaps;
+        let (state, mirror): (Vec<_>, Vec<_>) = self
+            .held
+            .iter()
+            .cloned()
+            .partition(|tp| &*tp.topic == STATE_TOPIC);
+        next.state = state.into_iter().map(|tp| tp.partition).collect();
+        next.mirror = mirror.into_iter().collect();
+        next.revoking = self.shared.revoking().keys().cloned().collect();
+        self.published.send_replace(Arc::new(next));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tps(numbers: &[i32]) -> BTreeSet<TopicPartition> {
+        let tp = |n: &i32| TopicPartition::new("t", *n);
+        numbers.iter().map(tp).collect()
+    }
+
+    fn handle() -> (Holdings, GroupHandle) {
+        let (holdings, shared, membership) = Holdings::new();
+        let lease = Lease::new(std::time::Duration::from_secs(9));
+        let handle = GroupHandle {
+            shared,
+            membership,
+            lease,
+        };
+        (holdings, handle)
+    }
+
+    #[test]
+    fn a_revoked_partition_is_claimed_until_it_is_released() {
+        let (mut holdings, handle) = handle();
+        holdings.assigned(tps(&[1, 2, 3]), true);
+        holdings.publish(|m| m.generation = 1);
+        holdings.assigned(tps(&[1]), true);
+        holdings.publish(|m| m.generation = 2);
+        let first = Arc::clone(&handle.membership().borrow());
+        assert_eq!(
+            (&first.mirror, &first.revoking),
+            (&tps(&[1]), &tps(&[2, 3]))
+        );
+        assert_eq!(holdings.claims(), tps(&[1, 2, 3]));
+        handle.given_up(first.round, &tps(&[2]));
+        assert!(holdings.is_giving_up());
+        assert_eq!(holdings.claims(), tps(&[1, 3]));
+        // Partition 3 comes back and is revoked again. The report about the first time does not count for the second.
+        holdings.assigned(tps(&[1, 3]), true);
+        assert!(!holdings.is_giving_up());
+        holdings.assigned(tps(&[1]), true);
+        handle.given_up(first.round, &tps(&[3]));
+        assert_eq!(holdings.claims(), tps(&[1, 3]));
+        holdings.publish(|_| {});
+        let second = Arc::clone(&handle.membership().borrow());
+        handle.given_up(second.round, &tps(&[3]));
+        assert_eq!(holdings.claims(), tps(&[1]));
+    }
+
+    #[test]
+    fn after_a_gap_unassigned_partitions_are_gone_at_once() {
+        let (mut holdings, handle) = handle();
+        holdings.assigned(tps(&[1, 2]), true);
+        holdings.assigned(tps(&[2]), true);
+        holdings.publish(|_| {});
+        assert_eq!(handle.membership().borrow().gaps, 0);
+        holdings.assigned(tps(&[3]), false);
+        holdings.publish(|_| {});
+        let now = Arc::clone(&handle.membership().borrow());
+        assert_eq!(now.gaps, 1, "what is ours still is to be looked at anew");
+        assert_eq!((&now.mirror, now.revoking.len()), (&tps(&[3]), 0));
+        assert_eq!(holdings.claims(), tps(&[3]));
+    }
+
+    #[test]
+    fn both_kinds_are_separate_and_a_deadline_ends_the_release() {
+        let (mut holdings, handle) = handle();
+        let mut mixed = tps(&[1]);
+        mixed.insert(TopicPartition::new(STATE_TOPIC, 7));
+        holdings.assigned(mixed.clone(), true);
+        holdings.publish(|m| m.leads = true);
+        let now = Arc::clone(&handle.membership().borrow());
+        assert_eq!(
+            (&now.mirror, &now.state),
+            (&tps(&[1]), &BTreeSet::from([7]))
+        );
+        holdings.assigned(BTreeSet::new(), true);
+        assert_eq!(holdings.force().into_iter().collect::<BTreeSet<_>>(), mixed);
+        assert!(!holdings.is_giving_up() && holdings.claims().is_empty());
+    }
+
+    #[test]
+    fn an_identity_survives_the_way_through_the_group() {
+        for broker_id in [None, Some(BrokerId(0)), Some(BrokerId(7))] {
+            let identity = Identity {
+                sidecar_id: "s".into(),
+                broker_id,
+                advertised: "[::1]:9100".parse().unwrap(),
+                version: "1".into(),
+                config_fingerprint: u64::MAX - 3,
+            };
+            assert_eq!(Identity::from_data(identity.to_data()), identity);
+        }
+    }
+}

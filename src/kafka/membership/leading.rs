@@ -1,0 +1,502 @@
+//! Computes the assignment as the leader of the group, from the subscriptions that the members sent when they joined. Must not talk
+//! to the group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tracing::warn;
+use truemirror_domain::assign::offers::{Offer, Offers, assign_offered};
+use truemirror_domain::assign::{self, Assignment, Member, Shares, Work};
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_wire::api::groups::{JoinGroupResponseMember, SyncGroupRequestAssignment};
+use truemirror_wire::bounded::EncodeError;
+use truemirror_wire::consumer_protocol::{
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupData, MemberData, decode, encode,
+};
+
+use super::offering::offer_of;
+use super::{Identity, StateTopicName, Wanted};
+
+/// The leader's memory of the generation that it leads.
+#[derive(Debug)]
+pub(super) struct Leading {
+    /// The fingerprint of the last work that the present assignment fits; 0 if it is unknown.
+    pub(super) work_fingerprint: u64,
+    /// The assignment that this process computed; `None` if an older process computed it. A static member that leads stays the
+    /// leader after a restart, and the coordinator tells it to leave the assignment alone (KIP-814).
+    plan: Option<Plan>,
+}
+
+#[derive(Debug)]
+struct Plan {
+    generation: i32,
+    members: Vec<Member>,
+    offers: Offers,
+    state_topic: StateTopicName,
+    given: Shares,
+    target: Shares,
+}
+
+impl Leading {
+    /// A leader that did not compute the present assignment.
+    pub(super) fn inherited(work_fingerprint: u64) -> Self {
+        Self {
+            work_fingerprint,
+            plan: None,
+        }
+    }
+
+    /// The number of partitions of `work` that have no owner in the assignment; zero if the assignment is unknown.
+    pub(super) fn unowned(&self, work: &[Work]) -> usize {
+        let Some(plan) = &self.plan else { return 0 };
+        let given: BTreeSet<&TopicPartition> = plan.given.values().flatten().collect();
+        let unowned = |work: &&Work| !given.contains(&work.partition);
+        work.iter().filter(unowned).count()
+    }
+
+    /// True if `work` needs another assignment than the one that the group has or moves to. If not, remembers the fingerprint of
+    /// `work`.
+    pub(super) fn wants_another(&mut self, work: &[Work], own: Option<&Offer>) -> bool {
+        let fingerprint = fingerprint(work);
+        if fingerprint == self.work_fingerprint {
+            return false;
+        }
+        let Some(plan) = &self.plan else { return true };
+        let arrived: Vec<Member> = plan
+            .members
+            .iter()
+            .map(|member| Member {
+                owned: plan.target.get(&member.id).cloned().unwrap_or_default(),
+                ..member.clone()
+            })
+            .collect();
+        let own = own.map(|own| inside(own.clone(), &plan.state_topic));
+        if share(&arrived, &plan.offers, own.as_ref(), work).target != plan.target {
+            return true;
+        }
+        self.work_fingerprint = fingerprint;
+        false
+    }
+}
+
+/// The fingerprint of the work. It is never 0, because 0 means "unknown".
+fn fingerprint(work: &[Work]) -> u64 {
+    assign::fingerprint(work).max(1)
+}
+
+/// An offer with the name that its state topic has inside of this process.
+fn inside(offer: Offer, names: &StateTopicName) -> Offer {
+    Offer {
+        state_topic: names.swapped(&offer.state_topic),
+        ..offer
+    }
+}
+
+fn share(members: &[Member], offers: &Offers, own: Option<&Offer>, work: &[Work]) -> Assignment {
+    match own {
+        Some(own) => assign_offered(members, offers, own, work),
+        None => assign::assign(members, work),
+    }
+}
+
+/// The offers of members, by id.
+fn offers<'d>(members: impl Iterator<Item = &'d MemberData>) -> Offers {
+    let offers = members.filter_map(|data| Some((Arc::clone(&data.sidecar_id), offer_of(data)?)));
+    offers.collect()
+}
+
+/// The generation before the first one, which is 1.
+const BEFORE_ALL: i32 = 0;
+
+/// A member as it joined.
+struct Joined {
+    member_id: Arc<str>,
+    data: MemberData,
+    member: Member,
+}
+
+/// Reads the subscription of a member when `generation` begins. A member with an unreadable subscription counts as one without a
+/// broker and without partitions.
+fn read(joined: &JoinGroupResponseMember, generation: i32, state_topic: &StateTopicName) -> Joined {
+    let id = joined
+        .group_instance_id
+        .as_ref()
+        .unwrap_or(&joined.member_id);
+    let subscription: ConsumerProtocolSubscription = decode(joined.metadata.clone())
+        .unwrap_or_else(|error| {
+            warn!(
+                member = %id, %error,
+                "cannot decode the subscription of a group member: truemirror assigns partitions to this member anyway"
+            );
+            ConsumerProtocolSubscription::default()
+        });
+    let data = subscription.user_data.and_then(|data| decode(data).ok());
+    let mut data: MemberData = data.unwrap_or_default();
+    // The coordinator makes sure that these ids are unique.
+    data.sidecar_id = Arc::clone(id);
+    let member = Member {
+        id: Arc::clone(id),
+        broker_id: Some(data.broker_id).filter(|broker| *broker >= BrokerId(0)),
+        // No member can know a generation that has not begun yet. This member slept while the group became empty, was forgotten and
+        // was created again. Its claims are older than all others.
+        generation: Some(subscription.generation_id)
+            .filter(|told| *told < generation)
+            .unwrap_or(BEFORE_ALL),
+        owned: state_topic
+            .inside(&subscription.owned_partitions)
+            .into_iter()
+            .collect(),
+    };
+    Joined {
+        member_id: Arc::clone(&joined.member_id),
+        data,
+        member,
+    }
+}
+
+/// Computes the assignment of every member of `generation`. `before` is the assignment of the generation before, if this member led
+/// that one too.
+///
+/// # Errors
+/// If an assignment is too large for the protocol.
+pub(super) fn lead(
+    generation: i32,
+    joined: &[JoinGroupResponseMember],
+    (wanted, own): (&Wanted, Option<&Offer>),
+    before: Option<&Leading>,
+    state_topic: &StateTopicName,
+) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), EncodeError> {
+    let read = |one| read(one, generation, state_topic);
+    let mut all: Vec<Joined> = joined.iter().map(read).collect();
+    let offers = offers(all.iter().map(|one| &one.data)).into_iter();
+    let offers: Offers = offers
+        .map(|(id, offer)| (id, inside(offer, state_topic)))
+        .collect();
+    let own = own.map(|own| inside(own.clone(), state_topic));
+    let assignment = decide(
+        &mut all,
+        wanted,
+        |members, work| share(members, &offers, own.as_ref(), work),
+        before.and_then(|leading| leading.plan.as_ref()),
+    );
+    let work_fingerprint = wanted.as_ref().map_or(0, |work| fingerprint(work));
+    let given: BTreeSet<&TopicPartition> = assignment.now.values().flatten().collect();
+    let planned: BTreeSet<&TopicPartition> = assignment.target.values().flatten().collect();
+    let mut data: Vec<MemberData> = all.iter().map(|one| one.data.clone()).collect();
+    data.sort_by(|a, b| a.sidecar_id.cmp(&b.sidecar_id));
+    // Only the leader needs the topics.
+    for mirror in data.iter_mut().flat_map(|one| &mut one.mirrors) {
+        mirror.topics = None;
+    }
+    let mut assignments = Vec::with_capacity(all.len());
+    for one in &all {
+        let share = assignment.now.get(&one.member.id);
+        let awaits = |tp: &TopicPartition| planned.contains(tp) && !given.contains(tp);
+        let group = GroupData {
+            work_fingerprint: work_fingerprint.cast_signed(),
+            awaited: one.member.owned.iter().any(awaits),
+            moving: given.len() < planned.len(),
+            members: data.clone(),
+        };
+        let envelope = ConsumerProtocolAssignment {
+            assigned_partitions: state_topic.outside(share.into_iter().flatten()),
+            user_data: Some(encode(&group)?),
+        };
+        assignments.push(SyncGroupRequestAssignment {
+            member_id: Arc::clone(&one.member_id),
+            assignment: encode(&envelope)?,
+        });
+    }
+    let plan = Plan {
+        generation,
+        members: all.into_iter().map(|one| one.member).collect(),
+        offers,
+        state_topic: state_topic.clone(),
+        given: assignment.now,
+        target: assignment.target,
+    };
+    let leading = Leading {
+        work_fingerprint,
+        plan: Some(plan),
+    };
+    Ok((leading, assignments))
+}
+
+/// Computes the assignment. If the claims of a member are older than the last assignment, the partitions that this assignment gave
+/// to the member count as claimed too.
+fn decide(
+    all: &mut [Joined],
+    wanted: &Wanted,
+    share: impl Fn(&[Member], &[Work]) -> Assignment,
+    before: Option<&Plan>,
+) -> Assignment {
+    let mut restarted: BTreeMap<Arc<str>, BTreeSet<TopicPartition>> = BTreeMap::new();
+    for one in all.iter_mut() {
+        let Some(plan) = before else { break };
+        let given = plan.given.get(&one.member.id);
+        let Some(given) = given.filter(|_| one.member.generation < plan.generation) else {
+            continue;
+        };
+        if one.member.generation < 0 {
+            // A new process owns nothing, and should get the partitions of the process before it.
+            restarted.insert(Arc::clone(&one.member.id), given.iter().cloned().collect());
+        }
+        // Otherwise the member has not joined this time, and the coordinator repeats its old claims. It owns the partitions of the
+        // last assignment until the coordinator removes it.
+        one.member.generation = plan.generation;
+        one.member.owned.extend(given.iter().cloned());
+    }
+    let members =
+        |all: &[Joined]| -> Vec<Member> { all.iter().map(|one| one.member.clone()).collect() };
+    let found = match wanted {
+        Some(work) => share(&members(all), work),
+        None => assign::keep(&members(all)),
+    };
+    let Some(work) = wanted.as_ref().filter(|_| !restarted.is_empty()) else {
+        return found;
+    };
+    // If a restarted process does not get a partition back, no process works on this partition. Its new owner need not wait.
+    for one in all.iter_mut() {
+        if let Some(had) = restarted.get(&one.member.id) {
+            let target = found.target.get(&one.member.id);
+            let back = target.into_iter().flatten().filter(|tp| had.contains(tp));
+            one.member.owned = back.cloned().collect();
+        }
+    }
+    share(&members(all), work)
+}
+
+/// The content of a member's assignment.
+#[derive(Debug, Default)]
+pub(super) struct MemberAssignment {
+    pub(super) partitions: BTreeSet<TopicPartition>,
+    pub(super) work_fingerprint: u64,
+    pub(super) awaited: bool,
+    pub(super) moving: bool,
+    pub(super) members: Vec<Identity>,
+    pub(super) offers: Offers,
+}
+
+impl MemberAssignment {
+    /// Reads an assignment. It is empty if the leader did not know this member.
+    pub(super) fn read(
+        assignment: bytes::Bytes,
+        state_topic: &StateTopicName,
+    ) -> Result<Self, truemirror_wire::bounded::DecodeError> {
+        if assignment.is_empty() {
+            return Ok(Self::default());
+        }
+        let envelope: ConsumerProtocolAssignment = decode(assignment)?;
+        let group = envelope.user_data.map(decode::<GroupData>).transpose()?;
+        let group = group.unwrap_or_default();
+        Ok(Self {
+            partitions: state_topic.inside(&envelope.assigned_partitions),
+            work_fingerprint: group.work_fingerprint.cast_unsigned(),
+            awaited: group.awaited,
+            moving: group.moving,
+            offers: offers(group.members.iter()),
+            members: group.members.into_iter().map(Identity::from_data).collect(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::assign::STATE_TOPIC;
+    use truemirror_wire::consumer_protocol::by_topic;
+
+    use super::*;
+
+    /// As [`super::lead`], where the state topic has a name of its own.
+    fn lead(
+        generation: i32,
+        joined: &[JoinGroupResponseMember],
+        wanted: &Wanted,
+        before: Option<&Leading>,
+    ) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), EncodeError> {
+        super::lead(generation, joined, (wanted, None), before, &named())
+    }
+
+    fn named() -> StateTopicName {
+        StateTopicName("states".into())
+    }
+
+    fn read(
+        assignment: bytes::Bytes,
+    ) -> Result<MemberAssignment, truemirror_wire::bounded::DecodeError> {
+        MemberAssignment::read(assignment, &named())
+    }
+
+    fn work(count: i32) -> Wanted {
+        let piece = |n| Work {
+            partition: TopicPartition::new("t", n),
+            leader: None,
+        };
+        Some((0..count).map(piece).collect())
+    }
+
+    fn joins(id: &str, generation: i32, owned: &[i32]) -> JoinGroupResponseMember {
+        let owned: Vec<_> = owned.iter().map(|n| TopicPartition::new("t", *n)).collect();
+        let data = MemberData {
+            sidecar_id: id.into(),
+            host: "h".into(),
+            port: 9,
+            ..Default::default()
+        };
+        let subscription = ConsumerProtocolSubscription {
+            user_data: Some(encode(&data).unwrap()),
+            owned_partitions: by_topic(&owned),
+            generation_id: generation,
+            ..Default::default()
+        };
+        JoinGroupResponseMember {
+            member_id: format!("{id}-1234").into(),
+            group_instance_id: Some(id.into()),
+            metadata: encode(&subscription).unwrap(),
+        }
+    }
+
+    fn given(assignments: &[SyncGroupRequestAssignment]) -> Vec<(Vec<i32>, bool)> {
+        assignments
+            .iter()
+            .map(|one| {
+                let given = read(one.assignment.clone()).unwrap();
+                let numbers = given.partitions.iter().map(|tp| tp.partition);
+                (numbers.collect(), given.awaited)
+            })
+            .collect()
+    }
+
+    #[test]
+    fn the_group_sees_the_state_topic_by_its_real_name() {
+        let tps = [(STATE_TOPIC, 3), ("t", 1)].map(|(t, p)| TopicPartition::new(t, p));
+        let outside = named().outside(&tps);
+        let names: Vec<&str> = outside.iter().map(|one| &*one.topic).collect();
+        assert_eq!(names, ["states", "t"]);
+        assert_eq!(named().inside(&outside), BTreeSet::from(tps));
+    }
+
+    #[test]
+    fn a_move_takes_two_generations_and_its_owner_is_marked_as_awaited() {
+        let (first, out) = lead(1, &[joins("a", -1, &[])], &work(4), None).unwrap();
+        assert_eq!(given(&out), [(vec![0, 1, 2, 3], false)]);
+        let both = [joins("a", 1, &[0, 1, 2, 3]), joins("b", -1, &[])];
+        let (second, out) = lead(2, &both, &work(4), Some(&first)).unwrap();
+        let shares = given(&out);
+        assert_eq!((shares[0].0.len(), shares[0].1), (2, true));
+        assert_eq!(shares[1], (vec![], false));
+        let kept = shares[0].0.clone();
+        let moving = |out: &[SyncGroupRequestAssignment]| {
+            let read = |one: &SyncGroupRequestAssignment| read(one.assignment.clone());
+            out.iter().all(|one| read(one).unwrap().moving)
+        };
+        assert!(
+            moving(&out),
+            "everybody is told that another generation follows"
+        );
+        let both = [joins("a", 2, &kept), joins("b", 2, &[])];
+        let (_, out) = lead(3, &both, &work(4), Some(&second)).unwrap();
+        let shares = given(&out);
+        assert_eq!(shares[0], (kept, false));
+        assert_eq!((shares[1].0.len(), shares[1].1), (2, false));
+        assert!(!moving(&out));
+        let read = read(out[0].assignment.clone()).unwrap();
+        let ids: Vec<_> = read.members.iter().map(|m| &*m.sidecar_id).collect();
+        assert_eq!(ids, ["a", "b"]);
+        assert_eq!(read.members[0].advertised.to_string(), "h:9");
+    }
+
+    #[test]
+    fn the_leader_counts_partitions_without_an_owner() {
+        let (first, _) = lead(1, &[joins("a", -1, &[])], &work(4), None).unwrap();
+        assert_eq!(first.unowned(&work(4).unwrap()), 0);
+        assert_eq!(first.unowned(&work(6).unwrap()), 2, "came up since");
+        let both = [joins("a", 1, &[0, 1, 2, 3]), joins("b", -1, &[])];
+        let (second, _) = lead(2, &both, &work(4), Some(&first)).unwrap();
+        assert_eq!(second.unowned(&work(4).unwrap()), 2, "on their way");
+        assert_eq!(Leading::inherited(1).unowned(&work(4).unwrap()), 0);
+    }
+
+    #[test]
+    fn a_process_that_was_restarted_gets_its_work_back_also_while_others_join() {
+        let both = [joins("a", 1, &[0, 1]), joins("b", 1, &[2, 3])];
+        let (first, _) = lead(2, &both, &work(4), None).unwrap();
+        let both = [joins("a", 2, &[0, 1]), joins("b", -1, &[])];
+        let (second, out) = lead(3, &both, &work(4), Some(&first)).unwrap();
+        assert_eq!(given(&out), [(vec![0, 1], false), (vec![2, 3], false)]);
+        // A third member need not wait for partitions of the old process: the new process never owned them.
+        let three = [
+            joins("a", 3, &[0, 1]),
+            joins("b", -1, &[]),
+            joins("c", -1, &[]),
+        ];
+        let (_, out) = lead(4, &three, &work(4), Some(&second)).unwrap();
+        let shares = given(&out);
+        assert_eq!(shares[0], (vec![0, 1], false));
+        for (share, awaited) in &shares[1..] {
+            assert!(share.len() == 1 && !awaited, "{shares:?}");
+        }
+    }
+
+    #[test]
+    fn a_member_that_did_not_join_keeps_partitions_assigned_since_its_last_join() {
+        let (first, out) = lead(
+            5,
+            &[joins("a", 4, &[0]), joins("b", 4, &[1])],
+            &work(4),
+            None,
+        )
+        .unwrap();
+        let shares = given(&out);
+        assert_eq!(shares[0].0.len(), 2);
+        // The coordinator repeats the claims of "a" from the generation before.
+        let again = [joins("a", 4, &[0]), joins("b", 5, &shares[1].0)];
+        let (_, out) = lead(6, &again, &work(4), Some(&first)).unwrap();
+        assert_eq!(given(&out), shares);
+    }
+
+    #[test]
+    fn the_word_of_a_generation_that_has_not_been_counts_less_than_any_other() {
+        let both = [joins("a", 50, &[0, 1, 2]), joins("b", 2, &[0, 1])];
+        let (_, out) = lead(3, &both, &work(3), None).unwrap();
+        let shares = given(&out);
+        assert!(shares[1].0.iter().all(|n| *n < 2), "{shares:?}");
+        assert!(
+            !shares[0].0.contains(&0) && !shares[0].0.contains(&1),
+            "{shares:?}"
+        );
+    }
+
+    #[test]
+    fn the_leader_acts_on_new_work_only_if_it_changes_the_target() {
+        let (mut leading, _) = lead(1, &[joins("a", -1, &[])], &work(4), None).unwrap();
+        assert!(!leading.wants_another(&work(4).unwrap(), None));
+        let mut elsewhere = work(4).unwrap().to_vec();
+        elsewhere[0].leader = Some(BrokerId(3));
+        assert!(
+            !leading.wants_another(&elsewhere, None),
+            "nobody stands beside broker 3"
+        );
+        assert!(leading.wants_another(&work(5).unwrap(), None));
+        assert!(leading.wants_another(&work(3).unwrap(), None));
+        // While the work is unknown, all members keep their partitions. Work that becomes known counts as changed.
+        let (mut leading, out) = lead(2, &[joins("a", 1, &[0, 1])], &None, None).unwrap();
+        assert_eq!(given(&out), [(vec![0, 1], false)]);
+        assert!(leading.wants_another(&work(4).unwrap(), None));
+        assert!(!leading.wants_another(&work(2).unwrap(), None));
+        // A leader that did not compute the assignment knows only whether the work has changed.
+        let mut inherited = Leading::inherited(fingerprint(&work(4).unwrap()));
+        assert!(!inherited.wants_another(&work(4).unwrap(), None));
+        assert!(inherited.wants_another(&elsewhere, None));
+    }
+
+    #[test]
+    fn a_member_that_cannot_be_read_gets_work_all_the_same() {
+        let mut odd = joins("b", -1, &[]);
+        odd.metadata = bytes::Bytes::from_static(&[0xff]);
+        let (_, out) = lead(1, &[joins("a", -1, &[]), odd], &work(4), None).unwrap();
+        assert!(given(&out).iter().all(|(share, _)| share.len() == 2));
+        assert!(read(bytes::Bytes::new()).unwrap().partitions.is_empty());
+        assert!(read(bytes::Bytes::from_static(&[0, 0, 9])).is_err());
+    }
+}

@@ -1,0 +1,133 @@
+//! The lease: how long a member may still decide. It needs the time of the last contact, and a clock that goes on while the machine
+//! sleeps. Must not make contact.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use truemirror_host as host;
+
+/// The time since the machine was started, with the time that it slept (CLOCK_BOOTTIME). A process that was frozen, or whose
+/// machine was suspended, must notice that time has passed.
+pub fn boot_time() -> Duration {
+    host::boot_time()
+}
+
+/// The member has had no contact, or its membership has ended.
+const CLOSED: u64 = 0;
+
+/// The right to decide. It lasts for two thirds of the session timeout, from the *sending* of the last request that the group's
+/// coordinator answered well. The coordinator ends a session one whole timeout after it *received* a request. So this member stops
+/// deciding before another one gets its partitions, with a third of the timeout to spare.
+///
+/// Cheap to clone and to check. Clones share the same lease.
+#[derive(Clone, Debug)]
+pub struct Lease {
+    /// When the last request with a good response was sent: boot time in nanoseconds.
+    contact: Arc<AtomicU64>,
+    limit: Duration,
+    clock: fn() -> Duration,
+}
+
+impl Lease {
+    pub(super) fn new(session_timeout: Duration) -> Self {
+        Self {
+            contact: Arc::new(AtomicU64::new(CLOSED)),
+            limit: session_timeout * 2 / 3,
+            clock: boot_time,
+        }
+    }
+
+    /// True while this process may decide: fill, trim, stop, change states. Check it right before each such act. A partition
+    /// continues its own appends for a while without it: the sequence numbers make that safe.
+    pub fn may_decide(&self) -> bool {
+        !self.remaining().is_zero()
+    }
+
+    /// How long the lease lasts without another answer; zero if it has ended.
+    pub fn remaining(&self) -> Duration {
+        let Some(contact) = self.last_contact() else {
+            return Duration::ZERO;
+        };
+        self.limit
+            .saturating_sub((self.clock)().saturating_sub(contact))
+    }
+
+    /// When ([`boot_time`]) the last request with a good response was sent; `None` outside the group.
+    pub fn last_contact(&self) -> Option<Duration> {
+        match self.contact.load(Ordering::Acquire) {
+            CLOSED => None,
+            nanos => Some(Duration::from_nanos(nanos)),
+        }
+    }
+
+    /// How long the lease lasts after a contact: two thirds of the session timeout.
+    pub fn limit(&self) -> Duration {
+        self.limit
+    }
+
+    /// Opens the lease after the coordinator has assigned partitions. `sent` is when the answered request was sent.
+    pub(super) fn open(&self, sent: Duration) {
+        self.contact.fetch_max(nanos(sent), Ordering::AcqRel);
+    }
+
+    /// Extends the lease after the coordinator has answered that it still knows us. Does not open a closed lease.
+    pub(super) fn renew(&self, sent: Duration) {
+        // Only the task of the member writes, so the lease cannot close between the check and the update.
+        if self.contact.load(Ordering::Acquire) != CLOSED {
+            self.open(sent);
+        }
+    }
+
+    /// Ends the lease, because another member may own our partitions.
+    pub(super) fn close(&self) {
+        self.contact.store(CLOSED, Ordering::Release);
+    }
+}
+
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn the_right_ends_two_thirds_of_the_session_after_sending() {
+        static NOW: AtomicU64 = AtomicU64::new(100);
+        let lease = Lease {
+            clock: || Duration::from_secs(NOW.load(Ordering::SeqCst)),
+            ..Lease::new(9 * SECOND)
+        };
+        let handle = lease.clone();
+        assert!(!handle.may_decide(), "before the first contact");
+        lease.renew(100 * SECOND);
+        assert!(!handle.may_decide(), "a heartbeat alone opens nothing");
+        lease.open(100 * SECOND);
+        for (now, remaining) in [(100, 6), (103, 3), (105, 1), (106, 0), (1_000, 0)] {
+            NOW.store(now, Ordering::SeqCst);
+            assert_eq!(handle.remaining(), remaining * SECOND, "at {now}");
+            assert_eq!(handle.may_decide(), remaining > 0);
+        }
+        NOW.store(105, Ordering::SeqCst);
+        lease.renew(104 * SECOND);
+        assert_eq!(handle.remaining(), 5 * SECOND);
+        // An older request whose answer was slow.
+        lease.renew(101 * SECOND);
+        assert_eq!(handle.last_contact(), Some(104 * SECOND));
+        lease.close();
+        assert!(!handle.may_decide() && handle.last_contact().is_none());
+        lease.renew(105 * SECOND);
+        assert!(!handle.may_decide());
+    }
+
+    #[test]
+    fn boot_time_runs_forward() {
+        let before = boot_time();
+        assert!(before > Duration::ZERO);
+        assert!(boot_time() >= before);
+    }
+}

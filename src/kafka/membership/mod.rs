@@ -1,0 +1,461 @@
+//! One member of the group that shares the partitions among the sidecars of a destination. It speaks Kafka's classic group protocol
+//! with static membership (KIP-345) and cooperative moves (KIP-429). The coordinator of the group detects dead members, keeps the
+//! list of members and grants the lease. Must not depend on the work on a partition, nor do that work.
+//!
+//! ```text
+//! find the coordinator -> JoinGroup (identity, claims) -> SyncGroup (assignment) -> heartbeats
+//!                             ^                                                         |
+//!                             +-- rebalance, released partitions, new work (leader),    |
+//!                                 new configuration ------------------------------------+
+//! ```
+//!
+//! - **Joining takes nothing away.** A member works on while it joins. Its heartbeats use a connection of their own, because a
+//!   rebalance may last as long as the session of a member that died.
+//! - **A move takes two generations.** In the first, the owner loses the partition and no member gets it. When the owner has
+//!   released it and joined again, the new owner gets it.
+//! - **A restart keeps its place.** A process that joins with the id of another one takes over its place and its partitions without
+//!   a rebalance. So an ordinary stop sends no LeaveGroup. If the other process still lives, it is fenced (FENCED_INSTANCE_ID), but
+//!   it learns this only from its next heartbeat, at most a third of the session later. Two living processes with one id are an
+//!   operator's mistake: the second one does not join while the first one answers at its listener.
+//! - **The leader follows the leaders.** One member leads the group and computes the assignment ([`truemirror_domain::assign`]). It
+//!   joins again when partitions or their leaders have changed so that another assignment is better. After a restart it is still
+//!   the leader, and the coordinator tells it to leave the assignment alone (KIP-814, Kafka 3.2). The assignment contains a
+//!   fingerprint of the work, which shows whether anything has changed since. Brokers before 3.2 do not tell a restarted member
+//!   that it leads. It then joins a second time, and the broker asks all members to join.
+
+mod calls;
+mod contact;
+mod holdings;
+mod leading;
+mod lease;
+mod offering;
+mod options;
+mod twin;
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+use truemirror_domain::assign::spacing::check_spacing;
+use truemirror_domain::error_chain::chain;
+use truemirror_wire::api::groups::{JoinGroupRequest, JoinGroupResponse, SyncGroupRequest};
+use truemirror_wire::consumer_protocol::encode;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::schema::Request;
+
+use self::calls::{CallError, Calls, Claim, MemberError};
+use self::contact::MOVING_INTERVAL;
+pub use self::holdings::{GroupHandle, Identity, Membership};
+use self::holdings::{Holdings, Shared};
+use self::leading::{Leading, MemberAssignment};
+pub use self::lease::{Lease, boot_time};
+use self::offering::Offering;
+pub use self::options::{GroupError, GroupOptions, StateTopicName, Wanted};
+use crate::cluster::{Cluster, Lane};
+use crate::network::connection::Connection;
+
+/// The most tries to leave the group. After that the coordinator removes the member when its session expires.
+const LEAVE_TRIES: u32 = 3;
+
+/// From this version of JoinGroup on (Kafka 3.2), the coordinator tells a restarted leader that it leads. In older versions the
+/// answer names the process before the restart.
+const NAMES_LEADER: i16 = 9;
+
+/// One member of the group, as a future: see [`GroupMember::run`]. Dropping it ends the lease.
+#[derive(Debug)]
+pub struct GroupMember {
+    options: GroupOptions,
+    calls: Calls,
+    wanted: watch::Receiver<Wanted>,
+    /// False when the sender of `wanted` is gone, so that no news can come.
+    wanted_open: bool,
+    holdings: Holdings,
+    shared: Arc<Shared>,
+    lease: Lease,
+    /// The id that the coordinator gave this process; empty before the first response.
+    member_id: Arc<str>,
+    /// The generation of the last assignment; -1 before the first.
+    generation: i32,
+    /// False if we may have missed a generation since the last assignment.
+    continuous: bool,
+    /// True if other members wait until we join again, mostly because they get partitions that we release.
+    awaited: bool,
+    give_up_by: Option<Instant>,
+    heartbeat_due: Instant,
+    /// Until this time the next generation may begin at any moment.
+    moving_until: Option<Instant>,
+    leading: Option<Leading>,
+    offering: Offering,
+    work_check_due: Option<Instant>,
+    work_checked: Instant,
+    /// The shortest time between two checks at changes of the work.
+    work_check_spacing: Duration,
+    failures: u32,
+    warned: bool,
+}
+
+impl Drop for GroupMember {
+    fn drop(&mut self) {
+        self.lease.close();
+    }
+}
+
+impl GroupMember {
+    /// Returns a member that has not joined yet, and a handle for the tasks that do its work. The member reads `wanted` only if it
+    /// leads.
+    pub fn new(
+        cluster: Cluster,
+        options: GroupOptions,
+        wanted: watch::Receiver<Wanted>,
+    ) -> (Self, GroupHandle) {
+        let (holdings, shared, membership) = Holdings::new();
+        shared.set_config_fingerprint(options.identity.config_fingerprint);
+        let lease = Lease::new(options.session_timeout);
+        let now = Instant::now();
+        let handle = GroupHandle {
+            shared: Arc::clone(&shared),
+            membership,
+            lease: lease.clone(),
+        };
+        let member = Self {
+            calls: Calls::new(cluster, &options),
+            options,
+            wanted,
+            wanted_open: true,
+            holdings,
+            shared,
+            lease,
+            member_id: "".into(),
+            generation: -1,
+            continuous: true,
+            awaited: false,
+            give_up_by: None,
+            heartbeat_due: now,
+            moving_until: None,
+            leading: None,
+            offering: Offering::default(),
+            work_check_due: None,
+            work_checked: now,
+            work_check_spacing: Duration::ZERO,
+            failures: 0,
+            warned: false,
+        };
+        (member, handle)
+    }
+
+    /// Takes part in the group until `stop`. Then it keeps its place for the next process with this id, or leaves the group: see
+    /// [`GroupHandle::leave_on_stop`]. The lease has ended when this returns.
+    ///
+    /// # Errors
+    /// See [`GroupError`].
+    #[truemirror_host::boxed]
+    pub async fn run(mut self, stop: &CancellationToken) -> Result<(), GroupError> {
+        let ended = tokio::select! {
+            () = stop.cancelled() => Ok(()),
+            error = self.serve() => Err(error),
+        };
+        match &ended {
+            Ok(()) if self.shared.leaves() => self.leave().await,
+            Ok(()) => {}
+            Err(_) => {
+                // Another member may own our partitions now.
+                self.lease.close();
+                self.holdings.assigned(Default::default(), false);
+                self.holdings.publish(|membership| membership.leads = false);
+            }
+        }
+        ended
+    }
+
+    async fn serve(&mut self) -> GroupError {
+        if let Some(address) = self.find_twin().await {
+            return GroupError::Twin {
+                group_id: Arc::clone(&self.options.group_id),
+                sidecar_id: Arc::clone(&self.options.identity.sidecar_id),
+                address,
+            };
+        }
+        let mut reason = "started";
+        loop {
+            match self.one_generation(reason).await {
+                Err(MemberError::Fatal(error)) => return error,
+                Ok(next) | Err(MemberError::Rejoin(next)) => {
+                    debug!(group = %self.options.group_id, reason = next, "joining the group again");
+                    reason = next;
+                    // The first retry has no pause.
+                    self.failures = self.failures.saturating_add(1);
+                    self.pause(self.failures.saturating_sub(1)).await;
+                }
+                Err(MemberError::Retry(error)) => {
+                    self.failed(&error);
+                    self.pause(self.failures).await;
+                }
+            }
+        }
+    }
+
+    /// Joins, takes the assignment, and stays until there is a reason to join again.
+    async fn one_generation(&mut self, reason: &str) -> Result<&'static str, MemberError> {
+        let (connection, joined) = self.join(reason).await?;
+        self.sync(&connection, joined).await?;
+        self.stay().await
+    }
+
+    async fn join(&mut self, reason: &str) -> Result<(Connection, JoinGroupResponse), MemberError> {
+        loop {
+            let connection = self.calls.connection(Lane::Group).await;
+            let connection = connection.map_err(|error| self.lost(error))?;
+            let claim = Claim {
+                owned: &self.holdings.claims(),
+                generation: self.generation,
+                user_data: encode(&self.member_data()).map_err(CallError::from)?,
+                reason,
+            };
+            let sent = boot_time();
+            let pending = self.calls.join(&connection, &self.member_id, claim)?;
+            let response = self
+                .await_with_heartbeats(&connection, pending, self.generation)
+                .await?;
+            match response.error_code {
+                ErrorCode::NONE => {
+                    self.lease.renew(sent);
+                    let is_new = self.member_id != response.member_id;
+                    self.member_id = Arc::clone(&response.member_id);
+                    let version = connection.version_of::<JoinGroupRequest>();
+                    let names_leader = version.is_ok_and(|version| version >= NAMES_LEADER);
+                    // The leader must join again to lead the next generation. For other members nothing changes.
+                    if !is_new || names_leader || response.leader == response.member_id {
+                        return Ok((connection, response));
+                    }
+                }
+                // The coordinator first gives us an id, and adds us to the group only when we join with this id (KIP-394).
+                ErrorCode::MEMBER_ID_REQUIRED if self.member_id != response.member_id => {
+                    self.member_id = response.member_id;
+                }
+                code => return Err(self.refused(JoinGroupRequest::NAME, code)),
+            }
+        }
+    }
+
+    async fn sync(
+        &mut self,
+        connection: &Connection,
+        joined: JoinGroupResponse,
+    ) -> Result<(), MemberError> {
+        let generation = joined.generation_id;
+        let leads = joined.leader == joined.member_id;
+        let mut assignments = Vec::new();
+        let mut leading = None;
+        if leads && !joined.skip_assignment {
+            self.wait_for_work().await;
+            let wanted = self.wanted.borrow_and_update().clone();
+            let before = self.leading.as_ref();
+            let state_topic = &self.options.state_topic;
+            let offer = self.shared.offer();
+            let work = (&wanted, offer.as_deref());
+            let (decided, found) =
+                leading::lead(generation, &joined.members, work, before, state_topic)
+                    .map_err(CallError::from)?;
+            assignments = found;
+            leading = Some(decided);
+        }
+        // SyncGroup counts as a heartbeat.
+        self.heartbeat_due = Instant::now() + self.calls.heartbeat_interval();
+        let sent = boot_time();
+        let pending = self
+            .calls
+            .sync(connection, &self.member_id, generation, assignments);
+        let response = self
+            .await_with_heartbeats(connection, pending, generation)
+            .await?;
+        if let Err(code) = response.error_code.ok() {
+            return Err(self.refused(SyncGroupRequest::NAME, code));
+        }
+        let given = MemberAssignment::read(response.assignment, &self.options.state_topic)
+            .map_err(CallError::from)?;
+        let inherited = || Leading::inherited(given.work_fingerprint);
+        self.leading = leads.then(|| leading.unwrap_or_else(inherited));
+        self.count_unowned();
+        self.work_check_spacing = check_spacing(given.members.len(), given.partitions.len());
+        self.schedule_work_check();
+        // The new membership is published before the lease opens, so that no decision uses the old one.
+        self.take(generation, given);
+        self.lease.open(sent);
+        Ok(())
+    }
+
+    /// Waits until the work is known. A process that has just started may lead before it knows the work. Without the wait, the
+    /// partitions that it had before its restart would have no owner until the next generation.
+    async fn wait_for_work(&mut self) {
+        if self.wanted_open {
+            let known = self.wanted.wait_for(Option::is_some);
+            // The result does not matter: after the wait, the leader uses what is known.
+            timeout(self.calls.work_timeout(), known).await.ok();
+        }
+    }
+
+    /// Puts an assignment in force, and publishes it.
+    fn take(&mut self, generation: i32, given: MemberAssignment) {
+        let leads = self.leading.is_some();
+        let us = &self.options.identity;
+        let known_as = given.members.iter().find(|m| m.sidecar_id == us.sidecar_id);
+        // The group may know our place with old data, such as the address before a restart. Then we join again to tell the others.
+        let outdated = self.generation < 0 && known_as.is_some_and(|known| known != us);
+        let needs_leaders = given.members.iter().any(|one| one.broker_id.is_some());
+        self.take_offers(given.offers, needs_leaders);
+        self.holdings.assigned(given.partitions, self.continuous);
+        self.awaited = given.awaited || outdated;
+        // Members that release partitions join again within this time.
+        let soon = self.options.give_up_timeout + MOVING_INTERVAL * 4;
+        let moving = given.moving.then(|| Instant::now() + soon);
+        self.moving_until = moving;
+        if moving.is_some() {
+            self.schedule_heartbeat();
+        }
+        self.generation = generation;
+        self.continuous = true;
+        let giving_up = self.holdings.is_giving_up();
+        let by = self.give_up_by.filter(|_| giving_up);
+        self.give_up_by =
+            by.or_else(|| giving_up.then(|| Instant::now() + self.options.give_up_timeout));
+        self.holdings.publish(|membership| {
+            membership.generation = generation;
+            membership.leads = leads;
+            membership.members = given.members;
+        });
+        self.succeeded();
+        info!(
+            group = %self.options.group_id,
+            generation,
+            leads,
+            held = self.holdings.held(),
+            giving_up,
+            "partitions assigned"
+        );
+    }
+
+    /// Sends heartbeats until there is a reason to join again.
+    async fn stay(&mut self) -> Result<&'static str, MemberError> {
+        loop {
+            if !self.holdings.is_giving_up() {
+                if self.give_up_by.take().is_some() {
+                    self.holdings.publish(|_| {});
+                }
+                if self.awaited {
+                    return Ok("others wait for our word");
+                }
+            }
+            tokio::select! {
+                () = sleep_until(self.heartbeat_due) => self.heartbeat().await?,
+                () = self.shared.given_up.notified() => {}
+                () = self.shared.reconfigured.notified() => {
+                    self.options.identity.config_fingerprint = self.shared.config_fingerprint();
+                    return Ok("the configuration has changed");
+                }
+                () = until(self.give_up_by) => self.force(),
+                () = until(self.work_check_due) => {
+                    if self.needs_rebalance() {
+                        return Ok("the work or its leaders have changed");
+                    }
+                }
+                () = self.shared.offered.notified() => self.schedule_work_check(),
+                changed = self.wanted.changed(), if self.wanted_open => {
+                    self.wanted_open = changed.is_ok();
+                    self.schedule_work_check();
+                }
+            }
+        }
+    }
+
+    /// Releases all partitions within the usual time, and leaves the group.
+    async fn leave(&mut self) {
+        self.holdings.assigned(Default::default(), true);
+        self.holdings.publish(|membership| membership.leads = false);
+        let by = Instant::now() + self.options.give_up_timeout;
+        while self.holdings.is_giving_up() && Instant::now() < by {
+            tokio::select! {
+                () = sleep_until(self.heartbeat_due) => {
+                    self.heartbeat_due = Instant::now() + self.calls.heartbeat_interval();
+                    let heartbeat = self.calls.heartbeat(&self.member_id, self.generation);
+                    if let Ok((sent, ErrorCode::NONE | ErrorCode::REBALANCE_IN_PROGRESS)) = heartbeat.await {
+                        self.lease.renew(sent);
+                    }
+                }
+                () = self.shared.given_up.notified() => {}
+                () = sleep_until(by) => self.force(),
+            }
+        }
+        self.lease.close();
+        self.holdings.publish(|_| {});
+        let after = self.calls.short();
+        let mut last = String::new();
+        for attempt in 1..=LEAVE_TRIES {
+            last = match timeout(after, self.calls.leave(&self.member_id)).await {
+                Ok(Ok(())) => {
+                    info!(group = %self.options.group_id, "left the group");
+                    return;
+                }
+                Ok(Err(error)) => chain(&error).to_string(),
+                Err(_) => format!("no answer within {after:?}"),
+            };
+            self.calls.forget_coordinator();
+            self.pause(attempt).await;
+        }
+        info!(
+            group = %self.options.group_id, error = %last,
+            "cannot leave the group: the coordinator removes this process when its session expires"
+        );
+    }
+
+    /// Publishes how many partitions have no owner. Only the leader knows this number.
+    fn count_unowned(&self) {
+        let wanted = self.wanted.borrow();
+        let unowned = match (&self.leading, &*wanted) {
+            (Some(leading), Some(work)) => leading.unowned(work),
+            _ => 0,
+        };
+        self.shared.set_unowned(unowned);
+    }
+
+    fn schedule_work_check(&mut self) {
+        self.work_check_due = Some(self.work_checked + self.work_check_spacing);
+    }
+
+    fn needs_rebalance(&mut self) -> bool {
+        self.work_check_due = None;
+        self.work_checked = Instant::now();
+        self.count_unowned();
+        if self.has_new_offer() {
+            return true;
+        }
+        let wanted = self.wanted.borrow_and_update().clone();
+        let (Some(leading), Some(work)) = (&mut self.leading, wanted) else {
+            return false;
+        };
+        leading.wants_another(&work, self.shared.offer().as_deref())
+    }
+
+    fn force(&mut self) {
+        let forced = self.holdings.force();
+        if let Some(example) = forced.first() {
+            warn!(
+                partitions = forced.len(),
+                example = %example,
+                after = ?self.options.give_up_timeout,
+                "revoked partitions were not released in time: this process gives up their ownership anyway"
+            );
+        }
+    }
+}
+
+/// Waits until `at`; for ever if it is `None`.
+async fn until(at: Option<Instant>) {
+    match at {
+        Some(at) => sleep_until(at).await,
+        None => pending().await,
+    }
+}

@@ -1,0 +1,99 @@
+//! Tells the group which mirrors this member has, and reads the offers of the other members. Must not decide who gets a partition:
+//! `domain::assign::offers` does.
+
+use std::sync::Arc;
+
+use tracing::error;
+use truemirror_domain::assign::offers::{Offer, OfferedTopic, Offers};
+use truemirror_domain::types::BrokerId;
+use truemirror_wire::consumer_protocol::{MemberData, MemberMirror, MemberTopic};
+
+use super::GroupMember;
+
+/// The offers in the group, as far as this member knows them.
+#[derive(Debug, Default)]
+pub(super) struct Offering {
+    /// The offers of the last generation, without topics.
+    group: Offers,
+    /// True if a member of the last generation runs beside a broker.
+    needs_leaders: bool,
+    /// The offer in our last JoinGroup.
+    sent: Option<Offer>,
+}
+
+/// The offer of a member; `None` if its version sends none.
+pub(super) fn offer_of(data: &MemberData) -> Option<Offer> {
+    let topic = |topic: &MemberTopic| OfferedTopic {
+        name: Arc::clone(&topic.name),
+        leaders: (topic.leaders.iter())
+            .map(|leader| Some(*leader).filter(|leader| leader.0 >= 0))
+            .collect(),
+        is_active: topic.active,
+    };
+    let mirrors = data.mirrors.iter().map(|mirror| {
+        let topics = mirror.topics.as_ref();
+        let topics = topics.map(|topics| topics.iter().map(topic).collect());
+        (Arc::clone(&mirror.name), topics)
+    });
+    Some(Offer {
+        state_topic: data.state_topic.clone()?,
+        state_partitions: i32::from(data.state_partitions),
+        mirrors: mirrors.collect(),
+    })
+}
+
+fn put(offer: &Offer, data: &mut MemberData) {
+    let topic = |topic: &OfferedTopic| MemberTopic {
+        name: Arc::clone(&topic.name),
+        leaders: (topic.leaders.iter())
+            .map(|leader| leader.unwrap_or(BrokerId(-1)))
+            .collect(),
+        active: topic.is_active,
+    };
+    let mirrors = offer.mirrors.iter().map(|(name, topics)| MemberMirror {
+        name: Arc::clone(name),
+        topics: (topics.as_ref()).map(|topics| topics.iter().map(topic).collect()),
+    });
+    data.state_topic = Some(Arc::clone(&offer.state_topic));
+    data.state_partitions = i16::try_from(offer.state_partitions).unwrap_or(i16::MAX);
+    data.mirrors = mirrors.collect();
+}
+
+impl GroupMember {
+    fn offer_to_send(&self) -> Option<Offer> {
+        let (id, known) = (&self.options.identity.sidecar_id, &self.offering);
+        let offer = self.shared.offer()?;
+        Some(offer.sent(id, &known.group, known.needs_leaders))
+    }
+
+    /// The identity and the offer of this member, for a JoinGroup.
+    pub(super) fn member_data(&mut self) -> MemberData {
+        let mut data = self.options.identity.to_data();
+        self.offering.sent = self.offer_to_send();
+        if let Some(offer) = &self.offering.sent {
+            put(offer, &mut data);
+        }
+        data
+    }
+
+    /// True if the leader of the group needs another offer than the last one.
+    pub(super) fn has_new_offer(&self) -> bool {
+        self.offer_to_send() != self.offering.sent
+    }
+
+    /// Takes the offers of a new generation.
+    pub(super) fn take_offers(&mut self, group: Offers, needs_leaders: bool) {
+        let clash = |group| self.shared.offer()?.clash(group);
+        let before = clash(&self.offering.group);
+        if let Some((mirror, other)) = clash(&group).filter(|found| Some(found) != before.as_ref())
+        {
+            error!(
+                %mirror, %other, group = %self.options.group_id,
+                "two mirrors need the same partition of the state topic, and no process has both. The newer mirror cannot begin: rename \
+                 it, or give its processes their own group.id and state.topic"
+            );
+        }
+        self.offering.group = group;
+        self.offering.needs_leaders = needs_leaders;
+    }
+}

@@ -1,0 +1,150 @@
+//! The options of a group member, and the errors that end it. Must not hold state of the member.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_domain::assign::{STATE_TOPIC, Work};
+use truemirror_domain::types::TopicPartition;
+use truemirror_wire::consumer_protocol::{TopicPartitions, by_topic, one_by_one};
+use truemirror_wire::error_code::ErrorCode;
+
+use super::Identity;
+use crate::network::backoff::Backoff;
+use crate::network::connect::Address;
+use crate::network::connection::UnsupportedVersion;
+use crate::network::dial::Secured;
+
+/// All partitions that need an owner, with their leaders. `None` while they are unknown: then all members keep their partitions.
+pub type Wanted = Option<Arc<[Work]>>;
+
+/// The options of a group member.
+#[derive(Clone, Debug)]
+pub struct GroupOptions {
+    /// The group's id (`group.id`), the same for all sidecars of a destination.
+    pub group_id: Arc<str>,
+    /// The identity of this process.
+    pub identity: Identity,
+    /// The name of the state topic in messages to the group.
+    pub state_topic: StateTopicName,
+    /// The coordinator removes a member after this time without a heartbeat. Must lie within the broker's
+    /// `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
+    pub session_timeout: Duration,
+    /// The time to release revoked partitions. After it they count as released.
+    pub give_up_timeout: Duration,
+    /// The pauses after failed tries.
+    pub backoff: Backoff,
+    /// How connections to the listeners of other members are secured.
+    pub peers: Secured,
+}
+
+impl GroupOptions {
+    /// The usual times: a session of 10 s, and 5 s to release partitions.
+    pub fn new(group_id: &str, identity: Identity) -> Self {
+        Self {
+            group_id: group_id.into(),
+            identity,
+            state_topic: StateTopicName(STATE_TOPIC.into()),
+            session_timeout: Duration::from_secs(10),
+            give_up_timeout: Duration::from_secs(5),
+            backoff: Backoff::default(),
+            peers: Secured::default(),
+        }
+    }
+}
+
+/// The configured name of the state topic (`state.topic`). Messages to the group contain this name, because Kafka's tools ask
+/// brokers about every topic that a group has. Inside of a process the topic is called [`STATE_TOPIC`].
+#[derive(Clone, Debug)]
+pub struct StateTopicName(pub Arc<str>);
+
+impl StateTopicName {
+    /// Converts a name in either direction. Both names change places, because another member's state topic may have the default name.
+    pub(super) fn swapped(&self, topic: &Arc<str>) -> Arc<str> {
+        match &**topic {
+            STATE_TOPIC => Arc::clone(&self.0),
+            _ if *topic == self.0 => STATE_TOPIC.into(),
+            _ => Arc::clone(topic),
+        }
+    }
+
+    /// Converts partitions to the names that the group uses.
+    pub(super) fn outside<'a>(
+        &self,
+        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+    ) -> Vec<TopicPartitions> {
+        let mut topics = by_topic(partitions);
+        for one in &mut topics {
+            one.topic = self.swapped(&one.topic);
+        }
+        topics
+    }
+
+    /// Converts partitions of the group to the names that this process uses.
+    pub(super) fn inside(&self, topics: &[TopicPartitions]) -> BTreeSet<TopicPartition> {
+        let known = |tp: TopicPartition| TopicPartition {
+            topic: self.swapped(&tp.topic),
+            partition: tp.partition,
+        };
+        one_by_one(topics).map(known).collect()
+    }
+}
+
+/// Why a member ends. After any other error it retries without end.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum GroupError {
+    /// Another process with our id is running.
+    #[error(
+        "another process with group.member_id {sidecar_id:?} works in group {group_id:?} and answers at {address}; stop it, or set another \
+         group.member_id for this one"
+    )]
+    Twin {
+        /// The group.
+        group_id: Arc<str>,
+        /// The id that both use.
+        sidecar_id: Arc<str>,
+        /// Its listener.
+        address: Address,
+    },
+    /// Another process has joined with our id and taken our place.
+    #[error(
+        "another process with group.member_id {sidecar_id:?} joined group {group_id:?} and took over the partitions of this process; stop \
+         one of the two processes, or give one of them another group.member_id"
+    )]
+    Fenced {
+        /// The group.
+        group_id: Arc<str>,
+        /// The id that both use.
+        sidecar_id: Arc<str>,
+    },
+    /// The coordinator refuses the request, and would refuse it again.
+    #[error("the coordinator of group {group_id:?} refuses {api}: {code}{}", hint(*.code))]
+    Refused {
+        /// The group.
+        group_id: Arc<str>,
+        /// The name of the request.
+        api: &'static str,
+        /// The error code.
+        code: ErrorCode,
+    },
+    /// The brokers do not support static membership.
+    #[error("the destination's brokers are too old for static group membership (Kafka 2.3)")]
+    BrokerTooOld {
+        /// The API version that is missing.
+        #[source]
+        source: UnsupportedVersion,
+    },
+}
+
+fn hint(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::INVALID_SESSION_TIMEOUT => {
+            "; the session timeout must lie between the broker's group.min.session.timeout.ms and group.max.session.timeout.ms"
+        }
+        ErrorCode::INCONSISTENT_GROUP_PROTOCOL => {
+            "; others use this group id: choose one that is truemirror's alone"
+        }
+        _ => "",
+    }
+}

@@ -1,0 +1,51 @@
+//! Looks for another running process with our id before we join. Must not join: the coordinator gives the place to the process that
+//! joins last, even if the other one still works.
+
+use std::time::Duration;
+
+use kafka_protocol::messages::DescribeGroupsRequest;
+use tokio_util::task::TaskTracker;
+use truemirror_wire::api::admin::text;
+use truemirror_wire::consumer_protocol::{ConsumerProtocolSubscription, MemberData, decode};
+use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
+
+use super::{GroupMember, Identity};
+use crate::cluster::Lane;
+use crate::network::connect::Address;
+use crate::network::peer;
+
+/// The time limit for the response of the other process. After it, the other process loses its place.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+impl GroupMember {
+    /// The address at which another process with our id answers. `None` if there is none, or if the group or that process does not
+    /// answer.
+    pub(super) async fn find_twin(&mut self) -> Option<Address> {
+        let connection = self.calls.connection(Lane::Control).await.ok()?;
+        let group = text(&self.options.group_id);
+        let request = DescribeGroupsRequest::default().with_groups(vec![group]);
+        let response = connection.call(&request, self.calls.short()).await.ok()?;
+        let us = &self.options.identity;
+        let mut members = response.groups.into_iter().flat_map(|group| group.members);
+        let known =
+            members.find(|one| one.group_instance_id.as_deref() == Some(&*us.sidecar_id))?;
+        let subscription: ConsumerProtocolSubscription = decode(known.member_metadata).ok()?;
+        let data: MemberData = decode(subscription.user_data?).ok()?;
+        let address = Identity::from_data(data).advertised;
+        if address == us.advertised {
+            return None;
+        }
+        let tasks = TaskTracker::new();
+        let client_id = "truemirror-peer".into();
+        let listener = peer::connect(&address, &self.options.peers, client_id, TIMEOUT, &tasks);
+        let listener = listener.await.ok()?;
+        let request = DescribeClusterMirrorsRequest::default();
+        let response = listener.call(&request, TIMEOUT).await;
+        listener.close();
+        // Another process may have the port now. Version 0.1 does not name its group.
+        let response = response.ok()?;
+        let is_twin = response.answering.as_ref() == Some(&us.sidecar_id)
+            && (response.group_id).is_none_or(|id| id == self.options.group_id);
+        is_twin.then_some(address)
+    }
+}

@@ -1,0 +1,145 @@
+//! Makes a byte stream to a host. Resolves the name anew at every attempt, and tries every address. Must not know the Kafka
+//! protocol, keep connections or decide when to retry.
+
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpSocket;
+use tokio::time::timeout;
+pub use truemirror_domain::address::{Address, BadAddress};
+
+pub use crate::network::errors::ConnectError;
+
+/// A stream of bytes in both directions: TCP, TLS over TCP, or a pipe in memory.
+pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> ByteStream for T {}
+
+/// A stream whose kind only its connector knows.
+pub type BoxStream = Box<dyn ByteStream>;
+
+/// Makes streams to addresses. TLS and tests have connectors of their own.
+pub trait Connect: Send + Sync + 'static {
+    /// Makes a new stream to `address`, within time limits of its own.
+    fn connect<'a>(
+        &'a self,
+        address: &'a Address,
+    ) -> BoxFuture<'a, Result<BoxStream, ConnectError>>;
+}
+
+/// Resolves a host name and a port to addresses.
+pub type Resolve =
+    Arc<dyn Fn(Arc<str>, u16) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> + Send + Sync>;
+
+/// Makes plain TCP connections.
+#[derive(Clone)]
+pub struct TcpConnector {
+    /// The time limit for each address of a name, and for the resolver.
+    pub connect_timeout: Duration,
+    /// The send and receive buffers of the socket in bytes; `None` leaves both to the system, which adapts them to the traffic.
+    pub socket_buffer_bytes: Option<u32>,
+    /// Turns names into addresses.
+    pub resolve: Resolve,
+}
+
+impl fmt::Debug for TcpConnector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TcpConnector")
+            .field("connect_timeout", &self.connect_timeout)
+            .field("socket_buffer_bytes", &self.socket_buffer_bytes)
+            .finish_non_exhaustive()
+    }
+}
+
+impl TcpConnector {
+    /// A connector that resolves names with the system's resolver.
+    pub fn new(connect_timeout: Duration, socket_buffer_bytes: Option<u32>) -> Self {
+        Self {
+            connect_timeout,
+            socket_buffer_bytes,
+            resolve: Arc::new(|host, port| {
+                Box::pin(async move {
+                    let found = tokio::net::lookup_host((&*host, port)).await?;
+                    Ok(found.collect())
+                })
+            }),
+        }
+    }
+
+    async fn tcp(&self, to: SocketAddr) -> io::Result<tokio::net::TcpStream> {
+        let socket = if to.is_ipv4() {
+            TcpSocket::new_v4()?
+        } else {
+            TcpSocket::new_v6()?
+        };
+        if let Some(bytes) = self.socket_buffer_bytes {
+            socket.set_send_buffer_size(bytes)?;
+            socket.set_recv_buffer_size(bytes)?;
+        }
+        let stream = socket.connect(to).await?;
+        // A request is one write of whole frames, so a delay to collect more data gains nothing.
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+}
+
+impl Connect for TcpConnector {
+    fn connect<'a>(
+        &'a self,
+        address: &'a Address,
+    ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
+        Box::pin(async move {
+            #[cfg(any(test, feature = "testing"))]
+            if truemirror_host::simulated::is_active() {
+                return simulated(address);
+            }
+            let after = self.connect_timeout;
+            let host = &address.host;
+            let resolving = (self.resolve)(Arc::clone(host), address.port);
+            let found = timeout(after, resolving)
+                .await
+                .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+                .map_err(|source| ConnectError::Resolve {
+                    host: Arc::clone(host),
+                    source: Arc::new(source),
+                })?;
+            let mut last = ConnectError::NoAddress {
+                host: Arc::clone(host),
+            };
+            for to in found {
+                let name = || format!("{host} ({to})");
+                last = match timeout(after, self.tcp(to)).await {
+                    Ok(Ok(stream)) => {
+                        let stream: BoxStream = Box::new(stream);
+                        return Ok(stream);
+                    }
+                    Ok(Err(source)) => ConnectError::Tcp {
+                        address: name(),
+                        source: Arc::new(source),
+                    },
+                    Err(_) => ConnectError::TimedOut {
+                        address: name(),
+                        after,
+                    },
+                };
+            }
+            Err(last)
+        })
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+fn simulated(address: &Address) -> Result<BoxStream, ConnectError> {
+    match truemirror_host::simulated::connect(address.port) {
+        Ok(stream) => Ok(Box::new(stream)),
+        Err(source) => Err(ConnectError::Tcp {
+            address: address.to_string(),
+            source: Arc::new(source),
+        }),
+    }
+}

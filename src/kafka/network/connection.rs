@@ -1,0 +1,570 @@
+//! One connection to one broker. Requests go out in the order of the calls, and answers come back in that order. Every request has
+//! a deadline. A broken connection is poisoned with the reason and never used again, because the broker may or may not have done
+//! the requests on it. Must not reconnect, retry or interpret the requests.
+//!
+//! One task for each connection reads, writes and watches the deadlines. A call puts a whole frame into a bounded queue and waits
+//! for the response. If the caller gives up, the frame is still sent whole, and its response is dropped.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::debug;
+use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use truemirror_wire::api::fetch::{FetchRequest, LAST_BY_NAME, LAST_FOR_CONSUMERS};
+use truemirror_wire::api::produce::ProduceRequest;
+use truemirror_wire::bounded::{DecodeError, Reader};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::frame::{RequestFrame, SegmentedFrame, decode_response};
+use truemirror_wire::schema::{Message, Request};
+
+pub use crate::network::driver::Throttling;
+use crate::network::driver::{Held, Shared, Waiter, run};
+pub use crate::network::errors::{LostReason, RequestError, UnsupportedVersion};
+
+/// The settings of a connection.
+#[derive(Clone, Debug)]
+pub struct ConnectionOptions {
+    /// Our name in the logs and quotas of the brokers.
+    pub client_id: Arc<str>,
+    /// The largest response frame that is accepted, in bytes.
+    pub max_frame_bytes: usize,
+    /// The most memory that is reserved for a response before its bytes arrive, unless the caller names another size.
+    pub expected_bytes: usize,
+    /// The most requests that may wait for responses at the same time. One more is refused with [`RequestError::QueueFull`].
+    pub max_in_flight: usize,
+}
+
+impl Default for ConnectionOptions {
+    fn default() -> Self {
+        Self {
+            client_id: Arc::from("truemirror"),
+            // More than the largest Fetch that we request, because a broker may exceed that size by one batch.
+            max_frame_bytes: 256 * 1024 * 1024,
+            expected_bytes: 1024 * 1024,
+            // A lane for Produce sends few requests, each for some hundred partitions. The queue is for bursts of small requests.
+            max_in_flight: 256,
+        }
+    }
+}
+
+/// Room in the queue for the requests of a login, which never has so many at the same time.
+const LOGIN_FRAMES: usize = 4;
+
+/// The largest response to a request of a login. The other side may not be a broker. The longest of these responses, the one to
+/// ApiVersions, has a few kilobytes.
+const LOGIN_FRAME_BYTES: usize = 256 * 1024;
+
+/// The response to a queued request, as a future. Dropping it does not take the request back.
+#[must_use = "the answer says whether the request succeeded"]
+pub struct Pending<R: Request> {
+    outcome: Outcome<R::Response>,
+    /// Keeps the connection open until the response arrives.
+    _connection: Arc<Handle>,
+}
+
+/// The channel for the response, or why the request was not queued.
+type Outcome<T> = Result<oneshot::Receiver<Result<T, RequestError>>, RequestError>;
+
+impl<R: Request> fmt::Debug for Pending<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pending")
+            .field("api", &R::NAME)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<R: Request> Future for Pending<R> {
+    type Output = Result<R::Response, RequestError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let stopped = |_| {
+            Err(RequestError::Lost {
+                api: R::NAME,
+                reason: Arc::new(LostReason::Stopped),
+            })
+        };
+        match &mut self.outcome {
+            Ok(receiver) => Pin::new(receiver)
+                .poll(cx)
+                .map(|sent| sent.unwrap_or_else(stopped)),
+            Err(error) => Poll::Ready(Err(error.clone())),
+        }
+    }
+}
+
+/// The versions that a broker supports, by API key.
+type Versions = BTreeMap<i16, (i16, i16)>;
+
+struct Handle {
+    frames: mpsc::Sender<SegmentedFrame>,
+    shared: Arc<Shared>,
+    options: ConnectionOptions,
+    peer: Arc<str>,
+}
+
+/// A handle on a connection. Cheap to clone. The connection closes when the last handle and the last [`Pending`] are dropped.
+#[derive(Clone)]
+pub struct Connection {
+    handle: Arc<Handle>,
+    versions: Arc<Versions>,
+    round_trip: Duration,
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connection")
+            .field("peer", &self.handle.peer)
+            .field("usable", &self.is_usable())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Connection {
+    /// Takes `stream` and asks the broker for its versions. The connection is then ready for requests. `peer` is the name for the
+    /// log. The task of the connection belongs to `tasks`.
+    ///
+    /// # Errors
+    /// The error of the first request, ApiVersions. Each of its two possible tries has the time limit `timeout`.
+    pub async fn establish<S>(
+        stream: S,
+        peer: &str,
+        options: ConnectionOptions,
+        tasks: &TaskTracker,
+        timeout: Duration,
+    ) -> Result<Self, RequestError>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        // The queue has room for every request that may wait for a response, and for those of a login. So it is never full before
+        // that limit is reached.
+        let (frames, queue) = mpsc::channel(options.max_in_flight.saturating_add(LOGIN_FRAMES));
+        let shared = Arc::<Shared>::default();
+        let peer: Arc<str> = peer.into();
+        tasks.spawn(run(stream, queue, Arc::clone(&shared), Arc::clone(&peer)));
+        let handle = Arc::new(Handle {
+            frames,
+            shared,
+            options,
+            peer,
+        });
+        let sent_at = Instant::now();
+        let versions = negotiate(&handle, timeout).await?;
+        Ok(Self {
+            handle,
+            versions: Arc::new(versions),
+            round_trip: sent_at.elapsed(),
+        })
+    }
+
+    /// The version of `R` on this connection: the highest that both sides support.
+    ///
+    /// # Errors
+    /// If there is none.
+    pub fn version_of<R: Request>(&self) -> Result<i16, UnsupportedVersion> {
+        let (min, max) = (*R::VERSIONS.start(), *R::VERSIONS.end());
+        let broker = self.versions.get(&R::API_KEY).copied();
+        broker
+            .map(|(broker_min, broker_max)| (broker_min.max(min), broker_max.min(max)))
+            .filter(|(lowest, highest)| lowest <= highest)
+            .map(|(_, highest)| highest)
+            .ok_or(UnsupportedVersion {
+                api: R::NAME,
+                min,
+                max,
+                broker,
+            })
+    }
+
+    /// True if the broker supports this version of `R` or a later version, whether truemirror does or not.
+    pub fn offers<R: Request>(&self, version: i16) -> bool {
+        let broker = self.versions.get(&R::API_KEY);
+        broker.is_some_and(|(_, highest)| *highest >= version)
+    }
+
+    /// Queues `request`. The order of the calls is the order on the wire. Never waits: the returned future reports all errors. The
+    /// time limit begins now. A request that exceeds it poisons the connection.
+    pub fn enqueue<R: Request>(&self, request: &R, timeout: Duration) -> Pending<R> {
+        self.enqueue_expecting(request, timeout, self.handle.options.expected_bytes)
+    }
+
+    /// Like `enqueue`, for a request with a large response. Reserves up to `expected_bytes` when the response begins, and more only as
+    /// it arrives.
+    pub fn enqueue_expecting<R: Request>(
+        &self,
+        request: &R,
+        timeout: Duration,
+        expected_bytes: usize,
+    ) -> Pending<R> {
+        let highest = *R::VERSIONS.end();
+        self.enqueue_in(Turn::Usual, request, highest, timeout, expected_bytes)
+    }
+
+    /// Queues a Fetch. With `by_name` the request contains topic names. Otherwise it contains topic ids, if the broker supports
+    /// them.
+    pub fn enqueue_fetch(
+        &self,
+        request: &FetchRequest,
+        by_name: bool,
+        timeout: Duration,
+    ) -> Pending<FetchRequest> {
+        let highest = if by_name {
+            LAST_BY_NAME
+        } else {
+            LAST_FOR_CONSUMERS
+        };
+        // `max_bytes` counts only the records, and a backlog uses all of it. If the fields around them did not fit, the whole frame
+        // would be copied for its last bytes. No more than the announced length is reserved.
+        let record_bytes = usize::try_from(request.max_bytes).unwrap_or(0);
+        let expected_bytes = record_bytes.saturating_mul(2);
+        self.enqueue_in(Turn::Usual, request, highest, timeout, expected_bytes)
+    }
+
+    fn enqueue_in<R: Request>(
+        &self,
+        turn: Turn,
+        request: &R,
+        highest: i16,
+        timeout: Duration,
+        expected_bytes: usize,
+    ) -> Pending<R> {
+        let outcome = self
+            .version_of::<R>()
+            .map_err(RequestError::from)
+            .and_then(|version| {
+                let (version, decode) = (version.min(highest), decode_response::<R>);
+                self.handle
+                    .enqueue(turn, request, version, timeout, expected_bytes, decode)
+            });
+        self.handle.pending(outcome)
+    }
+
+    /// Sends a request of a login and waits for its response. [`Self::hold`] does not hold it back.
+    pub(crate) async fn call_for_login<R: Request>(
+        &self,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<R::Response, RequestError> {
+        let (highest, expected_bytes) = (*R::VERSIONS.end(), self.handle.options.expected_bytes);
+        self.enqueue_in(Turn::Login, request, highest, timeout, expected_bytes)
+            .await
+    }
+
+    /// Holds back all requests except those of a login, until the returned guard is dropped. Then they are sent.
+    pub fn hold(&self) -> HoldGuard {
+        let mut state = self.handle.shared.state();
+        if state.lost.is_none() {
+            state.held.get_or_insert_default();
+        }
+        HoldGuard(self.clone())
+    }
+
+    /// Ends the connection for this reason.
+    pub(crate) fn poison(&self, reason: LostReason) {
+        self.handle.shared.poison(reason);
+        self.handle.shared.close.notify_one();
+    }
+
+    /// A handle that does not keep the connection open.
+    pub(crate) fn downgrade(&self) -> WeakConnection {
+        WeakConnection {
+            handle: Arc::downgrade(&self.handle),
+            versions: Arc::clone(&self.versions),
+            round_trip: self.round_trip,
+            ended: self.handle.shared.ended.clone(),
+        }
+    }
+
+    /// Queues a Produce. The record batches go to the socket without a copy.
+    pub fn enqueue_produce(
+        &self,
+        frame: &ProduceRequest,
+        timeout: Duration,
+    ) -> Pending<ProduceRequest> {
+        if frame.acks == 0 {
+            return self.handle.pending(Err(RequestError::NoAnswerAsked));
+        }
+        self.enqueue(frame, timeout)
+    }
+
+    /// Queues `request` and waits for its response.
+    ///
+    /// # Errors
+    /// See [`RequestError`]; [`RequestError::outcome_unknown`] tells whether the broker may have done the request.
+    pub async fn call<R: Request>(
+        &self,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<R::Response, RequestError> {
+        self.enqueue(request, timeout).await
+    }
+
+    /// True until the connection is poisoned.
+    pub fn is_usable(&self) -> bool {
+        self.handle.shared.state().lost.is_none()
+    }
+
+    /// Why the connection is poisoned; `None` if it is usable.
+    pub fn lost_reason(&self) -> Option<Arc<LostReason>> {
+        self.handle.shared.state().lost.clone()
+    }
+
+    /// Closes the connection for all its handles. Requests in flight end with [`RequestError::Lost`].
+    pub fn close(&self) {
+        self.poison(LostReason::Closed);
+    }
+
+    /// The number of requests that wait for responses.
+    pub fn in_flight(&self) -> usize {
+        self.handle.shared.state().waiters.len()
+    }
+
+    /// The end of the pause that the broker asked for, if there is one now.
+    pub fn throttled_until(&self) -> Option<Instant> {
+        let until = self.handle.shared.state().throttled_until;
+        until.filter(|until| *until > Instant::now())
+    }
+
+    /// The number and the sum of the pauses that the broker has asked for on this connection.
+    pub fn throttling(&self) -> Throttling {
+        self.handle.shared.state().throttling
+    }
+
+    /// Sends a request that needs no right and no work of the broker.
+    ///
+    /// # Errors
+    /// If the broker does not answer.
+    pub async fn ping(&self, timeout: Duration) -> Result<(), RequestError> {
+        self.call(&versions_request(), timeout).await.map(drop)
+    }
+
+    /// The time that the first request took.
+    pub fn round_trip(&self) -> Duration {
+        self.round_trip
+    }
+
+    /// The address of the other side, for logs.
+    pub fn peer(&self) -> &str {
+        &self.handle.peer
+    }
+
+    /// True if both are handles on one connection.
+    pub fn same_as(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.handle, &other.handle)
+    }
+}
+
+/// Refers to a connection without keeping it open.
+pub(crate) struct WeakConnection {
+    handle: Weak<Handle>,
+    versions: Arc<Versions>,
+    round_trip: Duration,
+    ended: CancellationToken,
+}
+
+impl WeakConnection {
+    /// The connection, if it still has a handle.
+    pub(crate) fn upgrade(&self) -> Option<Connection> {
+        Some(Connection {
+            handle: self.handle.upgrade()?,
+            versions: Arc::clone(&self.versions),
+            round_trip: self.round_trip,
+        })
+    }
+
+    /// Waits until the connection has ended.
+    pub(crate) async fn ended(&self) {
+        self.ended.cancelled().await;
+    }
+}
+
+/// Holds back the requests of a connection until it is dropped.
+pub struct HoldGuard(Connection);
+
+impl Drop for HoldGuard {
+    fn drop(&mut self) {
+        let handle = &self.0.handle;
+        let mut state = handle.shared.state();
+        for Held { frame, waiter } in state.held.take().into_iter().flatten() {
+            // The queue has room: held requests count towards the limit of requests in flight.
+            if handle.frames.try_send(frame).is_ok() {
+                state.waiters.push_back(waiter);
+            }
+        }
+        drop(state);
+        handle.shared.deadlines_changed.notify_one();
+    }
+}
+
+/// Whether a request waits while a login is renewed, or belongs to that login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Turn {
+    Usual,
+    Login,
+}
+
+impl Handle {
+    fn pending<R: Request>(self: &Arc<Self>, outcome: Outcome<R::Response>) -> Pending<R> {
+        Pending {
+            outcome,
+            _connection: Arc::clone(self),
+        }
+    }
+
+    fn enqueue<R: Request>(
+        &self,
+        turn: Turn,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+        expected_bytes: usize,
+        decode: fn(i16, &mut Reader) -> Result<R::Response, DecodeError>,
+    ) -> Outcome<R::Response> {
+        let api = R::NAME;
+        let unencodable = |source| RequestError::Encode { api, source };
+        let encoded = RequestFrame::encode(request, version, &self.options.client_id);
+        let frame = encoded.map_err(unencodable)?;
+        let (sender, receiver) = oneshot::channel();
+        let complete = Box::new(
+            move |shared: &Shared, outcome: Result<Bytes, RequestError>| {
+                let outcome = outcome.and_then(|body| {
+                    decode(version, &mut Reader::new(body)).map_err(|source| RequestError::Decode {
+                        api,
+                        version,
+                        source,
+                    })
+                });
+                shared.throttle(outcome.as_ref().map_or(0, Message::throttle_time_ms));
+                // If the caller has given up, the response is dropped.
+                drop(sender.send(outcome));
+            },
+        );
+
+        let mut state = self.shared.state();
+        if let Some(reason) = state.lost.clone() {
+            return Err(RequestError::NotSent { api, reason });
+        }
+        let held = state.held.as_ref().map_or(0, VecDeque::len);
+        let in_flight = state.waiters.len().saturating_add(held);
+        let full = RequestError::QueueFull { api, in_flight };
+        // A login finds room even if other requests have filled the queue.
+        if in_flight >= self.options.max_in_flight && turn == Turn::Usual {
+            return Err(full);
+        }
+        let correlation_id = state.next_correlation_id;
+        let frame = frame.number(correlation_id).map_err(unencodable)?;
+        state.next_correlation_id = correlation_id.checked_add(1).unwrap_or(0);
+        let now = Instant::now();
+        let starts = state.throttled_until.map_or(now, |until| until.max(now));
+        let deadline = starts + timeout;
+        let waiter = Waiter {
+            correlation_id,
+            api,
+            after: timeout,
+            deadline,
+            expected_bytes,
+            max_frame_bytes: match turn {
+                Turn::Usual => self.options.max_frame_bytes,
+                // The responses of a login are short, and the other side may not be a broker.
+                Turn::Login => self.options.max_frame_bytes.min(LOGIN_FRAME_BYTES),
+            },
+            complete,
+        };
+        if turn == Turn::Usual
+            && let Some(held) = &mut state.held
+        {
+            held.push_back(Held { frame, waiter });
+            return Ok(receiver);
+        }
+        if self.frames.try_send(frame).is_err() {
+            return Err(full);
+        }
+        let earliest = state
+            .waiters
+            .iter()
+            .all(|waiter| deadline < waiter.deadline);
+        state.waiters.push_back(waiter);
+        drop(state);
+        if earliest {
+            self.shared.deadlines_changed.notify_one();
+        }
+        Ok(receiver)
+    }
+}
+
+fn versions_request() -> ApiVersionsRequest {
+    ApiVersionsRequest {
+        client_software_name: "truemirror".into(),
+        client_software_version: env!("CARGO_PKG_VERSION").into(),
+    }
+}
+
+/// Requests the broker's versions. A broker that does not support our version of ApiVersions answers in version 0 with
+/// UNSUPPORTED_VERSION (35), usually with its range (KIP-511). Then the request is sent again in a version that the broker
+/// supports.
+async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, RequestError> {
+    let request = versions_request();
+    let (min, max) = (
+        *ApiVersionsRequest::VERSIONS.start(),
+        *ApiVersionsRequest::VERSIONS.end(),
+    );
+    let mut version = max;
+    loop {
+        let expected_bytes = handle.options.expected_bytes;
+        let outcome = handle.enqueue(
+            Turn::Login,
+            &request,
+            version,
+            timeout,
+            expected_bytes,
+            read_versions,
+        );
+        let outcome = handle.pending::<ApiVersionsRequest>(outcome).await?;
+        if outcome.error_code.is_none() {
+            let range = |api: &ApiVersion| (api.api_key, (api.min_version, api.max_version));
+            return Ok(outcome.api_keys.iter().map(range).collect());
+        }
+        let named = outcome
+            .api_keys
+            .iter()
+            .find(|api| api.api_key == ApiVersionsRequest::API_KEY)
+            .map_or(min, |api| api.max_version.clamp(min, max));
+        if outcome.error_code != ErrorCode::UNSUPPORTED_VERSION || named >= version {
+            return Err(RequestError::UnsupportedVersion(UnsupportedVersion {
+                api: ApiVersionsRequest::NAME,
+                min,
+                max,
+                broker: None,
+            }));
+        }
+        debug!(
+            asked = version,
+            named, "broker does not know our version of ApiVersions"
+        );
+        // The version falls in every round, so the loop ends.
+        version = named;
+    }
+}
+
+/// Reads a response to ApiVersions. A response with error 35 is always in version 0, and old brokers leave out the list in it.
+fn read_versions(version: i16, r: &mut Reader) -> Result<ApiVersionsResponse, DecodeError> {
+    let mut code = r.clone();
+    if code.i16() != Ok(ErrorCode::UNSUPPORTED_VERSION.0) {
+        return decode_response::<ApiVersionsRequest>(version, r);
+    }
+    Ok(
+        decode_response::<ApiVersionsRequest>(0, r).unwrap_or_else(|_| ApiVersionsResponse {
+            error_code: ErrorCode::UNSUPPORTED_VERSION,
+            ..Default::default()
+        }),
+    )
+}

@@ -1,0 +1,196 @@
+//! Makes a connection that is ready for requests: a stream, TLS over it, the broker's versions and the login. Must not keep
+//! connections or decide when to retry.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::time::timeout;
+use tokio_util::task::TaskTracker;
+use truemirror_config::{CloudProvider, Oauth, Sasl, Security, TokenOrigin};
+use truemirror_security::{CertificateCallback, TlsClient};
+
+use crate::network::connect::{
+    Address, BoxStream, ByteStream, Connect, ConnectError, TcpConnector,
+};
+use crate::network::connection::{Connection, ConnectionOptions, LostReason, RequestError};
+use crate::network::login::{Login, log_in};
+use crate::network::read_ahead::ReadAhead;
+
+/// The most bytes that rustls encrypts for one write to the socket. Its default is 64 KiB. It frees them when they are written.
+const TLS_WRITE_BYTES: usize = 256 * 1024;
+
+/// How connections are secured: with TLS or not, with a login or not. Cheap to clone. Clones share the certificate files and the
+/// pauses after refused logins.
+#[derive(Clone, Debug, Default)]
+pub struct Secured {
+    tls: Option<TlsClient>,
+    login: Option<Arc<Login>>,
+    /// [`Security::principal`]; `None` for the default.
+    principal: Option<Arc<str>>,
+    has_iam: bool,
+}
+
+impl Secured {
+    /// Takes the settings of the configuration. `whose` names the connections in the log. `on_read` receives the facts of our own
+    /// certificate. `limit` is the time limit of a request for a token. Reads no file before the first connection.
+    pub fn new(
+        security: &Security,
+        whose: &str,
+        limit: Duration,
+        on_read: CertificateCallback,
+    ) -> Self {
+        let tls = security.tls.as_ref();
+        let sasl = security.sasl.as_ref();
+        Self {
+            principal: Some(security.principal().into()),
+            has_iam: matches!(
+                sasl,
+                Some(Sasl::OauthBearer(Oauth {
+                    token: TokenOrigin::Cloud(CloudProvider::Aws(_)),
+                    ..
+                }))
+            ),
+            tls: tls.map(|tls| TlsClient::new(whose, tls, on_read)),
+            login: sasl.map(|sasl| Arc::new(Login::new(sasl, whose, limit))),
+        }
+    }
+
+    /// Like `new`, for a command. A command has no metrics, so nothing receives the facts of the certificate.
+    pub fn for_command(security: &Security, whose: &str, limit: Duration) -> Self {
+        Self::new(security, whose, limit, Arc::new(|_| {}))
+    }
+
+    /// True if connections have neither TLS nor a login.
+    pub(crate) const fn is_plaintext(&self) -> bool {
+        self.tls.is_none() && self.login.is_none()
+    }
+
+    /// True if the login is that of Amazon MSK with IAM. A policy grants its rights, and ACLs have no effect.
+    pub const fn has_iam(&self) -> bool {
+        self.has_iam
+    }
+
+    /// Our principal, if the broker does not map principals. `None` if only the broker knows it.
+    pub fn principal(&self) -> Option<String> {
+        let configured = self.principal.as_deref().unwrap_or("User:ANONYMOUS");
+        if !configured.starts_with("User:<") {
+            return Some(configured.to_owned());
+        }
+        let tls = self.tls.as_ref().filter(|_| self.login.is_none())?;
+        Some(format!("User:{}", tls.subject()?))
+    }
+
+    /// True if connections have no login.
+    pub(crate) const fn has_no_login(&self) -> bool {
+        self.login.is_none()
+    }
+
+    /// The connector that puts TLS over `tcp`, if TLS is configured.
+    pub(crate) fn connector(&self, tcp: TcpConnector) -> Arc<dyn Connect> {
+        match &self.tls {
+            None => Arc::new(tcp),
+            Some(tls) => Arc::new(TlsOver {
+                tcp,
+                tls: tls.clone(),
+            }),
+        }
+    }
+
+    /// Makes a connection over `stream` and logs in. The tasks of the connection belong to `tasks`. Each request has the time limit
+    /// `limit`.
+    pub(crate) async fn establish(
+        &self,
+        stream: impl ByteStream,
+        address: &Address,
+        options: ConnectionOptions,
+        tasks: &TaskTracker,
+        limit: Duration,
+    ) -> Result<Connection, ConnectError> {
+        let connection = Connection::establish(stream, &address.to_string(), options, tasks, limit)
+            .await
+            .map_err(|source| self.setup(address, source))?;
+        if let Some(login) = &self.login {
+            log_in(login, &connection, limit, tasks)
+                .await
+                .map_err(|source| {
+                    connection.close();
+                    ConnectError::Login {
+                        address: address.clone(),
+                        source: Box::new(source),
+                    }
+                })?;
+        }
+        Ok(connection)
+    }
+
+    fn setup(&self, address: &Address, source: RequestError) -> ConnectError {
+        if let Some(LostReason::Io(error)) = source.lost_reason()
+            && let Some(source) = self.tls.as_ref().and_then(|tls| tls.later(error))
+        {
+            return ConnectError::Tls {
+                address: address.clone(),
+                source,
+            };
+        }
+        ConnectError::Setup {
+            address: address.clone(),
+            source,
+        }
+    }
+
+    /// Connects to `address`. Each step has the time limit `limit`.
+    ///
+    /// # Errors
+    /// The reason why there is no connection.
+    #[truemirror_host::boxed]
+    pub async fn dial(
+        &self,
+        address: &Address,
+        options: ConnectionOptions,
+        tasks: &TaskTracker,
+        limit: Duration,
+    ) -> Result<Connection, ConnectError> {
+        let stream = self
+            .connector(TcpConnector::new(limit, None))
+            .connect(address)
+            .await?;
+        self.establish(stream, address, options, tasks, limit).await
+    }
+}
+
+/// Makes TLS streams over TCP. The handshake has the same time limit as a TCP connection.
+#[derive(Debug)]
+struct TlsOver {
+    tcp: TcpConnector,
+    tls: TlsClient,
+}
+
+impl Connect for TlsOver {
+    fn connect<'a>(
+        &'a self,
+        address: &'a Address,
+    ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
+        Box::pin(async move {
+            let stream = ReadAhead::new(self.tcp.connect(address).await?);
+            let after = self.tcp.connect_timeout;
+            let secured = timeout(after, self.tls.connect(&address.host, stream)).await;
+            match secured {
+                Ok(Ok(mut stream)) => {
+                    let (_, session) = stream.get_mut();
+                    session.set_buffer_limit(Some(TLS_WRITE_BYTES));
+                    let stream: BoxStream = Box::new(stream);
+                    Ok(stream)
+                }
+                Ok(Err(source)) => Err(ConnectError::Tls {
+                    address: address.clone(),
+                    source,
+                }),
+                Err(_) => Err(ConnectError::NoHandshake {
+                    address: address.clone(),
+                    after,
+                }),
+            }
+        })
+    }
+}

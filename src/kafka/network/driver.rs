@@ -1,0 +1,392 @@
+//! The task of one connection. It reads, writes and watches deadlines. It shares a list of the waiting requests with the handles.
+//! Must not know messages: each waiting request has its own decoder.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
+use truemirror_wire::bounded::Reader;
+use truemirror_wire::frame::{
+    LENGTH_BYTES, SegmentedFrame, checked_length, response_correlation_id,
+};
+
+use crate::network::errors::{LostReason, RequestError};
+
+/// The longest pause that one response can impose. After a response far above a quota on bytes, a broker asks for minutes, and reads
+/// nothing from the connection until they are over. More than an hour is a fault.
+const MAX_THROTTLE: Duration = Duration::from_secs(3600);
+
+/// The most bytes of frames that are joined into one write.
+const JOINED_WRITE_BYTES: usize = 256 * 1024;
+
+/// The most segments of one write. A batch has two. tokio's `write_all_buf` takes 64, which makes small writes of a request with the
+/// small batches of many partitions.
+const WRITE_SEGMENTS: usize = 512;
+
+/// The free space in the buffer when a read begins.
+const READ_BYTES: usize = 16 * 1024;
+
+/// The pauses that brokers asked for with their throttle times.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Throttling {
+    /// The number of responses that asked for a pause.
+    pub count: u64,
+    /// The sum of the pauses.
+    pub total: Duration,
+}
+
+/// Passes a response or an error to the caller, after the pause in the response is in force.
+pub(super) type Complete = Box<dyn FnOnce(&Shared, Result<Bytes, RequestError>) + Send>;
+
+pub(super) struct Waiter {
+    pub(super) correlation_id: i32,
+    pub(super) api: &'static str,
+    pub(super) after: Duration,
+    pub(super) deadline: Instant,
+    pub(super) expected_bytes: usize,
+    /// The largest response that is accepted.
+    pub(super) max_frame_bytes: usize,
+    pub(super) complete: Complete,
+}
+
+/// A request that waits until the login is renewed.
+pub(super) struct Held {
+    pub(super) frame: SegmentedFrame,
+    pub(super) waiter: Waiter,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    /// Why the connection is poisoned; `None` while it is usable.
+    pub(super) lost: Option<Arc<LostReason>>,
+    pub(super) waiters: VecDeque<Waiter>,
+    /// The requests that wait while a login is renewed: nothing else may be sent then (KIP-368).
+    pub(super) held: Option<VecDeque<Held>>,
+    pub(super) next_correlation_id: i32,
+    pub(super) throttled_until: Option<Instant>,
+    pub(super) throttling: Throttling,
+}
+
+/// The state that the handles and the task of a connection share.
+#[derive(Default)]
+pub(super) struct Shared {
+    state: Mutex<State>,
+    /// The earliest deadline may have changed.
+    pub(super) deadlines_changed: Notify,
+    /// A handle asks the task to close the connection.
+    pub(super) close: Notify,
+    /// The connection has ended.
+    pub(super) ended: CancellationToken,
+}
+
+impl Shared {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends the connection with a reason, and fails all its requests.
+    pub(super) fn poison(&self, reason: LostReason) {
+        let timed_out = matches!(reason, LostReason::TimedOut { .. });
+        let reason = Arc::new(reason);
+        let (waiters, held) = {
+            let mut state = self.state();
+            if state.lost.is_some() {
+                return;
+            }
+            state.lost = Some(Arc::clone(&reason));
+            (std::mem::take(&mut state.waiters), state.held.take())
+        };
+        self.ended.cancel();
+        for Held { waiter, .. } in held.into_iter().flatten() {
+            let error = RequestError::NotSent {
+                api: waiter.api,
+                reason: Arc::clone(&reason),
+            };
+            (waiter.complete)(self, Err(error));
+        }
+        let now = Instant::now();
+        for waiter in waiters {
+            let api = waiter.api;
+            let error = if timed_out && waiter.deadline <= now {
+                RequestError::TimedOut {
+                    api,
+                    after: waiter.after,
+                }
+            } else {
+                RequestError::Lost {
+                    api,
+                    reason: Arc::clone(&reason),
+                }
+            };
+            (waiter.complete)(self, Err(error));
+        }
+    }
+
+    /// The next deadline, if a request waits. An error if the time of a request is over.
+    fn next_deadline(&self) -> Result<Option<Instant>, LostReason> {
+        let now = Instant::now();
+        let state = self.state();
+        let next = state.waiters.iter().min_by_key(|waiter| waiter.deadline);
+        match next {
+            Some(waiter) if waiter.deadline <= now => Err(LostReason::TimedOut {
+                api: waiter.api,
+                after: waiter.after,
+            }),
+            next => Ok(next.map(|waiter| waiter.deadline)),
+        }
+    }
+
+    /// Puts the pause of a broker in force. Later requests wait for its end. Waiting requests get more time, because a broker reads
+    /// nothing from a connection that it throttles (KIP-219).
+    pub(super) fn throttle(&self, throttle_time_ms: i32) {
+        let Ok(millis @ 1..) = u64::try_from(throttle_time_ms) else {
+            return;
+        };
+        let pause = Duration::from_millis(millis).min(MAX_THROTTLE);
+        let now = Instant::now();
+        let mut state = self.state();
+        let before = state.throttled_until.map_or(now, |until| until.max(now));
+        let until = before.max(now + pause);
+        for waiter in &mut state.waiters {
+            waiter.deadline += until - before;
+        }
+        state.throttled_until = Some(until);
+        state.throttling.count += 1;
+        state.throttling.total += pause;
+    }
+
+    /// Waits until the pause is over.
+    async fn unthrottled(&self) {
+        loop {
+            let until = self.state().throttled_until;
+            match until {
+                Some(until) if until > Instant::now() => sleep_until(until).await,
+                _ => return,
+            }
+        }
+    }
+}
+
+/// Poisons the connection when the task ends, also when the task is dropped. So no caller waits for ever.
+pub(super) struct PoisonAtEnd(Arc<Shared>);
+
+impl Drop for PoisonAtEnd {
+    fn drop(&mut self) {
+        self.0.poison(LostReason::Stopped);
+    }
+}
+
+/// Runs a connection until it ends.
+pub(super) async fn run<S>(
+    stream: S,
+    mut queue: mpsc::Receiver<SegmentedFrame>,
+    shared: Arc<Shared>,
+    peer: Arc<str>,
+) where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let poison = PoisonAtEnd(Arc::clone(&shared));
+    // Only this task uses the two halves.
+    let (read, write) = tokio::io::split(stream);
+    // The queue stays open until the reason is stored. A caller would take a closed queue for a full queue.
+    let reason = tokio::select! {
+        Err(reason) = read_responses(read, &shared) => reason,
+        reason = write_frames(write, &mut queue, &shared) => reason,
+        reason = watch_deadlines(&shared) => reason,
+        () = shared.close.notified() => LostReason::Closed,
+    };
+    let in_flight = shared.state().waiters.len();
+    match &reason {
+        // No request is lost: we closed the connection, or the broker closed an idle one (`connections.max.idle.ms`).
+        LostReason::Closed => debug!(%peer, "connection closed"),
+        LostReason::ClosedByPeer if in_flight == 0 => {
+            debug!(%peer, "idle connection closed by the broker");
+        }
+        reason => info!(%peer, in_flight, %reason, "connection lost"),
+    }
+    shared.poison(reason);
+    drop(poison);
+}
+
+async fn write_frames(
+    mut write: impl AsyncWrite + Unpin,
+    queue: &mut mpsc::Receiver<SegmentedFrame>,
+    shared: &Shared,
+) -> LostReason {
+    while let Some(mut frames) = queue.recv().await {
+        shared.unthrottled().await;
+        while frames.len() < JOINED_WRITE_BYTES {
+            let Ok(next) = queue.try_recv() else { break };
+            frames.append(next);
+        }
+        if let Err(error) = write_all(&mut write, frames).await {
+            return LostReason::Io(error);
+        }
+    }
+    LostReason::Closed
+}
+
+async fn write_all(
+    write: &mut (impl AsyncWrite + Unpin),
+    mut frames: SegmentedFrame,
+) -> io::Result<()> {
+    while !frames.is_empty() {
+        let written = poll_fn(|cx| {
+            let mut slices = [IoSlice::new(&[]); WRITE_SEGMENTS];
+            let count = frames.chunks_vectored(&mut slices);
+            Pin::new(&mut *write).poll_write_vectored(cx, slices.get(..count).unwrap_or_default())
+        })
+        .await;
+        match written {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(bytes) => frames.advance(bytes),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    write.flush().await
+}
+
+async fn watch_deadlines(shared: &Shared) -> LostReason {
+    loop {
+        match shared.next_deadline() {
+            Err(timed_out) => return timed_out,
+            Ok(None) => shared.deadlines_changed.notified().await,
+            Ok(Some(deadline)) => tokio::select! {
+                () = sleep_until(deadline) => {}
+                () = shared.deadlines_changed.notified() => {}
+            },
+        }
+    }
+}
+
+async fn read_responses(
+    mut read: impl AsyncRead + Unpin,
+    shared: &Shared,
+) -> Result<Infallible, LostReason> {
+    let mut buffer = BytesMut::new();
+    loop {
+        let mut r = Reader::new(read_frame(&mut read, &mut buffer, shared).await?);
+        let answered = response_correlation_id(&mut r).map_err(LostReason::Header)?;
+        let waiter = {
+            let waiters = &mut shared.state().waiters;
+            let expected = waiters.front().map(|waiter| waiter.correlation_id);
+            let waiter = waiters.pop_front_if(|_| expected == Some(answered));
+            waiter.ok_or(LostReason::Unexpected { answered, expected })?
+        };
+        (waiter.complete)(shared, Ok(r.rest()));
+    }
+}
+
+/// Reads the next frame, without its length, into one piece of memory. Memory grows with the bytes that arrive, not with the
+/// announced length. At most the size that the request expects is reserved ahead.
+async fn read_frame(
+    read: &mut (impl AsyncRead + Unpin),
+    buffer: &mut BytesMut,
+    shared: &Shared,
+) -> Result<Bytes, LostReason> {
+    fill(read, buffer, LENGTH_BYTES, READ_BYTES).await?;
+    let mut prefix = [0; LENGTH_BYTES];
+    prefix.copy_from_slice(&buffer.split_to(LENGTH_BYTES));
+    if let Some(other) = other_protocol(prefix) {
+        return Err(LostReason::OtherProtocol(other));
+    }
+    // If no request waits, a short frame is enough: the header already shows that the response is unexpected.
+    let (expected, limit) = {
+        let state = shared.state();
+        state.waiters.front().map_or((0, READ_BYTES), |waiter| {
+            (waiter.expected_bytes, waiter.max_frame_bytes)
+        })
+    };
+    let length = checked_length(prefix, limit).map_err(LostReason::Length)?;
+    fill(read, buffer, length, expected.max(READ_BYTES)).await?;
+    let frame = buffer.split_to(length).freeze();
+    if length > READ_BYTES {
+        // An idle connection must not keep the memory of its last large frame.
+        *buffer = BytesMut::from(&**buffer);
+    }
+    Ok(frame)
+}
+
+/// Names the protocol that begins with these bytes, if they cannot begin a Kafka frame.
+fn other_protocol(prefix: [u8; LENGTH_BYTES]) -> Option<&'static str> {
+    match &prefix {
+        // Alert or handshake, major version 3 (RFC 8446, 5.1).
+        [0x15 | 0x16, 0x03, 0x00..=0x04, _] => {
+            Some("TLS; set security.protocol = \"SSL\" or \"SASL_SSL\"")
+        }
+        b"HTTP" => Some("HTTP, which no Kafka broker does"),
+        _ => None,
+    }
+}
+
+/// Reads until `buffer` has `wanted` bytes. Reserves at most `ahead` bytes more, or as many more as have already arrived, whichever
+/// is larger.
+async fn fill(
+    read: &mut (impl AsyncRead + Unpin),
+    buffer: &mut BytesMut,
+    wanted: usize,
+    ahead: usize,
+) -> Result<(), LostReason> {
+    while buffer.len() < wanted {
+        let missing = wanted - buffer.len();
+        if buffer.capacity() == buffer.len() || buffer.capacity() < wanted.min(ahead) {
+            buffer.reserve(missing.min(ahead.max(buffer.len())).max(READ_BYTES));
+        }
+        if read.read_buf(buffer).await.map_err(LostReason::Io)? == 0 {
+            return Err(LostReason::ClosedByPeer);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::duplex;
+    use truemirror_wire::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+    use truemirror_wire::frame::RequestFrame;
+    use truemirror_wire::schema::RecordSlices;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_frame_with_more_segments_than_a_write_arrives_whole() {
+        let partition = |index: i32| PartitionProduceData {
+            index,
+            records: RecordSlices(vec![Bytes::from(index.to_be_bytes().repeat(100))]),
+        };
+        let request = ProduceRequest {
+            topic_data: vec![TopicProduceData {
+                name: "t".into(),
+                partition_data: (0..600).map(partition).collect(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let frame = RequestFrame::encode(&request, 9, "me").unwrap();
+        let frame = frame.number(1).unwrap();
+        let whole = frame.clone().copy_to_bytes(frame.len());
+        // The small pipe takes only a part of each write.
+        for room in [1000, whole.len()] {
+            let (mut near, mut far) = duplex(room);
+            let mut received = vec![0; whole.len()];
+            let (written, read) = tokio::join!(
+                write_all(&mut near, frame.clone()),
+                far.read_exact(&mut received)
+            );
+            written.unwrap();
+            read.unwrap();
+            assert_eq!(received, whole);
+        }
+    }
+}

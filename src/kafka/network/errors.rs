@@ -1,0 +1,483 @@
+//! The errors of connections, logins, tokens and requests. They are in one module because they contain each other. Must not decide
+//! what follows from an error.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use truemirror_domain::address::Address;
+use truemirror_domain::types::BrokerId;
+use truemirror_security::{SecretError, TlsError};
+use truemirror_wire::bounded::{DecodeError, EncodeError};
+use truemirror_wire::frame::FrameLengthError;
+use truemirror_wire::sasl::{Mechanism, ScramError};
+
+/// Why a connection has ended.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LostReason {
+    /// We closed the connection, or its last handle was dropped.
+    #[error("closed here")]
+    Closed,
+    /// The broker closed the connection.
+    #[error("closed by the broker")]
+    ClosedByPeer,
+    /// The network failed.
+    #[error("network error")]
+    Io(#[source] io::Error),
+    /// A request was not answered in time.
+    #[error("{api} was not answered within {after:?}")]
+    TimedOut {
+        /// The request.
+        api: &'static str,
+        /// Its time limit.
+        after: Duration,
+    },
+    /// The broker sent a frame with an invalid length.
+    #[error("invalid frame length")]
+    Length(#[source] FrameLengthError),
+    /// The other side speaks another protocol.
+    #[error("the answer is in {0}")]
+    OtherProtocol(&'static str),
+    /// A response came that belongs to no request, or not to the next one.
+    #[error("answer {answered} came where {expected:?} was expected")]
+    Unexpected {
+        /// The correlation id of the response.
+        answered: i32,
+        /// The correlation id of the next request; `None` if no request waits.
+        expected: Option<i32>,
+    },
+    /// The frame is too short for a header.
+    #[error("invalid response header")]
+    Header(#[source] DecodeError),
+    /// The login could not be renewed. Brokers with `connections.max.reauth.ms` end a session that is not renewed in time.
+    #[error("the login could not be renewed")]
+    Login(#[source] Arc<LoginError>),
+    /// The task of the connection was stopped.
+    #[error("the process is shutting down")]
+    Stopped,
+}
+
+/// The broker and truemirror support no common version of an API.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{api}: truemirror speaks versions {min} to {max}, the broker {}",
+    .broker.map_or_else(|| "does not know this API".to_owned(), |(min, max)| format!("{min} to {max}"))
+)]
+pub struct UnsupportedVersion {
+    /// The API.
+    pub api: &'static str,
+    /// Our lowest version.
+    pub min: i16,
+    /// Our highest version.
+    pub max: i16,
+    /// The broker's range; `None` if it does not list the API.
+    pub broker: Option<(i16, i16)>,
+}
+
+/// Why a request has no response.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RequestError {
+    /// The connection was lost before the request was sent.
+    #[error("{api} was not sent: the connection is gone")]
+    NotSent {
+        /// The request.
+        api: &'static str,
+        /// Why the connection was lost.
+        #[source]
+        reason: Arc<LostReason>,
+    },
+    /// The connection was lost while the request was in flight.
+    #[error("the connection was lost before {api} was answered")]
+    Lost {
+        /// The request.
+        api: &'static str,
+        /// Why the connection was lost.
+        #[source]
+        reason: Arc<LostReason>,
+    },
+    /// The broker did not answer in time.
+    #[error("{api} was not answered within {after:?}")]
+    TimedOut {
+        /// The request.
+        api: &'static str,
+        /// Its time limit.
+        after: Duration,
+    },
+    /// Both sides support no common version. Nothing was sent.
+    #[error(transparent)]
+    UnsupportedVersion(#[from] UnsupportedVersion),
+    /// The response cannot be decoded.
+    #[error("the answer to {api} version {version} cannot be read")]
+    Decode {
+        /// The request.
+        api: &'static str,
+        /// The version of the request.
+        version: i16,
+        /// The decoding error.
+        #[source]
+        source: DecodeError,
+    },
+    /// The request cannot be encoded. Nothing was sent.
+    #[error("{api} cannot be written")]
+    Encode {
+        /// The request.
+        api: &'static str,
+        /// The encoding error.
+        #[source]
+        source: EncodeError,
+    },
+    /// A Produce with acks = 0 is never answered, so its outcome would stay unknown. Nothing was sent.
+    #[error("Produce with acks = 0 is never answered and not sent")]
+    NoAnswerAsked,
+    /// Too many requests wait for responses. Nothing was sent.
+    #[error("{api} was not sent: {in_flight} requests are under way on this connection")]
+    QueueFull {
+        /// The request.
+        api: &'static str,
+        /// The number of requests that wait.
+        in_flight: usize,
+    },
+}
+
+impl RequestError {
+    /// True if the broker may have done the request. False if the request was certainly not sent.
+    pub fn outcome_unknown(&self) -> bool {
+        match self {
+            Self::Lost { .. } | Self::TimedOut { .. } | Self::Decode { .. } => true,
+            Self::NotSent { .. }
+            | Self::UnsupportedVersion(_)
+            | Self::Encode { .. }
+            | Self::NoAnswerAsked
+            | Self::QueueFull { .. } => false,
+        }
+    }
+
+    /// Why the connection was lost, if that is why there is no response.
+    pub fn lost_reason(&self) -> Option<&LostReason> {
+        match self {
+            Self::NotSent { reason, .. } | Self::Lost { reason, .. } => Some(reason),
+            _ => None,
+        }
+    }
+
+    /// True if the connection cannot be used any more.
+    pub fn connection_lost(&self) -> bool {
+        matches!(
+            self,
+            Self::NotSent { .. } | Self::Lost { .. } | Self::TimedOut { .. }
+        )
+    }
+}
+
+/// Why there is no connection to a broker.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConnectError {
+    /// The host name cannot be resolved.
+    #[error("cannot resolve {host}")]
+    Resolve {
+        /// The name.
+        host: Arc<str>,
+        /// The resolver's error.
+        #[source]
+        source: Arc<io::Error>,
+    },
+    /// The host name has no addresses.
+    #[error("{host} has no addresses")]
+    NoAddress {
+        /// The name.
+        host: Arc<str>,
+    },
+    /// The TCP connection failed.
+    #[error("cannot connect to {address}")]
+    Tcp {
+        /// Name and address.
+        address: String,
+        /// The operating system's error.
+        #[source]
+        source: Arc<io::Error>,
+    },
+    /// The address did not answer in time.
+    #[error("{address} did not answer within {after:?}")]
+    TimedOut {
+        /// Name and address.
+        address: String,
+        /// The time limit.
+        after: Duration,
+    },
+    /// The connection is open, but the broker did not name its versions.
+    #[error("{address} accepts connections, but does not answer as a Kafka broker")]
+    Setup {
+        /// The address of the broker.
+        address: Address,
+        /// The error of the first request.
+        #[source]
+        source: RequestError,
+    },
+    /// The broker does not answer in TLS.
+    #[error("no TLS connection to {address}")]
+    Tls {
+        /// The address of the broker.
+        address: Address,
+        /// The cause.
+        #[source]
+        source: TlsError,
+    },
+    /// The broker did not answer the first message of the TLS handshake.
+    #[error(
+        "{address} did not answer the TLS handshake within {after:?}: it probably does not speak TLS there; set protocol to the \
+         same without SSL, or use the port of its SSL listener"
+    )]
+    NoHandshake {
+        /// The address of the broker.
+        address: Address,
+        /// The time limit.
+        after: Duration,
+    },
+    /// The login failed.
+    #[error("no login at {address}")]
+    Login {
+        /// The address of the broker.
+        address: Address,
+        /// The cause.
+        #[source]
+        source: Box<LoginError>,
+    },
+    /// A broker of another cluster answers. No more requests are sent to it.
+    #[error(
+        "{address} belongs to cluster {found}, not to cluster {expected}: correct advertised.listeners of the broker that has this \
+         address, or the bootstrap server, or the proxy that forwards the address"
+    )]
+    AnotherCluster {
+        /// The address of the broker.
+        address: Address,
+        /// The id of the cluster that was expected.
+        expected: Arc<str>,
+        /// The cluster id of the response; "none" if it has none.
+        found: Arc<str>,
+    },
+    /// Metadata does not name this broker.
+    #[error("broker {id} is not among the brokers that the cluster names")]
+    UnknownBroker {
+        /// The broker.
+        id: BrokerId,
+    },
+    /// None of the known brokers and bootstrap servers could be reached.
+    #[error("none of {tried} brokers and bootstrap servers could be reached")]
+    Nobody {
+        /// The number of addresses that were tried.
+        tried: usize,
+        /// The error of the last try.
+        #[source]
+        last: Option<Box<Self>>,
+    },
+    /// The client of the cluster was closed.
+    #[error("the client of this cluster is closed")]
+    Closed,
+}
+
+/// Why a login failed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LoginError {
+    /// The password or the token file cannot be read.
+    #[error("cannot read the secret for the login")]
+    Secret(#[source] Arc<SecretError>),
+    /// There is no token for the login.
+    #[error("cannot get a token for the login")]
+    Token(#[source] Arc<TokenError>),
+    /// The listener does not ask for a login.
+    #[error(
+        "the listener there does not ask for a login: set protocol to the same without SASL_, or use the port of its SASL listener"
+    )]
+    NotAsked,
+    /// The broker does not offer the configured mechanism.
+    #[error(
+        "the broker does not offer {mechanism}, but {offered}: {}",
+        mechanism_remedy(offered)
+    )]
+    Mechanism {
+        /// The configured mechanism.
+        mechanism: Mechanism,
+        /// The mechanisms that the broker offers.
+        offered: String,
+    },
+    /// The broker refused the login.
+    #[error(
+        "{mechanism} login as {user:?} was refused{words}: check the user name, the secret, and that the user has credentials \
+         for {mechanism} at the broker"
+    )]
+    Refused {
+        /// The mechanism.
+        mechanism: Mechanism,
+        /// The user name.
+        user: String,
+        /// The broker's message, with the text that joins it to ours.
+        words: String,
+    },
+    /// The last login was refused a moment ago. The next one waits, so that the broker does not lock the account.
+    #[error("no new login for {} s, because the last login failed: {last}", pause.as_secs_f64().ceil())]
+    Paused {
+        /// The rest of the pause.
+        pause: Duration,
+        /// Why the last login failed.
+        last: Arc<Self>,
+    },
+    /// The broker does not prove that it knows the password, or its message is not valid SCRAM.
+    #[error("{mechanism}: the broker cannot be trusted")]
+    Scram {
+        /// The mechanism.
+        mechanism: Mechanism,
+        /// The error in the broker's SCRAM message.
+        #[source]
+        source: ScramError,
+    },
+    /// The login message cannot be made, for example because of a character in the user name.
+    #[error("{0}")]
+    Message(String),
+    /// The broker did not answer.
+    #[error("no answer to the login")]
+    Request(#[source] RequestError),
+}
+
+impl LoginError {
+    /// True if another try at the same broker with the same secret would fail again.
+    pub(crate) fn is_refusal(&self) -> bool {
+        self.is_of_secret() || matches!(self, Self::NotAsked | Self::Mechanism { .. })
+    }
+
+    /// True if the secret may be wrong. More tries with it could lock the account.
+    pub(crate) fn is_of_secret(&self) -> bool {
+        matches!(self, Self::Refused { .. } | Self::Scram { .. })
+    }
+}
+
+/// The remedy for a broker that offers these mechanisms.
+fn mechanism_remedy(offered: &str) -> &'static str {
+    if offered.contains("AWS_MSK_IAM") {
+        "set sasl_mechanism = \"OAUTHBEARER\" and oauth_provider = \"aws\""
+    } else if offered == "GSSAPI" {
+        "truemirror does not support Kerberos; use a listener with another mechanism or with client certificates"
+    } else {
+        "set sasl_mechanism to one of these"
+    }
+}
+
+/// Why there is no token.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TokenError {
+    /// The client secret cannot be read.
+    #[error("the client secret is missing")]
+    Secret(#[from] SecretError),
+    /// The URL is not valid, or names no host.
+    #[error("{url:?} is no URL of a token endpoint")]
+    Url {
+        /// The URL.
+        url: String,
+    },
+    /// The endpoint cannot be reached.
+    #[error("the token endpoint cannot be reached")]
+    Connect(#[from] ConnectError),
+    /// The TLS handshake failed.
+    #[error("no TLS connection to the token endpoint {endpoint}")]
+    Tls {
+        /// Host and port.
+        endpoint: String,
+        /// The cause.
+        #[source]
+        source: TlsError,
+    },
+    /// The endpoint did not answer the HTTP request.
+    #[error("the token endpoint {endpoint} does not answer: {words}")]
+    Http {
+        /// Host and port.
+        endpoint: String,
+        /// The error message.
+        words: String,
+    },
+    /// The endpoint refused the request.
+    #[error("the token endpoint {endpoint} refuses with {status}{words}")]
+    Refused {
+        /// Host and port.
+        endpoint: String,
+        /// The HTTP status.
+        status: StatusCode,
+        /// Its error code, with the text that joins it to ours.
+        words: String,
+    },
+    /// The command gave no token.
+    #[error("the command {command} gives no token: {words}")]
+    Command {
+        /// The program.
+        command: String,
+        /// The error message, with the command's standard error.
+        words: String,
+    },
+    /// The endpoint accepted the request, but its response has no token.
+    #[error("the answer of the token endpoint {endpoint} has no access_token")]
+    NoToken {
+        /// Host and port.
+        endpoint: String,
+    },
+    /// A setting, a file or a response of a cloud login cannot be used.
+    #[error("{0}")]
+    Cloud(String),
+    /// The origin of a cloud's credentials gave none.
+    #[error("no credentials from {origin}")]
+    Credentials {
+        /// The origin, in words.
+        origin: String,
+        /// The cause.
+        #[source]
+        source: Box<Self>,
+    },
+}
+
+impl TokenError {
+    /// Names the origin of credentials at which this error occurred.
+    pub fn at(self, origin: &str) -> Self {
+        Self::Credentials {
+            origin: origin.to_owned(),
+            source: Box::new(self),
+        }
+    }
+
+    /// True if the same secret would be refused again, and more tries could lock the client.
+    pub(crate) fn is_refusal(&self) -> bool {
+        match self {
+            Self::Refused { status, .. } => {
+                status.is_client_error() && *status != StatusCode::TOO_MANY_REQUESTS
+            }
+            Self::Command { .. } => true,
+            Self::Credentials { source, .. } => source.is_refusal(),
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_remedy_names_only_a_login_that_truemirror_has() {
+        for (offered, wanted) in [
+            (
+                "GSSAPI, SCRAM-SHA-512",
+                "set sasl_mechanism to one of these",
+            ),
+            ("GSSAPI", "does not support Kerberos"),
+            ("OAUTHBEARER, AWS_MSK_IAM", "oauth_provider = \"aws\""),
+        ] {
+            let error = LoginError::Mechanism {
+                mechanism: Mechanism::Plain,
+                offered: offered.to_owned(),
+            };
+            assert!(error.to_string().contains(wanted), "{error}");
+        }
+    }
+}

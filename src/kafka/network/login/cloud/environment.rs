@@ -1,0 +1,138 @@
+//! The environment variables, the clouds' well-known addresses and the files that a cloud login reads. No other file of a cloud login
+//! reads a variable or has a default address, and a test gets neither. Must not send requests.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use tokio::io::AsyncReadExt as _;
+use truemirror_config::decode;
+use truemirror_security::Secret;
+use zeroize::Zeroizing;
+
+use crate::network::errors::TokenError;
+use crate::network::login::endpoint_guard::are_real_endpoints_allowed;
+
+/// The largest file with profiles, a key or a token that is read.
+const LARGEST_FILE_BYTES: u64 = 1024 * 1024;
+
+/// `NAME_MAX`. Tokens and encoded keys are longer.
+const LONGEST_FILE_NAME: usize = 255;
+
+/// The variables and addresses of a cloud login.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Environment {
+    pub(super) variables: BTreeMap<String, Secret>,
+    pub(super) endpoints: Endpoints,
+}
+
+/// The URLs that apply if no variable names another.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Endpoints {
+    /// Amazon's Security Token Service, with `REGION` in place of the region.
+    pub(super) sts: String,
+    /// The same for regions in China.
+    pub(super) sts_china: String,
+    /// The agent of Amazon ECS.
+    pub(super) container: String,
+    /// The metadata service of Amazon EC2.
+    pub(super) instance: String,
+    /// The same over IPv6.
+    pub(super) instance_ipv6: String,
+    /// Google's metadata server.
+    pub(super) google_metadata: String,
+    /// Google's token endpoint.
+    pub(super) google_token: String,
+}
+
+impl Environment {
+    /// The variables of this process, and the real addresses. A test gets neither.
+    pub(super) fn of_process() -> Self {
+        const PREFIXES: [&str; 5] = ["AWS_", "CLOUDSDK_", "GCE_", "GOOGLE_", "HOME"];
+        if !are_real_endpoints_allowed() {
+            return Self::default();
+        }
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            let name = name.into_string().ok()?;
+            let value = Secret::from(value.into_string().ok()?);
+            let is_wanted = PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+            is_wanted.then_some((name, value))
+        });
+        Self {
+            variables: variables.collect(),
+            endpoints: Endpoints {
+                sts: "https://sts.REGION.amazonaws.com".to_owned(),
+                sts_china: "https://sts.REGION.amazonaws.com.cn".to_owned(),
+                container: "http://169.254.170.2".to_owned(),
+                instance: "http://169.254.169.254".to_owned(),
+                instance_ipv6: "http://[fd00:ec2::254]".to_owned(),
+                google_metadata: "http://metadata.google.internal".to_owned(),
+                google_token: "https://oauth2.googleapis.com/token".to_owned(),
+            },
+        }
+    }
+
+    /// The value of a variable. An empty variable counts as not set.
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        let value = self.variables.get(name)?.expose().trim();
+        (!value.is_empty()).then_some(value)
+    }
+
+    /// The path of a file with a secret. The error is for a variable that has the secret itself, because later errors show the path.
+    pub(super) fn secret_file(&self, variable: &str) -> Result<Option<PathBuf>, String> {
+        let value = self.get(variable);
+        let is_content = |value: &str| {
+            value.contains('"') || value.split('/').any(|name| name.len() > LONGEST_FILE_NAME)
+        };
+        if value.is_some_and(is_content) {
+            return Err(format!(
+                "{variable} must be the path of a file, not its content"
+            ));
+        }
+        Ok(value.map(PathBuf::from))
+    }
+
+    /// The path in a variable, else the path `in_home` below the home directory.
+    pub(super) fn path(&self, variable: &str, in_home: &str) -> Option<PathBuf> {
+        let home = || Some(Path::new(self.get("HOME")?).join(in_home));
+        self.get(variable).map(PathBuf::from).or_else(home)
+    }
+}
+
+/// The path, if a file is there. A service often may not enter the home directory: then no file is there.
+pub(super) async fn existing(path: Option<PathBuf>) -> Option<PathBuf> {
+    let path = path?;
+    let exists = tokio::fs::metadata(&path).await.is_ok();
+    exists.then_some(path)
+}
+
+/// Reads a text file that can hold secrets.
+pub(super) async fn read_file(path: &Path) -> Result<Secret, TokenError> {
+    let unreadable =
+        |why: &str| TokenError::Cloud(format!("{} cannot be read: {why}", path.display()));
+    let file = tokio::fs::File::open(path).await;
+    let file = file.map_err(|error| unreadable(&error.to_string()))?;
+    let mut first = file.take(LARGEST_FILE_BYTES + 1);
+    let mut bytes = Zeroizing::new(Vec::new());
+    let read = first.read_to_end(&mut bytes).await;
+    read.map_err(|error| unreadable(&error.to_string()))?;
+    if first.limit() == 0 {
+        return Err(unreadable("it is larger than 1 MiB"));
+    }
+    Ok(decode(&bytes).map_err(unreadable)?.into_owned().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_file_is_read_up_to_a_limit() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("config");
+        assert_eq!(existing(Some(path.clone())).await, None);
+        for (size, is_read) in [(0, true), (1 << 20, true), ((1 << 20) + 1, false)] {
+            std::fs::write(&path, vec![b'a'; size]).unwrap();
+            assert_eq!(read_file(&path).await.is_ok(), is_read, "{size}");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Makes the tokens of Amazon MSK and of Google's Kafka service, with the credentials that the cloud's own tools would find. Must not
+//! keep a token, nor decide when a token is needed.
+
+mod aws;
+mod environment;
+mod google;
+mod mock;
+
+use std::time::{Duration, SystemTime};
+
+use truemirror_config::CloudProvider;
+use truemirror_security::Secret;
+
+use self::environment::Environment;
+use super::http::HttpClient;
+use crate::network::errors::TokenError;
+
+/// Makes tokens for the brokers of one cluster.
+pub(super) struct Cloud {
+    provider: CloudProvider,
+    environment: Environment,
+    http: HttpClient,
+}
+
+impl Cloud {
+    /// Reads no file and sends no request before the first token. `timeout` is the caller's time limit for one token.
+    pub(super) fn new(provider: &CloudProvider, whose: &str, timeout: Duration) -> Self {
+        Self {
+            provider: provider.clone(),
+            environment: Environment::of_process(),
+            // A request ends first, so that the error names the silent endpoint.
+            http: HttpClient::new(None, whose, timeout / 2),
+        }
+    }
+
+    /// A new token and its lifetime. `broker` is the address of a broker of the cluster.
+    pub(super) async fn token(
+        &self,
+        broker: &str,
+        now: SystemTime,
+    ) -> Result<(Secret, Duration), TokenError> {
+        let (environment, http) = (&self.environment, &self.http);
+        match self.provider.aws_login() {
+            Some(login) => aws::token(login, broker, environment, http, now).await,
+            None => google::token(environment, http, now).await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_config::AwsLogin;
+    use truemirror_domain::error_chain::chain;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_build_for_tests_has_no_address_of_a_cloud() {
+        let aws = CloudProvider::Aws(AwsLogin::default());
+        for provider in [aws, CloudProvider::Google] {
+            let cloud = Cloud::new(&provider, "tests", Duration::from_secs(300));
+            assert_eq!(cloud.environment, Environment::default());
+            let error = cloud.token(mock::BROKER, mock::now()).await.unwrap_err();
+            let error = chain(&error).to_string();
+            assert!(error.ends_with("is no URL of a token endpoint"), "{error}");
+        }
+    }
+}

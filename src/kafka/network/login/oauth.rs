@@ -1,0 +1,221 @@
+//! Gets tokens for OAUTHBEARER. An endpoint gives them for client credentials (RFC 6749, 4.4), or a cloud for the identity of this
+//! process; such a token is kept for half of its lifetime. A command prints them; it runs for each login. Must not know which brokers
+//! accept a token.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use hyper::Method;
+use tokio::time::{Instant, timeout};
+use truemirror_config::{CloudProvider, OauthClient};
+use truemirror_host::random::random;
+use truemirror_host::wall_clock;
+use truemirror_security::{Secret, read_secret};
+use zeroize::Zeroizing;
+
+use super::cloud::Cloud;
+use super::http::{FORM, HttpClient, encoded, failed, form};
+use super::refusals::PAUSES;
+use super::token_command;
+use super::token_response::read_token;
+use crate::network::errors::TokenError;
+
+/// The pause after an endpoint did not answer, or could not give a token at the moment.
+const FAILED_FOR: Duration = Duration::from_millis(250);
+
+/// Logins within this time share the token of a command, so that the command does not run once for each connection.
+const SHARED_FOR: Duration = Duration::from_secs(2);
+
+/// Gets tokens and keeps them for a while.
+pub(super) struct TokenSource {
+    origin: Origin,
+    timeout: Duration,
+    kept: tokio::sync::Mutex<Kept>,
+}
+
+enum Origin {
+    Endpoint(Endpoint),
+    Command(Vec<String>),
+    Cloud(Box<Cloud>),
+}
+
+struct Endpoint {
+    client: OauthClient,
+    http: HttpClient,
+}
+
+/// The result of the last request for a token.
+#[derive(Default)]
+enum Kept {
+    #[default]
+    Nothing,
+    Token {
+        token: Secret,
+        until: Instant,
+    },
+    /// The last request failed. Until the pause is over, all callers get the same error, unless the client secret has changed.
+    Failure {
+        secret: Secret,
+        error: Arc<TokenError>,
+        /// How often the endpoint has refused this secret in a row.
+        refusals: u32,
+        until: Instant,
+    },
+}
+
+impl TokenSource {
+    /// Gets tokens from an endpoint. `timeout` is the time limit for one token.
+    pub(super) fn endpoint(client: &OauthClient, whose: &str, timeout: Duration) -> Self {
+        let endpoint = Endpoint {
+            client: client.clone(),
+            http: HttpClient::new(client.ca_file.clone(), whose, timeout),
+        };
+        Self {
+            origin: Origin::Endpoint(endpoint),
+            timeout,
+            kept: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Gets tokens from a command. `timeout` is the time limit for one token.
+    pub(super) fn command(command: &[String], timeout: Duration) -> Self {
+        Self {
+            origin: Origin::Command(command.to_vec()),
+            timeout,
+            kept: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Makes tokens with the credentials of a cloud. `timeout` is the time limit for one token.
+    pub(super) fn cloud(provider: &CloudProvider, whose: &str, timeout: Duration) -> Self {
+        Self {
+            origin: Origin::Cloud(Box::new(Cloud::new(provider, whose, timeout))),
+            timeout,
+            kept: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Returns a token that is still valid for a while. Callers at the same time share one request and its result. `broker` is the
+    /// address of any broker of the cluster.
+    pub(super) async fn token(&self, broker: &str) -> Result<Secret, Arc<TokenError>> {
+        let mut kept = self.kept.lock().await;
+        let requested = Instant::now();
+        if let Kept::Token { token, until } = &*kept
+            && requested < *until
+        {
+            return Ok(token.clone());
+        }
+        let secret = match &self.origin {
+            Origin::Endpoint(endpoint) => endpoint.client_secret().await?,
+            Origin::Command(_) | Origin::Cloud(_) => String::new().into(),
+        };
+        let mut refused_before = 0;
+        if let Kept::Failure {
+            secret: tried,
+            error,
+            refusals,
+            until,
+        } = &*kept
+            && *tried == secret
+        {
+            if requested < *until {
+                return Err(Arc::clone(error));
+            }
+            refused_before = *refusals;
+        }
+        match self.obtain(&secret, broker, requested).await {
+            Ok((token, until)) => {
+                *kept = Kept::Token {
+                    token: token.clone(),
+                    until,
+                };
+                Ok(token)
+            }
+            Err(error) => {
+                let (refusals, pause) = if error.is_refusal() {
+                    let refusals = refused_before.saturating_add(1);
+                    (refusals, PAUSES.pause(refusals, random()))
+                } else {
+                    (refused_before, FAILED_FOR)
+                };
+                let error = Arc::new(error);
+                *kept = Kept::Failure {
+                    secret,
+                    error: Arc::clone(&error),
+                    refusals,
+                    until: Instant::now() + pause,
+                };
+                Err(error)
+            }
+        }
+    }
+
+    /// Forgets the token after a broker refused it, so that the next call gets a new one.
+    pub(super) fn forget(&self) {
+        if let Ok(mut kept) = self.kept.try_lock()
+            && matches!(&*kept, Kept::Token { .. })
+        {
+            *kept = Kept::Nothing;
+        }
+    }
+
+    /// Gets a new token. Returns until when other logins may share it.
+    async fn obtain(
+        &self,
+        secret: &Secret,
+        broker: &str,
+        requested: Instant,
+    ) -> Result<(Secret, Instant), TokenError> {
+        let late = || format!("nothing within {:?}", self.timeout);
+        let (token, lifetime) = match &self.origin {
+            Origin::Endpoint(endpoint) => Box::pin(endpoint.obtain(secret)).await?,
+            Origin::Cloud(cloud) => {
+                let made = timeout(self.timeout, Box::pin(cloud.token(broker, wall_clock()))).await;
+                made.map_err(|_| TokenError::Cloud(late()).at("the cloud"))??
+            }
+            Origin::Command(command) => {
+                let printed = timeout(self.timeout, token_command::run(command)).await;
+                let token = printed.unwrap_or_else(|_| Err(late()));
+                let token = token.map_err(|words| TokenError::Command {
+                    command: command.first().cloned().unwrap_or_default(),
+                    words,
+                })?;
+                return Ok((token, Instant::now() + SHARED_FOR));
+            }
+        };
+        // A session ends with its token, so an old token leads to many renewals. Only the first half of the lifetime is used for new
+        // logins.
+        Ok((token, requested + lifetime / 2))
+    }
+}
+
+impl Endpoint {
+    async fn client_secret(&self) -> Result<Secret, TokenError> {
+        let source = self.client.client_secret.clone();
+        let read = tokio::task::spawn_blocking(move || read_secret(&source)).await;
+        let read = read.map_err(|error| failed(&self.client.token_url, &error))?;
+        Ok(read?)
+    }
+
+    async fn obtain(&self, secret: &Secret) -> Result<(Secret, Duration), TokenError> {
+        let (id, secret) = (encoded(&self.client.client_id), encoded(secret.expose()));
+        let basic = Zeroizing::new(format!("{}:{}", *id, *secret));
+        let basic = Zeroizing::new(format!(
+            "Basic {}",
+            BASE64_STANDARD.encode(basic.as_bytes())
+        ));
+        let mut fields = vec![("grant_type", "client_credentials")];
+        if let Some(scope) = &self.client.scope {
+            fields.push(("scope", scope.as_str()));
+        }
+        let headers = [
+            ("accept", "application/json"),
+            FORM,
+            ("authorization", basic.as_str()),
+        ];
+        let (url, body) = (&self.client.token_url, form(&fields));
+        read_token(&self.http.send(Method::POST, url, &headers, &body).await?)
+    }
+}

@@ -1,0 +1,180 @@
+//! Remembers refused logins and spaces out the next tries, so that no broker locks the account. Must not log in.
+//!
+//! A refusal has one of two causes. The secret may be wrong, or this one broker may have a fault: it cannot reach its directory of
+//! users, or it offers another mechanism. If other brokers accept the secret, only this broker gets a pause. If no broker accepts
+//! it, all brokers get one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use truemirror_security::Secret;
+
+use crate::network::backoff::Backoff;
+use crate::network::errors::LoginError;
+
+/// The pauses after refusals. An account that is tried more often may be locked.
+pub(super) const PAUSES: Backoff = Backoff {
+    first: Duration::from_secs(2),
+    cap: Duration::from_secs(60),
+};
+
+/// The refusals of a broker are forgotten this long after the end of its pause.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
+
+#[derive(Debug)]
+struct Refused {
+    secret: Secret,
+    failures: u32,
+    not_before: Instant,
+    last: Arc<LoginError>,
+}
+
+impl Refused {
+    /// The rest of the pause for this secret. Another secret has no pause, because it may be right.
+    fn pause(&self, secret: &Secret, now: Instant) -> Option<Duration> {
+        let left = self.not_before.checked_duration_since(now)?;
+        (self.secret == *secret && !left.is_zero()).then_some(left)
+    }
+}
+
+/// The refusals of the brokers of one cluster.
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    /// The last secret that was accepted, and the brokers that accepted it.
+    taken: Option<(Secret, BTreeSet<Arc<str>>)>,
+    /// The refusal that counts for all brokers.
+    shared: Option<Refused>,
+    by_broker: BTreeMap<Arc<str>, Refused>,
+}
+
+impl Refusals {
+    /// How long to wait before this secret is tried again at this broker, and the refusal that is the reason.
+    pub(super) fn pause(
+        &self,
+        broker: &str,
+        secret: &Secret,
+        now: Instant,
+    ) -> Option<(Duration, Arc<LoginError>)> {
+        let refused = self.shared.iter().chain(self.by_broker.get(broker));
+        let pauses = refused.filter_map(|one| Some((one.pause(secret, now)?, &one.last)));
+        let (pause, last) = pauses.max_by_key(|(pause, _)| *pause)?;
+        Some((pause, Arc::clone(last)))
+    }
+
+    /// True if a broker has accepted this secret, and no such broker has refused it since.
+    pub(super) fn is_good(&self, secret: &Secret) -> bool {
+        matches!(&self.taken, Some((taken, _)) if taken == secret)
+    }
+
+    /// Notes that a broker has accepted the secret.
+    pub(super) fn taken(&mut self, broker: &str, secret: &Secret) {
+        self.shared = None;
+        self.by_broker.remove(broker);
+        match &mut self.taken {
+            Some((taken, brokers)) if taken == secret => {
+                if !brokers.contains(broker) {
+                    brokers.insert(broker.into());
+                }
+            }
+            taken => *taken = Some((secret.clone(), BTreeSet::from([broker.into()]))),
+        }
+    }
+
+    /// Notes that a broker has refused the secret. `share` is a random number from 0 to 1 that spreads the pauses.
+    pub(super) fn refused(
+        &mut self,
+        broker: &str,
+        secret: &Secret,
+        error: &LoginError,
+        now: Instant,
+        share: f64,
+    ) {
+        self.by_broker
+            .retain(|_, refused| now < refused.not_before + FORGOTTEN_AFTER);
+        let last = Arc::new(error.clone());
+        let after = |known: Option<&Refused>, ahead: u32| {
+            let failures = known
+                .filter(|known| known.secret == *secret)
+                .map_or(1, |known| known.failures.saturating_add(1));
+            Refused {
+                secret: secret.clone(),
+                failures,
+                not_before: now + PAUSES.pause(failures.saturating_add(ahead), share),
+                last: Arc::clone(&last),
+            }
+        };
+        let elsewhere = match &self.taken {
+            Some((taken, brokers)) => taken == secret && !brokers.contains(broker),
+            None => false,
+        };
+        let is_shared = error.is_of_secret() && !elsewhere;
+        // This broker pauses longer than the others, so that they are tried first: one of them may accept the secret.
+        let own = after(self.by_broker.get(broker), u32::from(is_shared));
+        self.by_broker.insert(broker.into(), own);
+        if is_shared {
+            self.taken = None;
+            self.shared = Some(after(self.shared.as_ref(), 0));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_wire::sasl::Mechanism;
+
+    use super::*;
+
+    fn refusal() -> LoginError {
+        LoginError::Refused {
+            mechanism: Mechanism::Plain,
+            user: "mirror".to_owned(),
+            words: String::new(),
+        }
+    }
+
+    fn secret(text: &str) -> Secret {
+        text.to_owned().into()
+    }
+
+    #[test]
+    fn a_wrong_secret_waits_at_every_broker_and_another_one_does_not() {
+        let (now, wrong) = (Instant::now(), secret("wrong"));
+        let mut refusals = Refusals::default();
+        refusals.refused("a:1", &wrong, &refusal(), now, 0.0);
+        let first = refusals.pause("b:1", &wrong, now).unwrap().0;
+        assert!(refusals.pause("a:1", &wrong, now).unwrap().0 > first);
+        assert!(refusals.pause("b:1", &secret("right"), now).is_none());
+        let later = now + first;
+        assert!(refusals.pause("b:1", &wrong, later).is_none());
+        refusals.refused("b:1", &wrong, &refusal(), later, 0.0);
+        let second = refusals.pause("c:1", &wrong, later).unwrap().0;
+        assert!(second > first, "{second:?} after {first:?}");
+    }
+
+    #[test]
+    fn a_broker_that_refuses_an_accepted_secret_pauses_alone() {
+        let (now, right) = (Instant::now(), secret("right"));
+        let mut refusals = Refusals::default();
+        refusals.taken("a:1", &right);
+        refusals.refused("b:1", &right, &refusal(), now, 0.0);
+        assert!(refusals.is_good(&right));
+        assert!(refusals.pause("b:1", &right, now).is_some());
+        assert!(refusals.pause("a:1", &right, now).is_none());
+        assert!(refusals.pause("c:1", &right, now).is_none());
+        // A broker that accepted the secret refuses it now: the password may have been changed at all brokers.
+        refusals.refused("a:1", &right, &refusal(), now, 0.0);
+        assert!(!refusals.is_good(&right));
+        assert!(refusals.pause("c:1", &right, now).is_some());
+    }
+
+    #[test]
+    fn a_broker_without_logins_proves_nothing_about_the_secret() {
+        let (now, untried) = (Instant::now(), secret("untried"));
+        let mut refusals = Refusals::default();
+        refusals.refused("a:1", &untried, &LoginError::NotAsked, now, 0.0);
+        assert!(refusals.pause("a:1", &untried, now).is_some());
+        assert!(refusals.pause("b:1", &untried, now).is_none());
+    }
+}

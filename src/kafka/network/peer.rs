@@ -1,0 +1,119 @@
+//! Keeps one connection to the listener of each other sidecar. Connects at the first request, and again after the connection broke.
+//! Must not interpret the requests.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use rustc_hash::FxHashMap;
+use tokio::time::timeout;
+use tokio_util::task::TaskTracker;
+use truemirror_wire::schema::Request;
+
+use crate::network::connect::{Address, ConnectError};
+use crate::network::connection::{Connection, ConnectionOptions, RequestError};
+use crate::network::dial::Secured;
+
+/// The time limit of a connection attempt. Even the most distant listener accepts a connection sooner.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why a request to a listener has no response.
+#[derive(Debug, thiserror::Error)]
+pub enum PeerError {
+    /// The listener cannot be reached.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// The listener does not answer.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// Another request is making the connection, and this takes too long.
+    #[error("no connection to {address} within {} s", waited.as_secs_f64())]
+    Waited {
+        /// The listener.
+        address: Address,
+        /// The time that the request waited.
+        waited: Duration,
+    },
+}
+
+/// Connects to the listener at `address`, within `patience`. The task of the connection belongs to `tasks`.
+///
+/// # Errors
+/// If nothing listens there, if the listener does not speak Kafka's protocol, or if it refuses the login.
+pub async fn connect(
+    address: &Address,
+    secured: &Secured,
+    client_id: Arc<str>,
+    patience: Duration,
+    tasks: &TaskTracker,
+) -> Result<Connection, ConnectError> {
+    let options = ConnectionOptions {
+        client_id,
+        ..ConnectionOptions::default()
+    };
+    let limit = patience.min(CONNECT_TIMEOUT);
+    secured.dial(address, options, tasks, limit).await
+}
+
+type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
+
+/// One connection to each listener that has had a request.
+#[derive(Debug, Default)]
+pub struct Peers {
+    secured: Secured,
+    slots: Mutex<FxHashMap<Address, Slot>>,
+    tasks: TaskTracker,
+}
+
+impl Peers {
+    /// Begins without connections. `secured` says how to secure them.
+    pub fn new(secured: Secured) -> Self {
+        Self {
+            secured,
+            ..Self::default()
+        }
+    }
+
+    /// Sends a request to the listener at `address`, and waits for the response.
+    ///
+    /// # Errors
+    /// See [`PeerError`].
+    pub async fn call<R: Request>(
+        &self,
+        address: &Address,
+        request: &R,
+        patience: Duration,
+    ) -> Result<R::Response, PeerError> {
+        let connection = timeout(patience, self.connection(address, patience))
+            .await
+            .map_err(|_| PeerError::Waited {
+                address: address.clone(),
+                waited: patience,
+            })??;
+        Ok(connection.call(request, patience).await?)
+    }
+
+    async fn connection(
+        &self,
+        address: &Address,
+        patience: Duration,
+    ) -> Result<Connection, ConnectError> {
+        let slot = {
+            let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+            Arc::clone(slots.entry(address.clone()).or_default())
+        };
+        let mut slot = slot.lock().await;
+        if let Some(open) = slot.as_ref().filter(|open| open.is_usable()) {
+            return Ok(open.clone());
+        }
+        let made = connect(
+            address,
+            &self.secured,
+            "truemirror-peer".into(),
+            patience,
+            &self.tasks,
+        )
+        .await?;
+        *slot = Some(made.clone());
+        Ok(made)
+    }
+}

@@ -1,0 +1,253 @@
+//! Keeps a connection for each broker and lane. Connects at the first use, and again after a connection broke, with growing pauses.
+//! Must not know metadata, nor which broker to ask.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use kafka_protocol::messages::MetadataRequest;
+use rustc_hash::FxHashMap;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::task::TaskTracker;
+use tracing::debug;
+use truemirror_domain::types::BrokerId;
+use truemirror_host::random::random;
+
+use crate::network::backoff::Backoff;
+use crate::network::connect::{Address, Connect, ConnectError};
+use crate::network::connection::{Connection, ConnectionOptions, RequestError};
+use crate::network::dial::Secured;
+
+/// The purpose of a connection. A broker handles the requests of one connection in order. A long poll, or a Produce that waits for
+/// replicas, delays all requests behind it. So different work has different connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum Lane {
+    /// Metadata, configs, offsets.
+    Control,
+    /// The long polls of one fetcher.
+    Fetch(u16),
+    /// Appends of one lane of the data path.
+    Produce(u16),
+    /// Requests that measure how quickly a broker answers.
+    Probe,
+    /// Control records for holes, and the questions for end offsets that belong to them.
+    Markers,
+    /// Long series of control records, so that they do not delay short ones.
+    ManyMarkers,
+    /// Reads that compare logs.
+    Compare,
+    /// Appends to the state log, and the questions that belong to them.
+    State,
+    /// The long poll that follows the state log.
+    StateTail,
+    /// The offsets of groups.
+    Groups,
+    /// Joining a group, which waits for its other members.
+    Group,
+    /// Heartbeats to the coordinator of a group, also while we join.
+    Heartbeat,
+}
+
+/// The target of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Key {
+    /// A broker that metadata names.
+    Broker(BrokerId, Lane),
+    /// The bootstrap server at this position in the configuration.
+    Bootstrap(usize, Lane),
+}
+
+#[derive(Debug)]
+pub(crate) struct PoolOptions {
+    pub(crate) connection: ConnectionOptions,
+    pub(crate) secured: Secured,
+    pub(crate) setup_timeout: Duration,
+    pub(crate) backoff: Backoff,
+    /// The id of the cluster, once it is known.
+    pub(crate) cluster_id: Arc<OnceLock<Arc<str>>>,
+}
+
+/// Asks the broker at the other end which cluster it belongs to.
+///
+/// # Errors
+/// If the broker does not answer.
+pub async fn cluster_id_of(
+    connection: &Connection,
+    timeout: Duration,
+) -> Result<Option<Arc<str>>, RequestError> {
+    let brokers_only = MetadataRequest::default().with_topics(Some(Vec::new()));
+    let response = connection.call(&brokers_only, timeout).await?;
+    Ok(response.cluster_id.as_deref().map(Arc::from))
+}
+
+/// The state of one connection.
+#[derive(Default)]
+struct Slot {
+    open: Mutex<Option<(Address, Connection)>>,
+    /// The number of finished attempts. A caller that waited for the attempt of another caller takes its result.
+    attempts: AtomicU64,
+    /// The caller that has this lock makes the attempt.
+    dialing: tokio::sync::Mutex<Dialing>,
+}
+
+#[derive(Default)]
+struct Dialing {
+    address: Option<Address>,
+    failures: u32,
+    not_before: Option<Instant>,
+    last: Option<ConnectError>,
+}
+
+impl Slot {
+    fn open(&self) -> MutexGuard<'_, Option<(Address, Connection)>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The connection, if it is usable.
+    fn usable(&self) -> Option<Connection> {
+        let open = self.open();
+        let (_, connection) = open.as_ref()?;
+        connection.is_usable().then(|| connection.clone())
+    }
+
+    /// Closes the connection if it leads to another address than `address`.
+    fn close_unless_at(&self, address: &Address) {
+        if let Some((_, connection)) = self.open().take_if(|(at, _)| at != address) {
+            debug!(peer = connection.peer(), %address, "broker has moved, connection closed");
+            connection.close();
+        }
+    }
+}
+
+pub(crate) struct Pool {
+    slots: Mutex<FxHashMap<Key, Arc<Slot>>>,
+    connector: Arc<dyn Connect>,
+    options: PoolOptions,
+    tasks: TaskTracker,
+}
+
+impl Pool {
+    pub(crate) fn new(
+        connector: Arc<dyn Connect>,
+        options: PoolOptions,
+        tasks: TaskTracker,
+    ) -> Self {
+        Self {
+            slots: Mutex::default(),
+            connector,
+            options,
+            tasks,
+        }
+    }
+
+    fn slots(&self) -> MutexGuard<'_, FxHashMap<Key, Arc<Slot>>> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the connection of `key`, if it is open.
+    pub(crate) fn open(&self, key: Key) -> Option<Connection> {
+        let slot = self.slots().get(&key).map(Arc::clone)?;
+        slot.usable()
+    }
+
+    /// Returns the connection of `key`, and connects if necessary. Callers at the same time share one attempt. After a failure the
+    /// next caller waits for the end of the pause.
+    pub(crate) async fn connection(
+        &self,
+        key: Key,
+        address: &Address,
+    ) -> Result<Connection, ConnectError> {
+        let slot = Arc::clone(self.slots().entry(key).or_default());
+        slot.close_unless_at(address);
+        if let Some(connection) = slot.usable() {
+            return Ok(connection);
+        }
+        let seen = slot.attempts.load(Ordering::Acquire);
+        let mut dialing = slot.dialing.lock().await;
+        if let Some(connection) = slot.usable() {
+            return Ok(connection);
+        }
+        if dialing.address.as_ref() != Some(address) {
+            *dialing = Dialing {
+                address: Some(address.clone()),
+                ..Dialing::default()
+            };
+        }
+        if slot.attempts.load(Ordering::Acquire) != seen
+            && let Some(last) = &dialing.last
+        {
+            return Err(last.clone());
+        }
+        if let Some(not_before) = dialing.not_before {
+            sleep_until(not_before).await;
+        }
+        let dialed = self.dial(address).await;
+        match &dialed {
+            Ok(connection) => {
+                *slot.open() = Some((address.clone(), connection.clone()));
+                dialing.failures = 0;
+                dialing.not_before = None;
+                dialing.last = None;
+            }
+            Err(error) => {
+                dialing.failures = dialing.failures.saturating_add(1);
+                let pause = self.options.backoff.pause(dialing.failures, random());
+                dialing.not_before = Some(Instant::now() + pause);
+                dialing.last = Some(error.clone());
+                debug!(%address, failures = dialing.failures, ?pause, %error, "cannot connect");
+            }
+        }
+        slot.attempts.fetch_add(1, Ordering::Release);
+        dialed
+    }
+
+    async fn dial(&self, address: &Address) -> Result<Connection, ConnectError> {
+        if self.tasks.is_closed() {
+            return Err(ConnectError::Closed);
+        }
+        let stream = self.connector.connect(address).await?;
+        let limit = self.options.setup_timeout;
+        let options = self.options.connection.clone();
+        let secured = &self.options.secured;
+        let connection = secured
+            .establish(stream, address, options, &self.tasks, limit)
+            .await?;
+        // Another cluster may answer at an address that a broker advertises. It may have topics of the same names.
+        if let Some(expected) = self.options.cluster_id.get() {
+            let found = cluster_id_of(&connection, limit).await;
+            let found = found.map_err(|source| ConnectError::Setup {
+                address: address.clone(),
+                source,
+            })?;
+            if found.as_ref() != Some(expected) {
+                connection.close();
+                return Err(ConnectError::AnotherCluster {
+                    address: address.clone(),
+                    expected: Arc::clone(expected),
+                    found: found.unwrap_or_else(|| "none".into()),
+                });
+            }
+        }
+        Ok(connection)
+    }
+
+    /// Closes the connections to brokers that have a new address. Another broker may listen at the old one.
+    pub(crate) fn close_moved(&self, address_of: impl Fn(BrokerId) -> Option<Address>) {
+        for (key, slot) in self.slots().iter() {
+            if let Key::Broker(id, _) = key
+                && let Some(address) = address_of(*id)
+            {
+                slot.close_unless_at(&address);
+            }
+        }
+    }
+
+    /// Closes every connection.
+    pub(crate) fn close(&self) {
+        for (_, slot) in self.slots().drain() {
+            if let Some((_, connection)) = slot.open().take() {
+                connection.close();
+            }
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! Asks a leader where logs start and end and which producers it knows, and removes old records. Must not find the leader: the
+//! connection must lead to it.
+
+pub mod epoch_ends;
+pub mod times;
+pub mod transactions;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition, by_topic};
+use truemirror_wire::api::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use truemirror_wire::api::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use truemirror_wire::api::producers::{DescribeProducersRequest, ProducerState, TopicRequest};
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::network::connection::{Connection, RequestError};
+
+/// The offset of a log to request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum OffsetKind {
+    /// The first offset that is still there.
+    LogStart,
+    /// The next offset that is not replicated to all in-sync replicas yet.
+    HighWatermark,
+    /// The last stable offset: the next offset that a read_committed consumer waits for.
+    LastStable,
+    /// The next offset to be written. Only the leader knows it.
+    LogEnd,
+}
+
+/// A replica id that no broker has. For any id but -1 and -2 only the leader answers, with the log end (measured on Kafka 4.4.0).
+/// For -2 followers answer too, each with its own log end.
+const NO_REPLICA: BrokerId = BrokerId(-3);
+
+impl OffsetKind {
+    fn replica_id(self) -> BrokerId {
+        match self {
+            Self::LogEnd => NO_REPLICA,
+            Self::LogStart | Self::HighWatermark | Self::LastStable => BrokerId(-1),
+        }
+    }
+
+    fn timestamp(self) -> i64 {
+        match self {
+            Self::LogStart => -2,
+            Self::HighWatermark | Self::LastStable | Self::LogEnd => -1,
+        }
+    }
+}
+
+/// Why one partition of an answered request has no result.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PartitionError {
+    /// The broker refuses the partition.
+    #[error("{code}{}", broker_message(message.as_deref()))]
+    Refused {
+        /// The error code.
+        code: ErrorCode,
+        /// The broker's message, if it sent one.
+        message: Option<Arc<str>>,
+    },
+    /// The response does not contain the partition.
+    #[error("the broker's answer does not contain the partition")]
+    LeftOut,
+}
+
+/// A result for each partition, in the order of the request.
+pub type PerPartition<T> = Vec<(TopicPartition, Result<T, PartitionError>)>;
+
+/// One offset, with its leader epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListedOffset {
+    /// The offset; see [`OffsetKind`].
+    pub offset: i64,
+    /// The leader epoch of the record at this offset, or of the leader; -1 if unknown.
+    pub leader_epoch: LeaderEpoch,
+}
+
+fn in_order<'a, T>(
+    requested: impl Iterator<Item = &'a TopicPartition>,
+    mut results: HashMap<TopicPartition, Result<T, PartitionError>>,
+) -> PerPartition<T> {
+    let response = |tp: TopicPartition| {
+        let found = results.remove(&tp).unwrap_or(Err(PartitionError::LeftOut));
+        (tp, found)
+    };
+    requested.cloned().map(response).collect()
+}
+
+fn refused(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), PartitionError> {
+    code.ok()
+        .map_err(|code| PartitionError::Refused { code, message })
+}
+
+/// Requests one offset of each log. Each partition has the leader epoch that the caller knows, so that a former leader refuses.
+/// With [`LeaderEpoch::NONE`] the broker does not check.
+///
+/// # Errors
+/// If the request as a whole has no response.
+#[truemirror_host::boxed]
+pub async fn list_offsets(
+    connection: &Connection,
+    kind: OffsetKind,
+    parts: &[(TopicPartition, LeaderEpoch)],
+    timeout: Duration,
+) -> Result<PerPartition<ListedOffset>, RequestError> {
+    let partitions = parts.iter().map(|(tp, epoch)| {
+        let partition = ListOffsetsPartition {
+            partition_index: tp.partition,
+            current_leader_epoch: *epoch,
+            timestamp: kind.timestamp(),
+        };
+        (tp, partition)
+    });
+    let request = ListOffsetsRequest {
+        replica_id: kind.replica_id(),
+        isolation_level: i8::from(kind == OffsetKind::LastStable),
+        topics: by_topic(partitions, |name, partitions| ListOffsetsTopic {
+            name,
+            partitions,
+        }),
+    };
+    let response = connection.call(&request, timeout).await?;
+    let mut results = HashMap::new();
+    for topic in response.topics {
+        for partition in topic.partitions {
+            let tp = TopicPartition::of(&topic.name, partition.partition_index);
+            let offset = ListedOffset {
+                offset: partition.offset,
+                leader_epoch: partition.leader_epoch,
+            };
+            results.insert(tp, refused(partition.error_code, None).map(|()| offset));
+        }
+    }
+    Ok(in_order(parts.iter().map(|(tp, _)| tp), results))
+}
+
+/// Like [`list_offsets`], for one partition.
+pub async fn list_offset(
+    connection: &Connection,
+    kind: OffsetKind,
+    (partition, epoch): (&TopicPartition, LeaderEpoch),
+    timeout: Duration,
+) -> Result<Result<i64, PartitionError>, RequestError> {
+    let mut all = list_offsets(connection, kind, &[(partition.clone(), epoch)], timeout).await?;
+    let listed = all
+        .pop()
+        .map_or(Err(PartitionError::LeftOut), |(_, listed)| listed);
+    Ok(listed.map(|listed| listed.offset))
+}
+
+/// Asks which producers the logs of the partitions know. Followers answer too, from their own logs, so the connection must lead to
+/// the leader.
+///
+/// # Errors
+/// If the request as a whole has no response.
+pub async fn describe_producers(
+    connection: &Connection,
+    parts: &[TopicPartition],
+    timeout: Duration,
+) -> Result<PerPartition<Vec<ProducerState>>, RequestError> {
+    let partitions = parts.iter().map(|tp| (tp, tp.partition));
+    let request = DescribeProducersRequest {
+        topics: by_topic(partitions, |name, partition_indexes| TopicRequest {
+            name,
+            partition_indexes,
+        }),
+    };
+    let response = connection.call(&request, timeout).await?;
+    let mut results = HashMap::new();
+    for topic in response.topics {
+        for partition in topic.partitions {
+            let tp = TopicPartition::of(&topic.name, partition.partition_index);
+            let good = refused(partition.error_code, partition.error_message);
+            results.insert(tp, good.map(|()| partition.active_producers));
+        }
+    }
+    Ok(in_order(parts.iter(), results))
+}
+
+/// Raises the log start of each partition to the given offset. Returns the new log starts.
+///
+/// # Errors
+/// If the request as a whole has no response.
+pub async fn delete_records(
+    connection: &Connection,
+    parts: &[(TopicPartition, i64)],
+    timeout: Duration,
+) -> Result<PerPartition<i64>, RequestError> {
+    let partitions = parts.iter().map(|(tp, offset)| {
+        let partition = DeleteRecordsPartition {
+            partition_index: tp.partition,
+            offset: *offset,
+        };
+        (tp, partition)
+    });
+    let request = DeleteRecordsRequest {
+        topics: by_topic(partitions, |name, partitions| DeleteRecordsTopic {
+            name,
+            partitions,
+        }),
+        timeout_ms: broker_timeout_ms(timeout),
+    };
+    let response = connection.call(&request, timeout).await?;
+    let mut results = HashMap::new();
+    for topic in response.topics {
+        for partition in topic.partitions {
+            let tp = TopicPartition::of(&topic.name, partition.partition_index);
+            let good = refused(partition.error_code, None);
+            results.insert(tp, good.map(|()| partition.low_watermark));
+        }
+    }
+    Ok(in_order(parts.iter().map(|(tp, _)| tp), results))
+}
+
+/// The time limit that the broker gets: three quarters of ours, so that its timeout error still reaches us.
+pub(crate) fn broker_timeout_ms(timeout: Duration) -> i32 {
+    i32::try_from(timeout.mul_f64(0.75).as_millis()).unwrap_or(i32::MAX)
+}
+
+/// The broker's message for the end of a line. Some brokers send an empty message.
+pub(crate) fn broker_message(message: Option<&str>) -> String {
+    match message {
+        None | Some("") => String::new(),
+        Some(text) => format!(": {text}"),
+    }
+}

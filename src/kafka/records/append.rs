@@ -1,0 +1,372 @@
+//! Appends small batches to one partition, one at a time: the state log. Runs the effects of the append machine of `domain::append`.
+//! The data path in `mirror` drives thousands of such machines at once. Must not choose the records to append, nor compare logs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+use tracing::debug;
+use truemirror_domain::append::{
+    AppendConfig, AppendFailure, AppendMachine, Comparison, Effect, EndRead, FillResponse,
+    ProducerEntry, Response, Span,
+};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::types::{
+    BrokerId, Codec, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,
+};
+use truemirror_wire::api::produce::{
+    PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
+};
+use truemirror_wire::api::producers::ProducerState;
+use truemirror_wire::encode::{BatchOptions, EncodeError, encode_batch};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::records::Record;
+use truemirror_wire::schema::RecordSlices;
+
+use crate::cluster::{Cluster, Lane};
+use crate::network::connection::Connection;
+use crate::offsets::{OffsetKind, describe_producers, list_offset};
+
+/// The longest wait for a leader before the next check.
+const LEADER_PAUSE: Duration = Duration::from_millis(200);
+
+/// Since Kafka 4.0 brokers refuse timestamps that are more than an hour ahead of their clocks. After each refusal the next of these hours is
+/// taken off the host's time. After the last, records have no timestamp: brokers always accept that, but soon forget the producer.
+const HOURS_BACK: [i64; 6] = [0, 1, 2, 4, 8, 16];
+
+/// Says what a response to Produce means for the batch. A few codes refuse the batch. All other codes are transient, unknown ones
+/// too, because to append again is safe and to skip a batch is not.
+pub fn classify(response: &PartitionProduceResponse) -> Response {
+    match response.error_code {
+        ErrorCode::NONE => Response::Appended {
+            base_offset: response.base_offset,
+            repeated: response.log_append_time_ms >= 0,
+        },
+        code @ (ErrorCode::MESSAGE_TOO_LARGE
+        | ErrorCode::RECORD_LIST_TOO_LARGE
+        | ErrorCode::INVALID_RECORD
+        | ErrorCode::INVALID_TIMESTAMP
+        | ErrorCode::CORRUPT_MESSAGE
+        | ErrorCode::UNSUPPORTED_COMPRESSION_TYPE
+        | ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT
+        | ErrorCode::POLICY_VIOLATION
+        | ErrorCode::INVALID_REQUEST
+        | ErrorCode::INVALID_REQUIRED_ACKS
+        | ErrorCode::TOPIC_AUTHORIZATION_FAILED
+        | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => Response::Refused(code.0),
+        code => Response::Transient(code.0),
+    }
+}
+
+/// Finds the entry of `producer_id` among the producers that the leader knows.
+pub fn entry_of(producers: &[ProducerState], producer_id: ProducerId) -> Option<ProducerEntry> {
+    let ours = producers
+        .iter()
+        .find(|producer| producer.producer_id == producer_id)?;
+    Some(ProducerEntry {
+        epoch: ProducerEpoch(i16::try_from(ours.producer_epoch).ok()?),
+        last_sequence: (ours.last_sequence >= 0).then_some(Sequence(ours.last_sequence)),
+        last_timestamp: ours.last_timestamp,
+    })
+}
+
+/// The appender's state, which determines the caller's next step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// The caller must read the log up to this offset, exclusive, and then report the result ([`LogAppender::compared`]).
+    Compare {
+        /// The destination's log end.
+        log_end_offset: i64,
+    },
+    /// A batch may be appended at this offset.
+    Ready {
+        /// The next offset.
+        cursor: i64,
+    },
+    /// The append has failed. The next call begins again, because the broker may accept the batch by then.
+    Failed(AppendFailure),
+}
+
+/// The outcome of an append.
+#[derive(Debug)]
+pub enum Appended {
+    /// The batch is in the log of all in-sync replicas.
+    Yes {
+        /// The offset of its first record.
+        base_offset: i64,
+    },
+    /// The outcome is unknown, or another process has appended. The caller must read the log again, beginning with
+    /// [`LogAppender::settle`].
+    Doubt,
+    /// The broker refuses the batch, or another process writes to the log. The caller must read the log again here too.
+    Failed(AppendFailure),
+    /// The records do not fit into a batch.
+    Impossible(EncodeError),
+}
+
+/// Appends to one partition, one batch at a time, always with acks=all.
+#[derive(Debug)]
+pub struct LogAppender {
+    cluster: Cluster,
+    partition: TopicPartition,
+    topic_id: TopicId,
+    machine: AppendMachine,
+    request_timeout: Duration,
+    wall_clock_ms: fn() -> i64,
+    /// How often the broker has refused the timestamps of [`LogAppender::append_now`].
+    refused_times: usize,
+    /// The next step that the machine wants.
+    next: Effect,
+}
+
+impl LogAppender {
+    /// An appender that has not read the log yet. It writes only to the topic with this id. If the topic is deleted and created
+    /// again under the same name, this appender finds no leader.
+    pub fn new(
+        cluster: Cluster,
+        partition: TopicPartition,
+        topic_id: TopicId,
+        config: AppendConfig,
+        request_timeout: Duration,
+        wall_clock_ms: fn() -> i64,
+    ) -> Self {
+        let mut machine = AppendMachine::new(config);
+        Self {
+            next: machine.start(),
+            machine,
+            cluster,
+            partition,
+            topic_id,
+            request_timeout,
+            wall_clock_ms,
+            refused_times: 0,
+        }
+    }
+
+    /// True if the broker has refused the time of this host.
+    pub fn has_wrong_clock(&self) -> bool {
+        self.refused_times > 0
+    }
+
+    fn stamp(&self, records: &mut [Record]) {
+        let timestamp = HOURS_BACK.get(self.refused_times).map_or(-1, |hours| {
+            (self.wall_clock_ms)().saturating_sub(hours.saturating_mul(3_600_000))
+        });
+        for record in records {
+            record.timestamp = timestamp;
+        }
+    }
+
+    /// Runs the machine until the caller is needed. Waits while the partition has no leader. Cancel safe: an interrupted question
+    /// is requested again.
+    #[truemirror_host::boxed]
+    pub async fn settle(&mut self) -> Standing {
+        loop {
+            let next = match &self.next {
+                Effect::None | Effect::Acknowledged { .. } => match self.machine.cursor() {
+                    Some(cursor) => return Standing::Ready { cursor },
+                    None => self.machine.start(),
+                },
+                Effect::Ready { cursor } => return Standing::Ready { cursor: *cursor },
+                Effect::Compare { log_end_offset } => {
+                    return Standing::Compare {
+                        log_end_offset: *log_end_offset,
+                    };
+                }
+                Effect::Fail(failure) => {
+                    let failure = failure.clone();
+                    self.next = self.machine.start();
+                    return Standing::Failed(failure);
+                }
+                Effect::Wait { pause, id } => {
+                    let id = *id;
+                    sleep(*pause).await;
+                    self.machine.waited(id)
+                }
+                Effect::ReadEnd => match self.read_end().await {
+                    Some(end) => self.machine.end_read(end),
+                    None => self.machine.read_failed(),
+                },
+                Effect::ReadProducer => match self.read_producer().await {
+                    Some(entry) => self.machine.producer_read(entry),
+                    None => self.machine.read_failed(),
+                },
+                // The state log has no holes, so the machine never wants fillers here.
+                Effect::SendFillers { .. } => self.machine.filled(FillResponse::Lost),
+            };
+            self.next = next;
+        }
+    }
+
+    /// Reports how the log compares, up to the end that [`Standing::Compare`] gave.
+    pub fn compared(&mut self, comparison: Comparison) {
+        self.next = self.machine.compared(comparison);
+    }
+
+    /// Appends records at the cursor, and gives them their offsets. Call it only after [`LogAppender::settle`] returned `Ready`.
+    #[truemirror_host::boxed]
+    pub async fn append(&mut self, records: Vec<Record>) -> Appended {
+        self.send(records, false).await
+    }
+
+    /// Like [`LogAppender::append`], and gives the records the present time. Works also if the clock of this host is wrong.
+    pub async fn append_now(&mut self, mut records: Vec<Record>) -> Appended {
+        self.stamp(&mut records);
+        self.send(records, true).await
+    }
+
+    async fn send(&mut self, mut records: Vec<Record>, is_stamped: bool) -> Appended {
+        let Some(cursor) = self.machine.cursor() else {
+            return Appended::Doubt;
+        };
+        for (offset, record) in (cursor..).zip(&mut records) {
+            record.offset = offset;
+        }
+        // The machine needs the size of the batch before it gives the sequence. So the batch is built twice: first for its size,
+        // then with the sequence.
+        let plain = match encode_batch(&records, cursor, &BatchOptions::plain(Codec::None)) {
+            Ok(batch) => batch,
+            Err(error) => return Appended::Impossible(error),
+        };
+        let span = Span {
+            first_offset: cursor,
+            end_offset: records.last().map_or(cursor, |last| last.offset + 1),
+            max_timestamp: records.iter().map(|r| r.timestamp).max().unwrap_or(-1),
+            size_bytes: plain.len(),
+            batches: 1,
+        };
+        let send = match self.machine.append(&span, (self.wall_clock_ms)()) {
+            Ok(send) => send,
+            Err(effect) => {
+                self.next = effect;
+                return Appended::Doubt;
+            }
+        };
+        let options = BatchOptions {
+            producer_id: self.machine.producer_id(),
+            producer_epoch: send.producer_epoch,
+            base_sequence: send.base_sequence.0,
+            ..BatchOptions::plain(Codec::None)
+        };
+        // In a Produce request offsets begin at 0: the broker gives the real ones.
+        for (offset, record) in (0..).zip(&mut records) {
+            record.offset = offset;
+        }
+        let response = loop {
+            let response = match encode_batch(&records, 0, &options) {
+                Ok(batch) => self.produce(batch).await,
+                Err(error) => return Appended::Impossible(error),
+            };
+            let may_step_back = is_stamped && self.refused_times < HOURS_BACK.len();
+            if !may_step_back || response != Response::Refused(ErrorCode::INVALID_TIMESTAMP.0) {
+                break response;
+            }
+            // The broker has not appended the batch, so its sequence is still the next one.
+            self.refused_times = self.refused_times.saturating_add(1);
+            self.stamp(&mut records);
+        };
+        self.next = self.machine.answered(cursor, response);
+        match &self.next {
+            Effect::Acknowledged { .. } => Appended::Yes {
+                base_offset: cursor,
+            },
+            Effect::Fail(failure) => {
+                let failure = failure.clone();
+                self.next = self.machine.start();
+                Appended::Failed(failure)
+            }
+            _ => Appended::Doubt,
+        }
+    }
+
+    async fn produce(&self, batch: Bytes) -> Response {
+        let Some((broker, _)) = self.known_leader() else {
+            return Response::Lost;
+        };
+        let response = self
+            .produce_at(broker, batch)
+            .await
+            .unwrap_or(Response::Lost);
+        if !matches!(response, Response::Appended { .. }) {
+            self.cluster.request_refresh();
+        }
+        response
+    }
+
+    async fn produce_at(&self, broker: BrokerId, batch: Bytes) -> Option<Response> {
+        let connection = self.cluster.broker(broker, Lane::State).await.ok()?;
+        let request = ProduceRequest {
+            transactional_id: None,
+            acks: -1,
+            timeout_ms: crate::offsets::broker_timeout_ms(self.request_timeout),
+            topic_data: vec![TopicProduceData {
+                name: Arc::clone(&self.partition.topic),
+                topic_id: self.topic_id,
+                partition_data: vec![PartitionProduceData {
+                    index: self.partition.partition,
+                    records: RecordSlices(vec![batch]),
+                }],
+            }],
+        };
+        let response = connection.enqueue_produce(&request, self.request_timeout);
+        let response = response.await.inspect_err(|error| {
+            debug!(partition = %self.partition, error = %chain(error), "append was not answered");
+        });
+        let topics = response.ok()?.responses;
+        let mut partitions = topics.iter().flat_map(|topic| &topic.partition_responses);
+        partitions.next().map(classify)
+    }
+
+    fn known_leader(&self) -> Option<(BrokerId, LeaderEpoch)> {
+        let leaders = self.cluster.leaders();
+        let same_topic = leaders.topic_id(&self.partition.topic) == self.topic_id;
+        leaders.leader(&self.partition).filter(|_| same_topic)
+    }
+
+    /// The leader's epoch and a connection to it. If no leader is known, waits a moment and returns `None`.
+    async fn leader(&self) -> Option<(LeaderEpoch, Connection)> {
+        let Some((broker, epoch)) = self.known_leader() else {
+            self.cluster.request_refresh();
+            let mut changes = self.cluster.watch();
+            let _none_yet = timeout(LEADER_PAUSE, changes.changed()).await;
+            return None;
+        };
+        match self.cluster.broker(broker, Lane::State).await {
+            Ok(connection) => Some((epoch, connection)),
+            Err(error) => {
+                debug!(partition = %self.partition, %broker, error = %chain(&error), "leader cannot be reached");
+                self.cluster.request_refresh();
+                None
+            }
+        }
+    }
+
+    async fn read_end(&self) -> Option<EndRead> {
+        let (leader_epoch, connection) = self.leader().await?;
+        let part = (&self.partition, leader_epoch);
+        let read = |kind| list_offset(&connection, kind, part, self.request_timeout);
+        // The log end is requested first, and both requests are queued at once. So the high watermark is not older than the log end.
+        let found = match futures::join!(read(OffsetKind::LogEnd), read(OffsetKind::HighWatermark))
+        {
+            (Ok(Ok(log_end_offset)), Ok(Ok(high_watermark))) => Some(EndRead {
+                leader_epoch,
+                log_end_offset,
+                high_watermark,
+            }),
+            _ => None,
+        };
+        if found.is_none() {
+            self.cluster.request_refresh();
+        }
+        found
+    }
+
+    async fn read_producer(&self) -> Option<Option<ProducerEntry>> {
+        let (_, connection) = self.leader().await?;
+        let parts = [self.partition.clone()];
+        let response = describe_producers(&connection, &parts, self.request_timeout).await;
+        let producers = response.ok()?.into_iter().next()?.1.ok()?;
+        Some(entry_of(&producers, self.machine.producer_id()))
+    }
+}

@@ -1,0 +1,277 @@
+//! Observes the log cleaner of the destination: whether it can remove fillers, whether brokers show the configs of a stage, and whether a
+//! replica still has a filler. Must not change configs: `sync::configs::bulk_fill` does.
+//!
+//! An error is a message: a broker has not responded, and the caller sends the request again.
+
+use std::ops::Range;
+use std::slice::from_ref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::partition::ROLL_MS;
+use truemirror_domain::topics::cleaning::{
+    KEYS, POLICY, cleaner_fault, compaction_lag_ms, is_in_force, stage_configs,
+};
+use truemirror_domain::topics::desired::Wanted;
+use truemirror_domain::types::{BatchHeader, BrokerId, TopicId, TopicPartition};
+use truemirror_wire::batch::RawBatch;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::fillers::is_filler;
+use truemirror_wire::records::{Records, RecordsError};
+
+use crate::admin::{
+    AdminError, Configs, describe_broker_configs, describe_some_configs, effective, passes,
+    topic_configs, validate_topic_configs,
+};
+use crate::cluster::{Cluster, Lane};
+use crate::network::connection::Connection;
+use crate::offsets::times::latest_time;
+use crate::records::replica::Replica;
+
+/// One scan reads about this much, so that the scans of other replicas get their turn.
+const SCAN_BYTES: usize = 64 << 20;
+
+/// The largest batch that a scan decompresses.
+const BATCH_BYTES: usize = 128 << 20;
+
+/// The result of a search for fillers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scan {
+    /// The replica has no filler up to the end of the range.
+    Clean,
+    /// The first filler has this offset.
+    FillerAt(i64),
+    /// The replica has no filler below this offset. The next scan goes on there.
+    ReadUpTo(i64),
+}
+
+fn message(error: impl std::error::Error + 'static) -> String {
+    chain(&error).to_string()
+}
+
+/// True if a broker has refused a request, and would refuse it again.
+fn is_lasting(error: &AdminError) -> bool {
+    let lasts = |code| !passes(code) && code != ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+    error.code().is_some_and(lasts)
+}
+
+/// Why the fillers of a bulk fill might stay in this topic. `is_begun`: a partition of the topic has a stage, so a policy `delete` is
+/// truemirror's own.
+#[truemirror_host::boxed]
+pub async fn obstacle(
+    destination: &Cluster,
+    topic: &Arc<str>,
+    replicas: &[BrokerId],
+    is_begun: bool,
+    timeout: Duration,
+) -> Result<Option<String>, String> {
+    let connection = destination.any(Lane::Control).await.map_err(message)?;
+    // First, because the caller has only just read `is_begun`.
+    let own = topic_configs(&describe(&connection, topic, timeout).await?).own;
+    if !is_begun && own.get(POLICY).is_some_and(|policy| **policy == *"delete") {
+        return Ok(Some(format!(
+            "the cleaner does not work on the destination topic, because it has {POLICY}=delete"
+        )));
+    }
+    if let Some(found) = Box::pin(broker_obstacle(destination, replicas, timeout)).await? {
+        return Ok(Some(found));
+    }
+    for stage in [FillStage::Filling, FillStage::Closing, FillStage::Cleaning] {
+        let changes: Vec<Wanted> = stage_configs(stage)
+            .iter()
+            .map(|(key, value)| ((*key).into(), Some((*value).into())))
+            .collect();
+        match validate_topic_configs(&connection, topic, &changes, timeout).await {
+            Ok(()) => {}
+            Err(error) if is_lasting(&error) => {
+                return Ok(Some(format!(
+                    "the destination refuses the topic configs that make its cleaner remove fillers: {}",
+                    message(error)
+                )));
+            }
+            Err(error) => return Err(message(error)),
+        }
+    }
+    Ok(None)
+}
+
+/// Why the cleaner of one of these brokers might not remove fillers.
+pub async fn broker_obstacle(
+    destination: &Cluster,
+    brokers: &[BrokerId],
+    timeout: Duration,
+) -> Result<Option<String>, String> {
+    let mut reads = Vec::new();
+    for broker in brokers {
+        reads.push(fault(destination, *broker, timeout));
+    }
+    let mut outcome = Ok(None);
+    for (broker, found) in brokers.iter().zip(join_all(reads).await) {
+        match found {
+            Ok(None) => {}
+            Ok(Some(fault)) => {
+                return Ok(Some(format!(
+                    "the cleaner of destination broker {broker} {fault}"
+                )));
+            }
+            Err(error) => outcome = Err(error),
+        }
+    }
+    outcome
+}
+
+async fn fault(
+    destination: &Cluster,
+    broker: BrokerId,
+    timeout: Duration,
+) -> Result<Option<String>, String> {
+    // A first copy must not wait for a broker that is down.
+    if !destination.leaders().brokers.contains_key(&broker) {
+        return Ok(Some("cannot run, because the broker is offline".to_owned()));
+    }
+    let connection = connect(destination, broker).await?;
+    match describe_broker_configs(&connection, broker, timeout).await {
+        Ok(configs) => Ok(cleaner_fault(&effective(&configs))),
+        Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+            let tools = destination.tools();
+            let remedy = tools.remedy(&["DescribeConfigs"], &["--cluster"]);
+            Ok(Some(format!(
+                "may be off: truemirror may not read its settings; {remedy}"
+            )))
+        }
+        Err(error) if is_lasting(&error) => Ok(Some(format!(
+            "may be off: truemirror cannot read its settings: {}",
+            message(error)
+        ))),
+        Err(error) => Err(message(error)),
+    }
+}
+
+/// `min.compaction.lag.ms` of a topic.
+pub async fn compaction_lag(
+    cluster: &Cluster,
+    topic: &Arc<str>,
+    timeout: Duration,
+) -> Result<i64, String> {
+    let connection = cluster.any(Lane::Control).await.map_err(message)?;
+    Ok(compaction_lag_ms(&effective(
+        &describe(&connection, topic, timeout).await?,
+    )))
+}
+
+/// The latest time that a segment with fillers may have. The cleaner reads neither a segment that is younger than `lag_ms`, nor the
+/// active segment. So a record of the source must be late enough to roll it, and so must the control record of a stop.
+#[truemirror_host::boxed]
+pub async fn horizon(
+    source: &Cluster,
+    partition: &TopicPartition,
+    now_ms: i64,
+    lag_ms: i64,
+    timeout: Duration,
+) -> Result<i64, String> {
+    let latest = latest_time(source, partition, now_ms.saturating_sub(lag_ms), timeout).await?;
+    Ok(latest.saturating_sub(ROLL_MS))
+}
+
+/// `min.compaction.lag.ms` of the topic, if each of these brokers has the configs of the stage in force.
+pub async fn shows(
+    destination: &Cluster,
+    topic: &Arc<str>,
+    brokers: &[BrokerId],
+    stage: FillStage,
+    timeout: Duration,
+) -> Result<Option<i64>, String> {
+    let mut lag_ms = None;
+    for broker in brokers {
+        let connection = connect(destination, *broker).await?;
+        let in_force = effective(&describe(&connection, topic, timeout).await?);
+        if !is_in_force(stage, &in_force) {
+            return Ok(None);
+        }
+        lag_ms = lag_ms.max(Some(compaction_lag_ms(&in_force)));
+    }
+    Ok(lag_ms)
+}
+
+async fn connect(destination: &Cluster, broker: BrokerId) -> Result<Connection, String> {
+    let connection = destination.broker(broker, Lane::Control).await;
+    connection.map_err(|error| {
+        destination.request_refresh();
+        format!(
+            "cannot reach destination broker {broker}: {}",
+            message(error)
+        )
+    })
+}
+
+async fn describe(
+    connection: &Connection,
+    topic: &Arc<str>,
+    timeout: Duration,
+) -> Result<Configs, String> {
+    let found = describe_some_configs(connection, from_ref(topic), &KEYS, timeout).await;
+    match found.map_err(message)?.pop() {
+        Some((_, Ok(configs))) => Ok(configs),
+        Some((_, Err(refusal))) => Err(format!(
+            "DescribeConfigs of topic {topic} was refused: {refusal}"
+        )),
+        None => Err(format!(
+            "the response to DescribeConfigs does not contain topic {topic}"
+        )),
+    }
+}
+
+/// Reads `range` of the replica at `broker` up to its first filler.
+pub async fn first_filler(
+    destination: &Cluster,
+    partition: &TopicPartition,
+    topic_id: TopicId,
+    broker: BrokerId,
+    range: Range<i64>,
+    timeout: Duration,
+) -> Result<Scan, String> {
+    let replica = Replica {
+        cluster: destination,
+        partition,
+        topic_id,
+        broker,
+        timeout,
+    };
+    let (mut position, mut bytes) = (range.start, 0_usize);
+    while position < range.end {
+        if bytes >= SCAN_BYTES {
+            return Ok(Scan::ReadUpTo(position));
+        }
+        let (batches, next) = match replica.read(position).await {
+            Ok(read) => read,
+            // The next scan meets the error again, and need not repeat the reads in front of it.
+            Err(_) if position > range.start => return Ok(Scan::ReadUpTo(position)),
+            Err(error) => return Err(error),
+        };
+        for batch in &batches {
+            if let Some(offset) = filler_in(batch, &range).map_err(message)? {
+                return Ok(Scan::FillerAt(offset));
+            }
+            bytes = bytes.saturating_add(batch.header.size_bytes);
+        }
+        position = next;
+    }
+    Ok(Scan::Clean)
+}
+
+/// The offset of the first filler of a batch within `range`.
+fn filler_in(batch: &RawBatch, range: &Range<i64>) -> Result<Option<i64>, RecordsError> {
+    if batch.header.has(BatchHeader::CONTROL) || batch.header.base_offset >= range.end {
+        return Ok(None);
+    }
+    for record in Records::new(batch, BATCH_BYTES)? {
+        let record = record?;
+        if range.contains(&record.offset) && is_filler(&record) {
+            return Ok(Some(record.offset));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,11 @@
+//! Reads and appends the records of logs. Must not compare logs.
+
+pub mod append;
+pub mod cleaner;
+pub mod cursor;
+pub mod fetch_session;
+pub mod fetcher;
+pub mod read_error;
+pub mod reader;
+pub mod replica;
+pub mod tail;

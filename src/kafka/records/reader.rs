@@ -1,0 +1,502 @@
+//! Reads the records that a consumer would see in a range of one partition, batch by batch, with the producer of each batch. Must
+//! not decide whether two logs are equal, nor hold more than one response.
+//!
+//! `CompletedFetch` of Kafka's consumer defines which records a read_committed consumer sees. A response without a batch does not
+//! prove that the log has none: a broker with late tiered storage sends such a response, without an error. Only a batch that begins
+//! behind an offset proves that the log has nothing at this offset.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tracing::debug;
+use truemirror_domain::records::aborted::Aborted;
+use truemirror_domain::types::{
+    BatchHeader, BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition,
+};
+use truemirror_host::random::random;
+use truemirror_wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use truemirror_wire::batch::{BatchErrorKind, Batches, RawBatch};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::records::{Record, Records, RecordsError, is_abort_marker};
+
+use crate::cluster::{Cluster, Lane, Topics};
+use crate::network::backoff::Backoff;
+use crate::network::connection::Connection;
+use crate::offsets::{OffsetKind, list_offset};
+pub use crate::records::read_error::{ReadError, TransientError, may_pass};
+
+/// How long a broker may wait with its response until the log has grown.
+const LONG_POLL: Duration = Duration::from_millis(500);
+
+/// How many responses in a row may bring no progress before the reader gives up. Such responses are damaged, cut off or about other
+/// offsets.
+const FRUITLESS_RESPONSES: u32 = 4;
+
+/// The size of the first response of a [sparing](VisibleReader::sparing) reader, in bytes.
+const SPARING_BYTES: i32 = 16 * 1024;
+
+/// One batch as a consumer would see it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VisibleBatch {
+    /// The first offset of the whole batch, even if the range begins inside of the batch.
+    pub base_offset: i64,
+    /// The next offset after the whole batch, even if the range ends inside of the batch.
+    pub end_offset: i64,
+    /// The producer that wrote the batch.
+    pub producer_id: ProducerId,
+    /// The leader epoch under which it was appended.
+    pub leader_epoch: LeaderEpoch,
+    /// True if it is part of a transaction, or the control batch that ends one.
+    pub transactional: bool,
+    /// For a control batch that ends a transaction: true if it aborts the transaction.
+    pub aborts: Option<bool>,
+    /// True under read_committed for the records of an aborted transaction. A batch that the cleaner has emptied has no records either.
+    pub is_aborted: bool,
+    /// Bytes of the whole batch in the log.
+    pub size_bytes: usize,
+    /// The records of the range, in order; none for control batches and, under read_committed, aborted transactions.
+    pub records: Vec<Record>,
+}
+
+/// How to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadOptions {
+    /// The lane of the connections.
+    pub lane: Lane,
+    /// The size of one response in bytes. A larger batch comes as a whole.
+    pub fetch_bytes: i32,
+    /// The time limit of a response, without the time that the broker may wait.
+    pub request_timeout: Duration,
+    /// The time limit of one batch in all, with leader changes, lost connections and waits for the watermark.
+    pub patience: Duration,
+    /// True to read up to the last stable offset, without aborted transactions. False to read up to the high watermark, with them.
+    pub read_committed: bool,
+    /// The largest batch that is accepted, in bytes, as stored and decompressed.
+    pub max_batch_bytes: usize,
+}
+
+impl ReadOptions {
+    /// The usual limits.
+    pub fn new(lane: Lane, read_committed: bool) -> Self {
+        Self {
+            lane,
+            fetch_bytes: 1 << 20,
+            request_timeout: Duration::from_secs(10),
+            patience: Duration::from_secs(30),
+            read_committed,
+            max_batch_bytes: 128 << 20,
+        }
+    }
+}
+
+enum AttemptError {
+    Retriable(TransientError),
+    Fatal(ReadError),
+}
+
+impl<T: Into<TransientError>> From<T> for AttemptError {
+    fn from(error: T) -> Self {
+        Self::Retriable(error.into())
+    }
+}
+
+#[derive(Debug)]
+struct FetchedBatches {
+    batches: Batches,
+    aborted: Aborted,
+    advanced: bool,
+}
+
+/// Reads a range of one partition from its leader, in order, one response at a time.
+#[derive(Debug)]
+pub struct VisibleReader {
+    cluster: Cluster,
+    partition: TopicPartition,
+    topic_id: TopicId,
+    options: ReadOptions,
+    position: i64,
+    end: i64,
+    fetched: Option<FetchedBatches>,
+    fetch_bytes: i32,
+    /// The size of a response unless a batch is larger. It doubles with each response, up to the size in the options.
+    usual_bytes: i32,
+    fruitless: u32,
+    replica: Option<BrokerId>,
+}
+
+impl VisibleReader {
+    /// A reader of the offsets of `range`, its end exclusive. Sends no request yet.
+    pub fn new(
+        cluster: Cluster,
+        partition: TopicPartition,
+        topic_id: TopicId,
+        range: Range<i64>,
+        options: ReadOptions,
+    ) -> Self {
+        Self {
+            cluster,
+            partition,
+            topic_id,
+            options,
+            position: range.start,
+            end: range.end,
+            fetched: None,
+            fetch_bytes: options.fetch_bytes,
+            usual_bytes: options.fetch_bytes,
+            fruitless: 0,
+            replica: None,
+        }
+    }
+
+    /// Begins with small responses, for a caller that often needs only a batch or two.
+    pub fn sparing(self) -> Self {
+        self.expecting(0)
+    }
+
+    /// Begins with a response for a range of about so many bytes. A broker fills a larger response with batches behind the range.
+    pub fn expecting(mut self, bytes: usize) -> Self {
+        let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
+        self.usual_bytes = self.usual_bytes.min(bytes.saturating_add(SPARING_BYTES));
+        self.fetch_bytes = self.usual_bytes;
+        self
+    }
+
+    /// Reads the replica of this broker, also if it is a follower (KIP-392).
+    pub fn of_replica(mut self, broker: BrokerId) -> Self {
+        self.replica = Some(broker);
+        self
+    }
+
+    /// The next offset to read. All batches of the range below it were returned.
+    pub fn position(&self) -> i64 {
+        self.position
+    }
+
+    /// Returns the next batch of the range, also one without visible records, and `None` at the end of the range. Skips holes.
+    ///
+    /// Cancel safe: a dropped call loses nothing. After an error the next call continues at the same offset.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn next(&mut self) -> Result<Option<VisibleBatch>, ReadError> {
+        let deadline = Instant::now() + self.options.patience;
+        while self.position < self.end {
+            let Some(fetched) = &mut self.fetched else {
+                match self.fetch(deadline).await? {
+                    Some(fetched) => self.fetched = Some(fetched),
+                    None => self.position = self.end,
+                }
+                continue;
+            };
+            match fetched.batches.next() {
+                Some(Ok(batch)) => match self.take(&batch) {
+                    Ok(None) => {}
+                    Ok(Some(visible)) => return Ok(Some(visible)),
+                    Err(source) => {
+                        self.fetched = None;
+                        return Err(ReadError::Records {
+                            partition: self.partition.clone(),
+                            source,
+                        });
+                    }
+                },
+                Some(Err(source)) => {
+                    self.fetched = None;
+                    self.fruitless = self.fruitless.saturating_add(1);
+                    let damaged = matches!(source.fault, BatchErrorKind::Crc { .. });
+                    if !damaged || self.fruitless >= FRUITLESS_RESPONSES {
+                        return Err(ReadError::Batch {
+                            partition: self.partition.clone(),
+                            source,
+                        });
+                    }
+                    debug!(partition = %self.partition, error = %source, "damaged answer, asked again");
+                }
+                None => self.end_of_response()?,
+            }
+        }
+        self.fetched = None;
+        Ok(None)
+    }
+
+    /// Makes the next request larger if the response had not one whole batch.
+    fn end_of_response(&mut self) -> Result<(), ReadError> {
+        let Some(fetched) = self.fetched.take() else {
+            return Ok(());
+        };
+        if fetched.advanced {
+            self.usual_bytes = self
+                .usual_bytes
+                .saturating_mul(2)
+                .min(self.options.fetch_bytes);
+            self.fetch_bytes = self.usual_bytes;
+            return Ok(());
+        }
+        self.fruitless = self.fruitless.saturating_add(1);
+        if self.fruitless >= FRUITLESS_RESPONSES {
+            return Err(ReadError::NoProgress {
+                partition: self.partition.clone(),
+                position: self.position,
+            });
+        }
+        if let Some(cut_off) = fetched.batches.cut_off() {
+            let doubled = self.fetch_bytes.saturating_mul(2);
+            let wanted = cut_off
+                .wanted_bytes
+                .map_or(doubled, |bytes| i32::try_from(bytes).unwrap_or(i32::MAX));
+            self.fetch_bytes = self.fetch_bytes.max(wanted);
+        }
+        Ok(())
+    }
+
+    /// Takes the part of a batch that lies in the range; `None` if no part does.
+    fn take(&mut self, batch: &RawBatch) -> Result<Option<VisibleBatch>, RecordsError> {
+        let header = batch.header;
+        let Some(fetched) = &mut self.fetched else {
+            return Ok(None);
+        };
+        let limit = self.options.max_batch_bytes;
+        let control = header.has(BatchHeader::CONTROL);
+        let aborts = match control && header.has(BatchHeader::TRANSACTIONAL) {
+            true => Some(is_abort_marker(batch, limit)?),
+            false => None,
+        };
+        let abort_marker = self.options.read_committed && aborts == Some(true);
+        let hidden = fetched.aborted.hides(&header, abort_marker);
+        if header.end_offset() <= self.position {
+            return Ok(None);
+        }
+        fetched.advanced = true;
+        let range = self.position..self.end;
+        let mut records = Vec::new();
+        if !control && !hidden && header.base_offset < self.end {
+            for record in Records::new(batch, limit)? {
+                let record = record?;
+                if range.contains(&record.offset) {
+                    records.push(record);
+                }
+            }
+        }
+        self.position = header.end_offset().min(self.end);
+        self.fetch_bytes = self.usual_bytes;
+        self.fruitless = 0;
+        if header.base_offset >= self.end {
+            return Ok(None);
+        }
+        Ok(Some(VisibleBatch {
+            base_offset: header.base_offset,
+            end_offset: header.end_offset(),
+            producer_id: header.producer_id,
+            leader_epoch: header.partition_leader_epoch,
+            transactional: header.has(BatchHeader::TRANSACTIONAL),
+            aborts,
+            is_aborted: hidden && !control,
+            size_bytes: header.size_bytes,
+            records,
+        }))
+    }
+
+    /// Gets a response with batches; `None` if the next batch of the log begins behind the range.
+    async fn fetch(&self, deadline: Instant) -> Result<Option<FetchedBatches>, ReadError> {
+        let backoff = Backoff::default();
+        let mut failures = 0;
+        let mut wait = Duration::ZERO;
+        // The batch behind the range may belong to an open transaction. A read_committed request does not return such a batch, so
+        // this request reads without that limit.
+        let mut reads_behind = false;
+        loop {
+            let sent_at = Instant::now();
+            let read_committed = self.options.read_committed && !reads_behind;
+            let error = match self.send(wait, deadline, read_committed).await {
+                Ok(data) => {
+                    let watermark = if self.options.read_committed {
+                        data.last_stable_offset
+                    } else {
+                        data.high_watermark
+                    };
+                    let is_open = data.high_watermark > data.last_stable_offset;
+                    let records = data.records.unwrap_or_default();
+                    if reads_behind {
+                        let first = Batches::new(records, self.options.max_batch_bytes).next();
+                        if let Some(Ok(first)) = first
+                            && first.header.base_offset >= self.end
+                        {
+                            return Ok(None);
+                        }
+                    } else if !records.is_empty() {
+                        let aborted = data
+                            .aborted_transactions
+                            .filter(|_| self.options.read_committed)
+                            .unwrap_or_default();
+                        return Ok(Some(FetchedBatches {
+                            batches: Batches::new(records, self.options.max_batch_bytes),
+                            aborted: Aborted::new(
+                                aborted
+                                    .iter()
+                                    .map(|one| (one.producer_id, one.first_offset)),
+                            ),
+                            advanced: false,
+                        }));
+                    }
+                    let is_readable = watermark >= self.end;
+                    reads_behind =
+                        self.options.read_committed && !reads_behind && is_open && is_readable;
+                    let left = deadline.saturating_duration_since(Instant::now());
+                    if left.is_zero() {
+                        return Err(match is_readable {
+                            true => self.unavailable(TransientError::NoBatch { watermark }),
+                            false => ReadError::NotYet {
+                                partition: self.partition.clone(),
+                                position: self.position,
+                                end: self.end,
+                                watermark,
+                            },
+                        });
+                    }
+                    if !wait.is_zero() {
+                        // Some brokers answer at once instead of waiting. This pause prevents a tight loop.
+                        sleep_until((sent_at + backoff.first).min(deadline)).await;
+                    }
+                    wait = LONG_POLL.min(left);
+                    continue;
+                }
+                Err(AttemptError::Fatal(error)) => return Err(error),
+                Err(AttemptError::Retriable(error)) => error,
+            };
+            let error = match error {
+                TransientError::LeftOut => error,
+                other => self.refresh(deadline).await?.unwrap_or(other),
+            };
+            debug!(partition = %self.partition, position = self.position, %error, "not read yet");
+            let pause = backoff.pause(failures, random());
+            failures = failures.saturating_add(1);
+            if Instant::now() + pause >= deadline {
+                return Err(self.unavailable(error));
+            }
+            sleep(pause).await;
+        }
+    }
+
+    fn unavailable(&self, last: TransientError) -> ReadError {
+        ReadError::Unavailable {
+            partition: self.partition.clone(),
+            position: self.position,
+            after: self.options.patience,
+            last: Box::new(last),
+        }
+    }
+
+    /// Refreshes the leader of the partition. Returns the error if that fails.
+    async fn refresh(&self, deadline: Instant) -> Result<Option<TransientError>, ReadError> {
+        let topics = Topics::Named(vec![Arc::clone(&self.partition.topic)]);
+        let metadata = match timeout_at(deadline, self.cluster.refresh(topics)).await {
+            Err(_) => return Ok(Some(TransientError::MetadataLate)),
+            Ok(Err(error)) => return Ok(Some(error.into())),
+            Ok(Ok(metadata)) => metadata,
+        };
+        let topic_id = metadata.topic_id(&self.partition.topic);
+        if !topic_id.is_zero() && topic_id != self.topic_id {
+            return Err(ReadError::Recreated {
+                partition: self.partition.clone(),
+            });
+        }
+        Ok(None)
+    }
+
+    /// Sends one Fetch for this partition alone, without a session.
+    async fn send(
+        &self,
+        wait: Duration,
+        deadline: Instant,
+        read_committed: bool,
+    ) -> Result<PartitionData, AttemptError> {
+        let (leader, current_leader_epoch) = self
+            .cluster
+            .leader(&self.partition)
+            .ok_or(TransientError::NoLeader)?;
+        let broker = self.replica.unwrap_or(leader);
+        let connecting = self.cluster.broker(broker, self.options.lane);
+        let connection = connecting.await.map_err(TransientError::Connect)?;
+        if let Some(until) = connection.throttled_until() {
+            sleep_until(until.min(deadline)).await;
+        }
+        let request = FetchRequest {
+            max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
+            min_bytes: 1,
+            max_bytes: self.fetch_bytes,
+            isolation_level: i8::from(read_committed),
+            topics: vec![FetchTopic {
+                topic: Arc::clone(&self.partition.topic),
+                topic_id: self.topic_id,
+                partitions: vec![FetchPartition {
+                    partition: self.partition.partition,
+                    current_leader_epoch,
+                    fetch_offset: self.position,
+                    partition_max_bytes: self.fetch_bytes,
+                    ..Default::default()
+                }],
+            }],
+            ..Default::default()
+        };
+        let timeout = self.options.request_timeout.saturating_add(wait);
+        let response = connection
+            .enqueue_fetch(&request, self.topic_id.is_zero(), timeout)
+            .await
+            .map_err(TransientError::from)?;
+        self.check(response.error_code)?;
+        let ours = response.responses.into_iter().filter(|topic| {
+            topic.topic == self.partition.topic
+                || (!topic.topic_id.is_zero() && topic.topic_id == self.topic_id)
+        });
+        let data = ours
+            .flat_map(|topic| topic.partitions)
+            .find(|data| data.partition_index == self.partition.partition)
+            .ok_or(TransientError::LeftOut)?;
+        if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
+            return Err(self.out_of_range(&connection, current_leader_epoch).await);
+        }
+        self.check(data.error_code)?;
+        Ok(data)
+    }
+
+    fn check(&self, code: ErrorCode) -> Result<(), AttemptError> {
+        match code {
+            ErrorCode::NONE => Ok(()),
+            code if may_pass(code) => Err(TransientError::Refused(code).into()),
+            code => Err(AttemptError::Fatal(ReadError::Refused {
+                partition: self.partition.clone(),
+                position: self.position,
+                code,
+            })),
+        }
+    }
+
+    /// Requests the ends of the log, which the refusal of an offset does not contain.
+    async fn out_of_range(&self, connection: &Connection, epoch: LeaderEpoch) -> AttemptError {
+        let mut ends = [0; 2];
+        for (end, kind) in ends
+            .iter_mut()
+            .zip([OffsetKind::LogStart, OffsetKind::HighWatermark])
+        {
+            let part = (&self.partition, epoch);
+            match list_offset(connection, kind, part, self.options.request_timeout).await {
+                Ok(Ok(offset)) => *end = offset,
+                Ok(Err(_)) => return AttemptError::Retriable(TransientError::LeftOut),
+                Err(error) => return error.into(),
+            }
+        }
+        let [log_start, high_watermark] = ends;
+        if (log_start..=high_watermark).contains(&self.position) {
+            // The offset was out of range for a moment, while the leader changed.
+            return TransientError::Refused(ErrorCode::OFFSET_OUT_OF_RANGE).into();
+        }
+        AttemptError::Fatal(ReadError::OutOfRange {
+            partition: self.partition.clone(),
+            position: self.position,
+            log_start,
+            high_watermark,
+        })
+    }
+}

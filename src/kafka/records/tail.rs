@@ -1,0 +1,144 @@
+//! Reads the last batches of a log, up to a limit of bytes. Must not compare logs.
+
+use std::ops::Range;
+
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_wire::records::Record;
+
+use crate::cluster::Cluster;
+use crate::records::reader::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
+
+/// The largest window that [`tail`] returns, in bytes. The last offset is returned whatever its size.
+const TAIL_BYTES: usize = 1 << 20;
+
+/// The windows of [`tail`], in offsets. A start reads a window of every partition, so the usual window is small.
+const USUAL_OFFSETS: i64 = 100;
+const LONG_OFFSETS: i64 = 1_000;
+const SHORT_OFFSETS: i64 = 10;
+
+/// The end of a log, as far back as [`tail`] could read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tail {
+    /// First offset of the window.
+    pub from: i64,
+    /// Every batch that reaches into the window, in order.
+    pub batches: Vec<VisibleBatch>,
+}
+
+impl Tail {
+    /// An estimate of the window's bytes in the log. The first batch counts with its share of offsets in the window.
+    pub fn stored_bytes(&self) -> usize {
+        let share = |batch: &VisibleBatch| {
+            let offsets = |from: i64| usize::try_from(batch.end_offset.saturating_sub(from)).ok();
+            let inside = offsets(batch.base_offset.max(self.from))?;
+            let bytes = batch.size_bytes.saturating_mul(inside);
+            bytes.checked_div(offsets(batch.base_offset)?)
+        };
+        self.batches.iter().filter_map(share).sum()
+    }
+}
+
+/// Reads the last 100 offsets of `range`, or the last 1,000 if those records have fewer than `enough_bytes`. Reads fewer offsets if they
+/// take more than about 1 MiB, stored or decompressed. Always reads the last offset. Reads nothing below the start of the log.
+///
+/// # Errors
+/// See [`ReadError`].
+pub async fn tail(
+    cluster: &Cluster,
+    partition: &TopicPartition,
+    topic_id: TopicId,
+    range: Range<i64>,
+    enough_bytes: usize,
+    options: ReadOptions,
+) -> Result<Tail, ReadError> {
+    let (floor, end) = (range.start, range.end);
+    let most_bytes = i32::try_from(TAIL_BYTES).unwrap_or(i32::MAX);
+    let options = ReadOptions {
+        fetch_bytes: options.fetch_bytes.min(most_bytes),
+        ..options
+    };
+    let last = |offsets: i64| async move {
+        let mut from = end.saturating_sub(offsets).max(floor).min(end);
+        let any_size = offsets == 1;
+        loop {
+            let reader = VisibleReader::new(
+                cluster.clone(),
+                partition.clone(),
+                topic_id,
+                from..end,
+                options,
+            );
+            match window(reader, any_size).await {
+                // The log was trimmed meanwhile. The window begins higher in every round, so the loop ends.
+                Err(ReadError::OutOfRange { log_start, .. }) if log_start > from => {
+                    from = log_start.min(end);
+                }
+                read => return Ok(read?.map(|batches| Tail { from, batches })),
+            }
+        }
+    };
+    if let Some(usual) = last(USUAL_OFFSETS).await? {
+        let records = usual.batches.iter().flat_map(|batch| &batch.records);
+        if usual.from <= floor || records.map(content_bytes).sum::<usize>() >= enough_bytes {
+            return Ok(usual);
+        }
+        return Ok(last(LONG_OFFSETS).await?.unwrap_or(usual));
+    }
+    if let Some(short) = last(SHORT_OFFSETS).await? {
+        return Ok(short);
+    }
+    Ok(last(1).await?.unwrap_or(Tail {
+        from: end,
+        batches: Vec::new(),
+    }))
+}
+
+/// The first offset that a comparison needs of a range that two logs have from an earlier copy. The last batch with records proves the
+/// common beginning. Transactions are compared too, because a stop leaves open transactions out.
+///
+/// # Errors
+/// See [`ReadError`].
+pub async fn proof_start(mut shared: VisibleReader, end: i64) -> Result<i64, ReadError> {
+    let floor = shared.position();
+    let mut start = floor;
+    while shared.position() < end
+        && let Some(batch) = shared.next().await?
+        && !batch.transactional
+        && batch.base_offset < end
+    {
+        if !batch.records.is_empty() {
+            start = batch.base_offset.max(floor);
+        }
+    }
+    Ok(start)
+}
+
+/// Reads all batches of the reader. `None` if they have too many bytes and `any_size` is false.
+async fn window(
+    mut reader: VisibleReader,
+    any_size: bool,
+) -> Result<Option<Vec<VisibleBatch>>, ReadError> {
+    let mut batches = Vec::new();
+    let mut size_bytes = 0_usize;
+    while let Some(batch) = reader.next().await? {
+        let decompressed: usize = batch.records.iter().map(content_bytes).sum();
+        size_bytes = size_bytes.saturating_add(batch.size_bytes.max(decompressed));
+        if size_bytes > TAIL_BYTES && !any_size {
+            return Ok(None);
+        }
+        batches.push(batch);
+    }
+    Ok(Some(batches))
+}
+
+/// Bytes of key, value and headers.
+pub fn content_bytes(record: &Record) -> usize {
+    let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
+    let headers = record.headers.iter();
+    let headers: usize = headers
+        .map(|header| header.key.len().saturating_add(length(&header.value)))
+        .sum();
+    length(&record.key)
+        .saturating_add(length(&record.value))
+        .saturating_add(headers)
+}

@@ -1,0 +1,57 @@
+//! The released command line, and the commands without their later flags.
+
+use std::ffi::OsString;
+
+use clap::{CommandFactory, FromArgMatches, Parser};
+use truemirror_cli::check::{CheckReport, GrantFlags};
+use truemirror_cli::init::{InitArgs, InitError, InitFlags};
+use truemirror_cli::operate::{self, ChangeArgs, OperateError, RemovalFlags, StartArgs};
+use truemirror_cli::{AFTER_HELP, Command, Flags};
+use truemirror_config::Config;
+
+/// Mirrors topics from one Kafka cluster to another with identical offsets
+#[derive(Debug, Parser)]
+#[command(name = "truemirror", version, after_help = AFTER_HELP, max_term_width = 100)]
+pub struct Cli {
+    /// The command to run.
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+/// Parses a command line. Fails if the line is wrong, or requests the help or the version.
+pub fn parse<T: Into<OsString> + Clone>(
+    line: impl IntoIterator<Item = T>,
+) -> Result<(Command, Flags), clap::Error> {
+    let matches = Cli::command().try_get_matches_from(line)?;
+    Ok((
+        Cli::from_arg_matches(&matches)?.command,
+        Flags::from_matches(&matches),
+    ))
+}
+
+/// `check_with` without flags and scripts.
+pub async fn check(config: &Config) -> CheckReport {
+    truemirror_cli::check::check(config, &GrantFlags::default())
+        .await
+        .report
+}
+
+/// `init_with` without flags.
+pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
+    Box::pin(truemirror_cli::init::init(args, &InitFlags::default())).await
+}
+
+/// `start_with` without flags.
+pub async fn start(args: &StartArgs) -> Result<bool, OperateError> {
+    operate::start(args, RemovalFlags::default()).await
+}
+
+/// `resume_with` without flags.
+pub async fn resume(args: &ChangeArgs) -> Result<bool, OperateError> {
+    operate::resume(args, RemovalFlags::default()).await
+}
+
+/// `recover_with` without flags.
+pub async fn recover(args: &ChangeArgs) -> Result<bool, OperateError> {
+    operate::recover(args, RemovalFlags::default()).await
+}

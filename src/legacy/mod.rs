@@ -1,0 +1,5 @@
+//! Code that exists only for callers of the released API. Must not be used by the program.
+
+pub(crate) mod cli;
+pub(crate) mod renamed;
+pub(crate) mod tasks;

@@ -1,0 +1,361 @@
+//! All metrics of the process in one struct. Must not decide anything, nor be a global: parts that count get it as an argument.
+//!
+//! Names have the prefix `truemirror_`, base units, and `_total` for counters. A partition looks up its handles once
+//! ([`Metrics::partition`]), and removes its series when it leaves ([`Metrics::remove_partition`]).
+
+mod partition;
+mod table;
+
+use prometheus::{
+    CounterVec, Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, TextEncoder,
+};
+use truemirror_domain::state_topic::state::PartitionState;
+
+pub use self::partition::{PartitionMetrics, PartitionNumbers, Value};
+
+const PARTITION: [&str; 3] = ["mirror", "topic", "partition"];
+
+/// The outcome of a write to the state topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum StateWrite {
+    /// The state topic has it.
+    Written,
+    /// The coordinator refused it.
+    Refused,
+    /// The coordinator did not respond, or the outcome is unknown.
+    Unavailable,
+}
+
+impl StateWrite {
+    const ALL: [Self; 3] = [Self::Written, Self::Refused, Self::Unavailable];
+
+    const fn label(self) -> &'static str {
+        match self {
+            Self::Written => "written",
+            Self::Refused => "refused",
+            Self::Unavailable => "unavailable",
+        }
+    }
+}
+
+/// The metrics that every partition has.
+const OF_PARTITIONS: &[partition::Row] = &[
+    (
+        "truemirror_partition_state",
+        "State of the partition as a number of KIP-1279: 0 LOG_TRUNCATION, 2 MIRRORING, 7 FAILED.",
+        |of| Some(&of.state),
+    ),
+    (
+        "truemirror_lag_records",
+        "Offsets that the copy is behind: from the destination's high watermark to the source's last stable offset.",
+        |of| Some(&of.lag_records),
+    ),
+    (
+        "truemirror_undecided_records",
+        "Offsets that open transactions of the source hold back.",
+        |of| Some(&of.undecided_records),
+    ),
+    (
+        "truemirror_lag_seconds",
+        "Seconds the copy is behind; 0 while source and copy are equal.",
+        |of| Some(&of.lag_seconds),
+    ),
+    (
+        "truemirror_records_mirrored_total",
+        "Records appended to the destination and acknowledged.",
+        |of| Some(&of.records_mirrored),
+    ),
+    (
+        "truemirror_bytes_mirrored_total",
+        "Compressed bytes of record batches appended to the destination and acknowledged.",
+        |of| Some(&of.bytes_mirrored),
+    ),
+    (
+        "truemirror_batches_mirrored_total",
+        "Record batches appended to the destination and acknowledged.",
+        |of| Some(&of.batches_mirrored),
+    ),
+    (
+        "truemirror_corrupt_batches_total",
+        "Damaged batches from the source. truemirror did not append them.",
+        |of| Some(&of.corrupt_batches),
+    ),
+    (
+        "truemirror_offsets_filled_total",
+        "Offsets filled because consumers of the source see no record there.",
+        |of| Some(&of.offsets_filled),
+    ),
+    (
+        "truemirror_gap_offsets_total",
+        "Offsets that the source removed before the copy.",
+        |of| Some(&of.gap_offsets),
+    ),
+    (
+        "truemirror_verified_offset",
+        "The newest records below this offset are equal on both clusters; absent before the first comparison.",
+        |of| Some(&of.if_verified()?.verified_offset),
+    ),
+    (
+        "truemirror_verified_timestamp_seconds",
+        "Time of the last comparison with an equal result, in seconds since 1970.",
+        |of| Some(&of.if_verified()?.verified_timestamp_seconds),
+    ),
+];
+
+table::table! {
+    build_info: IntGaugeVec = "truemirror_build_info",
+        "Always 1; the label is the program's version.", &["version"];
+    partitions: IntGaugeVec = "truemirror_partitions",
+        "Number of partitions in each state.", &["mirror", "state"];
+    pub source_last_contact_seconds: GaugeVec = "truemirror_source_last_contact_seconds",
+        "Seconds since the source cluster last answered.", &["mirror"];
+    pub stop_estimate_seconds: GaugeVec = "truemirror_stop_estimate_seconds",
+        "Estimated seconds from a stop of all topics until the copies are writable, if the source is silent.", &["mirror"];
+    pub source_records_after_stop: IntGaugeVec = "truemirror_source_records_after_stop",
+        "Records that producers wrote to the source of a stopped topic; absent without such records.", &["mirror", "topic", "producer"];
+    pub destination_last_contact_seconds: Gauge = "truemirror_destination_last_contact_seconds",
+        "Seconds since the destination cluster last answered.", &[];
+    pub fetch_requests: IntCounterVec = "truemirror_fetch_requests_total",
+        "Fetch requests that the source answered.", &["mirror"];
+    pub fetch_errors: IntCounterVec = "truemirror_fetch_errors_total",
+        "Failed Fetch requests and partitions, by Kafka error name, timeout or connection.", &["mirror", "cause"];
+    pub open_transaction_seconds: GaugeVec = "truemirror_open_transaction_seconds",
+        "Seconds for which an open transaction of the source has blocked the partition; absent without such a transaction.", &PARTITION;
+    pub uncertain: IntGaugeVec = "truemirror_uncertain",
+        "1 if the copy of a compacted topic may have missed deletions, because it lagged for longer than delete.retention.ms.", &PARTITION;
+    pub append_requests: IntCounter = "truemirror_append_requests_total",
+        "Produce requests that the destination answered.", &[];
+    pub append_errors: IntCounterVec = "truemirror_append_errors_total",
+        "Refused or lost appends, by Kafka error name, timeout or connection.", &["mirror", "code"];
+    pub resumes: IntCounterVec = "truemirror_resumes_total",
+        "Times that a partition read its position from the destination again, by cause.", &["mirror", "cause"];
+    pub duplicate_answers: IntCounter = "truemirror_duplicate_answers_total",
+        "Appends that the destination recognized as duplicates.", &[];
+    pub failures: IntCounterVec = "truemirror_failures_total",
+        "Times that a partition became FAILED, by reason.", &["mirror", "reason"];
+    pub turns: IntCounterVec = "truemirror_takeover_turns_total",
+        "Turns in which truemirror led partitions as a broker to leave out offsets, by outcome: done or failed.", &["mirror", "outcome"];
+    pub offsets_skipped: IntCounterVec = "truemirror_offsets_skipped_total",
+        "Offsets without records that truemirror left out of the copy as the leader, so that they need no filler.", &["mirror"];
+    pub cleaner_stuck: IntGaugeVec = "truemirror_cleaner_stuck_partitions",
+        "Partitions whose fillers the log cleaner of a destination broker has not removed for 10 minutes.", &["mirror"];
+    pub state_records_skipped: IntCounterVec = "truemirror_state_records_skipped_total",
+        "Ignored records of the state topic that this version cannot read, by cause.", &["cause"];
+    pub groups: IntGaugeVec = "truemirror_groups",
+        "Consumer groups of the source with committed offsets in mirrored partitions.", &["mirror"];
+    pub group_repeats: IntGaugeVec = "truemirror_group_repeated_records",
+        "Records that consumer groups would have read again after a failover just before the last sync of their offsets.", &["mirror"];
+    pub group_offsets_committed: IntCounterVec = "truemirror_group_offsets_committed_total",
+        "Offsets of consumer groups committed at the destination.", &["mirror"];
+    pub group_offsets_skipped: IntCounterVec = "truemirror_group_offsets_skipped_total",
+        "Groups and offsets that a round left alone: groups with members at the destination (active), groups with an open \
+         transactional commit at the source (unstable), offsets that are higher at the destination (ahead).", &["mirror", "reason"];
+    pub acls_copied: IntCounterVec = "truemirror_acls_copied_total",
+        "ACLs copied to the destination.", &["mirror"];
+    pub acls_removed: IntCounterVec = "truemirror_acls_removed_total",
+        "Copied ACLs removed from the destination.", &["mirror"];
+    pub config_keys_refused: IntGaugeVec = "truemirror_config_keys_refused",
+        "Topic configs that the destination refuses; the log and truemirror describe name them. Only the process that coordinates \
+         the mirror reports it.", &["mirror"];
+    pub quotas_copied: IntCounterVec = "truemirror_quotas_copied_total",
+        "Client quotas set at the destination.", &["mirror"];
+    pub sync_failures: IntCounterVec = "truemirror_sync_failures_total",
+        "Incomplete rounds of a sync job (configs, groups, acls, quotas, read_only). The next round retries.", &["mirror", "task"];
+    pub sync_round_seconds: GaugeVec = "truemirror_sync_round_seconds",
+        "Duration of the last round of a sync job, in seconds.", &["mirror", "task"];
+    pub sync_last_success_timestamp_seconds: GaugeVec = "truemirror_sync_last_success_timestamp_seconds",
+        "Time of the last complete round of a sync job, in seconds since 1970. Only the process that coordinates the mirror \
+         reports it.", &["mirror", "task"];
+    pub group_members: IntGauge = "truemirror_group_members",
+        "truemirror processes in the consumer group, with this process; 0 before it has joined.", &[];
+    pub group_generation: IntGauge = "truemirror_group_generation",
+        "Generation of the consumer group; it grows with each rebalance.", &[];
+    pub group_contact_seconds: Gauge = "truemirror_group_contact_seconds",
+        "Seconds since the last successful contact with the consumer group, or since the start of the process.", &[];
+    pub config_differs: IntGauge = "truemirror_config_differs",
+        "Members of the group with other [[mirror]] tables than this process.", &[];
+    pub config_last_reload_successful: IntGauge = "truemirror_config_last_reload_successful",
+        "1 if the last reload of the configuration succeeded, else 0.", &[];
+    pub config_last_reload_success_timestamp_seconds: Gauge = "truemirror_config_last_reload_success_timestamp_seconds",
+        "Time of the last successful reload of the configuration, or of the start, in seconds since 1970.", &[];
+    pub certificate_expiry_timestamp_seconds: IntGaugeVec = "truemirror_certificate_expiry_timestamp_seconds",
+        "Expiry of a certificate of this process, in seconds since 1970.", &["use"];
+    pub unowned_partitions: IntGauge = "truemirror_unowned_partitions",
+        "Partitions without an owner, also while they move between processes. Only the leader of the group reports it, the others \
+         report 0.", &[];
+    pub brokers_without_sidecar: IntGauge = "truemirror_brokers_without_sidecar",
+        "Destination brokers without a truemirror process on their host (destination.broker_id); 0 if no process has a broker_id.", &[];
+    state_partitions: IntGaugeVec = "truemirror_state_partitions",
+        "Partitions of the state topic by state: loaded or still loading.", &["state"];
+    pub state_topic_unwritable: IntGauge = "truemirror_state_topic_unwritable",
+        "1 if the state topic takes no writes, so that a stop or a switch would fail.", &[];
+    pub state_keys: IntGauge = "truemirror_state_keys",
+        "Keys with a value in the state topic: partitions, topics, mirrors, coordinators.", &[];
+    state_writes: IntCounterVec = "truemirror_state_writes_total",
+        "Writes of partition states by outcome: written, refused, or unavailable (truemirror retries).", &["outcome"];
+    pub throttle_seconds: CounterVec = "truemirror_throttle_seconds_total",
+        "Throttle time that brokers imposed on this process, in seconds.", &["mirror", "side"];
+    pub reconnects: IntCounterVec = "truemirror_reconnects_total",
+        "Connections made after the first.", &["mirror", "side"];
+    pub memory_held_bytes: IntGauge = "truemirror_memory_held_bytes",
+        "Bytes of records in memory between fetch and acknowledged append.", &[];
+    pub memory_limit_bytes: IntGauge = "truemirror_memory_limit_bytes",
+        "Limit of truemirror_memory_held_bytes (limits.memory).", &[];
+    pub listener_connections: IntGauge = "truemirror_listener_connections",
+        "Open connections to the listener.", &[];
+    pub listener_requests: IntCounterVec = "truemirror_listener_requests_total",
+        "Answered requests to the listener, by Kafka error name; NONE is success.", &["api", "error"];
+    pub listener_rejected: IntCounterVec = "truemirror_listener_rejected_total",
+        "Connections to the listener that truemirror closed, by reason, such as malformed requests or too many connections.", &["reason"];
+}
+
+impl Metrics {
+    /// All metrics in a new registry, with the process metrics (memory, CPU, files).
+    ///
+    /// # Errors
+    /// A name or label is invalid or exists twice.
+    pub fn new(version: &str) -> Result<Self, prometheus::Error> {
+        let metrics = Self::registered()?;
+        metrics.build_info.with_label_values(&[version]).set(1);
+        // A missing outcome must read 0.
+        for outcome in StateWrite::ALL {
+            metrics.state_writes.with_label_values(&[outcome.label()]);
+        }
+        #[cfg(target_os = "linux")]
+        metrics.registry.register(Box::new(
+            prometheus::process_collector::ProcessCollector::for_self(),
+        ))?;
+        Ok(metrics)
+    }
+
+    /// The response to a scrape.
+    ///
+    /// # Errors
+    /// A metric cannot be encoded.
+    pub fn text(&self) -> Result<String, prometheus::Error> {
+        let mut text = TextEncoder::new().encode_to_string(&self.registry.gather())?;
+        let written = self.of_partitions.write(&mut text);
+        written.map_err(|error| prometheus::Error::Msg(error.to_string()))?;
+        Ok(text)
+    }
+
+    /// Sets the numbers of loaded and loading state partitions.
+    pub fn show_state_partitions(&self, total: usize, loaded: usize) {
+        let loading = total.saturating_sub(loaded);
+        for (state, count) in [("loading", loading), ("loaded", loaded)] {
+            self.state_partitions
+                .with_label_values(&[state])
+                .set(i64::try_from(count).unwrap_or(i64::MAX));
+        }
+    }
+
+    /// Counts a write to the state topic.
+    pub fn count_state_write(&self, outcome: StateWrite) {
+        self.state_writes
+            .with_label_values(&[outcome.label()])
+            .inc();
+    }
+
+    /// Sets the number of partitions of `mirror` in each state, also 0.
+    pub fn count_partitions(&self, mirror: &str, states: impl IntoIterator<Item = PartitionState>) {
+        let mut counts = PartitionState::ALL.map(|state| (state, 0_i64));
+        for found in states {
+            for (state, count) in &mut counts {
+                if *state == found {
+                    *count = count.saturating_add(1);
+                }
+            }
+        }
+        for (state, count) in counts {
+            self.partitions
+                .with_label_values(&[mirror, state.name()])
+                .set(count);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::types::TopicPartition;
+
+    use super::*;
+
+    #[test]
+    fn a_topic_name_stays_text_and_leaves_with_its_mirror() {
+        let metrics = Metrics::new("0").unwrap();
+        let handles = metrics.partition("m", &TopicPartition::new("a\"\\\n", 0));
+        metrics.fetch_requests.with_label_values(&["m"]).inc();
+        assert!(!metrics.text().unwrap().contains("verified"));
+        handles.verified(7, 1);
+        let line = r#"verified_offset{mirror="m",partition="0",topic="a\"\\\n"} 7"#;
+        assert!(metrics.text().unwrap().contains(line));
+        metrics.remove_mirror("m");
+        assert!(!metrics.text().unwrap().contains("mirror="));
+    }
+
+    #[test]
+    fn partitions_are_counted_apart() {
+        let metrics = Metrics::new("1.2.3").unwrap();
+        for (partition, records) in [(0, 10), (1, 20), (2, 0)] {
+            metrics
+                .partition("m", &TopicPartition::new("t", partition))
+                .records_mirrored
+                .inc_by(records);
+        }
+        let text = metrics.text().unwrap();
+        for (partition, records) in [(0, 10), (1, 20), (2, 0)] {
+            let line = format!(
+                "records_mirrored_total{{mirror=\"m\",partition=\"{partition}\",topic=\"t\"}} {records}\n"
+            );
+            assert!(text.contains(&line), "{line} in {text}");
+        }
+        assert!(text.contains("truemirror_build_info{version=\"1.2.3\"} 1\n"));
+    }
+
+    #[test]
+    fn a_partition_that_left_has_no_series() {
+        let metrics = Metrics::new("0").unwrap();
+        let partition = TopicPartition::new("gone", 3);
+        let handles = metrics.partition("m", &partition);
+        handles.set_state(PartitionState::Failed);
+        handles.corrupt_batches.inc_by(1);
+        assert!(metrics.text().unwrap().contains(
+            "truemirror_partition_state{mirror=\"m\",partition=\"3\",topic=\"gone\"} 7\n"
+        ));
+        metrics.remove_partition("m", &partition);
+        metrics.remove_partition("m", &partition);
+        handles.lag_records.set(5);
+        assert!(!metrics.text().unwrap().contains("gone"));
+    }
+
+    #[test]
+    fn state_partitions_and_writes_have_separate_series() {
+        let metrics = Metrics::new("0").unwrap();
+        metrics.show_state_partitions(50, 48);
+        metrics.count_state_write(StateWrite::Written);
+        metrics.count_state_write(StateWrite::Written);
+        metrics.count_state_write(StateWrite::Unavailable);
+        let text = metrics.text().unwrap();
+        for line in [
+            "truemirror_state_partitions{state=\"loading\"} 2\n",
+            "truemirror_state_partitions{state=\"loaded\"} 48\n",
+            "truemirror_state_writes_total{outcome=\"written\"} 2\n",
+            "truemirror_state_writes_total{outcome=\"unavailable\"} 1\n",
+            "truemirror_state_writes_total{outcome=\"refused\"} 0\n",
+        ] {
+            assert!(text.contains(line), "{line} in {text}");
+        }
+    }
+
+    #[test]
+    fn states_without_partitions_read_zero() {
+        let metrics = Metrics::new("0").unwrap();
+        metrics.count_partitions("m", [PartitionState::Failed, PartitionState::Failed]);
+        metrics.count_partitions("m", [PartitionState::Mirroring]);
+        let text = metrics.text().unwrap();
+        for (state, count) in [("LOG_TRUNCATION", 0), ("MIRRORING", 1), ("FAILED", 0)] {
+            let line = format!("truemirror_partitions{{mirror=\"m\",state=\"{state}\"}} {count}\n");
+            assert!(text.contains(&line), "{line} in {text}");
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! The parts of a mirror for unit tests and simulations. Must not be part of the program.
+
+#![cfg(any(test, feature = "testing"))]
+#![allow(clippy::unwrap_used, reason = "only tests call this code")]
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use truemirror_config::Config;
+use truemirror_coordinator::Handle;
+use truemirror_domain::append::DRAIN;
+use truemirror_domain::topics::desired::{Hold, TopicEntry, TopicGate, TopicSet};
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::cluster::contact::Contact;
+use truemirror_kafka::cluster::{Cluster, Side};
+use truemirror_kafka::membership::GroupHandle;
+use truemirror_metrics::Metrics;
+
+use crate::MirrorParts;
+
+pub(crate) const CONFIG: &str = r#"
+[destination]
+bootstrap_servers = ["destination:9092"]
+
+[[mirror]]
+name = "m"
+
+[mirror.source]
+bootstrap_servers = ["source:9092"]
+
+[mirror.topics]
+include = ["t"]
+"#;
+
+/// The topic ids of both clusters.
+pub const SOURCE_TOPIC_ID: TopicId = TopicId([1; 16]);
+
+pub const DESTINATION_TOPIC_ID: TopicId = TopicId([2; 16]);
+
+/// The other ends of a mirror's channels. They must live as long as the mirror.
+pub type Channels = (watch::Sender<Arc<TopicSet>>, mpsc::Receiver<Arc<str>>);
+
+/// A mirror's parts. Its topic `t` is held. Copies are not compared: tests that are not about it have no responses.
+pub fn parts(
+    (source, destination): (Cluster, Cluster),
+    partitions: i32,
+    states: Handle,
+    group: GroupHandle,
+    metrics: Metrics,
+) -> (MirrorParts, Channels) {
+    // Its regular expressions are slow to build, and the model starts many mirrors.
+    static PARSED: LazyLock<Config> = LazyLock::new(|| Config::parse("test", CONFIG).unwrap());
+    let mut config = PARSED.clone();
+    config.verify.enabled = false;
+    let entry = TopicEntry {
+        partitions,
+        source_topic_id: SOURCE_TOPIC_ID,
+        destination_topic_id: DESTINATION_TOPIC_ID,
+        gate: TopicGate::Held(Hold {
+            max_message_bytes: 1 << 20,
+            tombstones_kept: None,
+        }),
+        shared: Vec::new(),
+        refused: None,
+        failed_at: Vec::new(),
+    };
+    let set = TopicSet {
+        topics: BTreeMap::from([("t".into(), entry)]),
+        known: true,
+        ..TopicSet::default()
+    };
+    let (topics, sets) = watch::channel(Arc::new(set));
+    let (hold, holds) = mpsc::channel(8);
+    let parts = MirrorParts {
+        verify: config.verify,
+        config: config.mirrors.remove(0),
+        memory_bytes: Arc::new((64 << 20).into()),
+        request_timeout: Duration::from_secs(10),
+        source,
+        destination,
+        source_contact: Arc::new(Contact::new("m", Side::Source)),
+        topics: sets,
+        hold,
+        status: watch::Sender::default(),
+        metrics,
+        wall_clock_ms: || 1_700_000_000_000,
+        states,
+        group,
+        unfenced_wait: DRAIN,
+        takeover: None,
+        stop: CancellationToken::new(),
+    };
+    (parts, (topics, holds))
+}

@@ -1,0 +1,692 @@
+//! The data path of one mirror: fetch from the source, append to the destination. It carries out the decisions of `domain`. Must not know
+//! HTTP or the command line.
+//!
+//! ```text
+//! source leader --Fetch--> fetcher --batches--> plan --> queue --> append machine --> lane --Produce--> destination leader
+//! ```
+//!
+//! One task for each mirror owns all of its partitions. It never waits for a single broker: each request is a future, and its response is
+//! an event of the task. So a slow broker delays only its own partitions, and no partition needs a lock. The tasks of the connections move
+//! the bytes. For each batch, this task reads a header, computes two checksums and moves a few pointers. Workers
+//! (`host::workers`) decompress and compress.
+//!
+//! Each part owns its state, gets the partitions as an argument, and adds its requests, timers and steps to `Effects`. No part calls
+//! another part: this file routes.
+
+mod append;
+mod bulk;
+mod changes;
+mod compare;
+mod config_holds;
+mod context;
+mod effects;
+pub mod example;
+mod fetch;
+mod gaps;
+mod keys;
+mod memory;
+mod offsets;
+mod ownership;
+mod partition;
+mod rate_limit;
+mod response;
+mod retention;
+mod share_groups;
+mod state_reader;
+mod state_writer;
+pub mod status;
+mod stop;
+mod takeovers;
+#[cfg(test)]
+mod tests;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio::time::{Instant, sleep_until};
+use tracing::warn;
+use truemirror_config::AddedMirrorKeys;
+use truemirror_coordinator::Upstream;
+use truemirror_domain::append::{AppendMachine, Effect, PRODUCER_EXPIRATION};
+use truemirror_domain::partition::{Event, State};
+use truemirror_kafka::cluster::Side;
+
+use self::append::{Appenders, Markers, Reads};
+use self::bulk::Bulks;
+use self::changes::Changes;
+use self::compare::{Aligner, Verifier};
+use self::config_holds::ConfigHolds;
+use self::context::Context;
+pub use self::context::MirrorParts;
+use self::effects::{Effects, Step, TICK, Timer};
+use self::fetch::Fetchers;
+use self::gaps::Gaps;
+use self::keys::{PartitionKey, Tag};
+use self::memory::Memory;
+use self::partition::Partitions;
+use self::response::{PartitionResponse, Response};
+use self::retention::Retention;
+use self::state_reader::StateReader;
+use self::state_writer::StateWriter;
+use self::status::{Limits, OpenTransactions, REPORT_EVERY, Reporter};
+use self::stop::Stops;
+use self::takeovers::Turns;
+
+/// When the mirror ends, it awaits the responses in flight for this time. If a response is missing, the next start reads the destination's
+/// log.
+const END_GRACE: Duration = Duration::from_millis(2_500);
+
+/// The same for a turn as a broker. The clients of its partitions would otherwise wait until the session of this broker ends.
+pub const TURN_GRACE: Duration = Duration::from_secs(10);
+
+/// Runs the data path of one mirror until it is stopped. Then it awaits the responses in flight.
+#[truemirror_host::boxed]
+pub async fn run(parts: MirrorParts, added: AddedMirrorKeys, upstream: Upstream) {
+    Mirror::new(parts, added, upstream).run().await;
+}
+
+struct Mirror {
+    cx: Context,
+    effects: Effects,
+    partitions: Partitions,
+    memory: Memory,
+    changes: Changes,
+    // The parts.
+    fetchers: Fetchers,
+    appenders: Appenders,
+    markers: Markers,
+    reads: Reads,
+    state_reader: StateReader,
+    state_writer: StateWriter,
+    aligner: Aligner,
+    verifier: Verifier,
+    retention: Retention,
+    gaps: Gaps,
+    bulks: Bulks,
+    stops: Stops,
+    turns: Turns,
+    config_holds: ConfigHolds,
+    open_transactions: OpenTransactions,
+    reporter: Reporter,
+}
+
+impl Mirror {
+    fn new(parts: MirrorParts, added: AddedMirrorKeys, upstream: Upstream) -> Self {
+        let (cx, mut effects) = (Context::new(parts, added, upstream), Effects::default());
+        for timer in [
+            Timer::Tick,
+            Timer::Report,
+            Timer::ProducerExpiration,
+            Timer::Starts,
+            Timer::RestingEnds,
+            Timer::ShareGroups(Side::Source),
+            Timer::ShareGroups(Side::Destination),
+        ] {
+            effects.wake_at(cx.started_at, timer);
+        }
+        let (fetchers, appenders) = (Fetchers::new(&cx), Appenders::new(&cx));
+        Self {
+            effects,
+            partitions: Partitions::default(),
+            memory: Memory::new(Arc::clone(&cx.parts.memory_bytes)),
+            changes: Changes::of(&cx.parts),
+            turns: Turns::new(fetchers.pace(), appenders.pace(), &cx),
+            fetchers,
+            appenders,
+            markers: Markers::default(),
+            reads: Reads::default(),
+            state_reader: StateReader::default(),
+            state_writer: StateWriter::default(),
+            aligner: Aligner::default(),
+            verifier: Verifier::default(),
+            retention: Retention::default(),
+            gaps: Gaps::default(),
+            bulks: Bulks::default(),
+            stops: Stops::default(),
+            config_holds: ConfigHolds::default(),
+            open_transactions: OpenTransactions::default(),
+            reporter: Reporter::new(),
+            cx,
+        }
+    }
+
+    async fn run(&mut self) {
+        let (stop, mut ended_at, mut topics_at) =
+            (self.cx.parts.stop.clone(), None, Instant::now());
+        // Both stay registered from one response to the next.
+        let mut stopped = pin!(stop.cancelled());
+        let mut timer = pin!(sleep_until(topics_at));
+        loop {
+            self.work();
+            if self.cx.is_ending {
+                // The partitions of a turn withdraw, so that their brokers get them back at once.
+                self.advance_turns();
+                let waited = ended_at.get_or_insert_with(Instant::now).elapsed();
+                let grace = if self.turns.leads() {
+                    TURN_GRACE
+                } else {
+                    END_GRACE
+                };
+                if self.appenders.in_flight() == 0 && !self.turns.is_running() || waited >= grace {
+                    break;
+                }
+            }
+            let wake_at = self
+                .effects
+                .next_timer_at()
+                .unwrap_or_else(|| Instant::now() + TICK);
+            if timer.deadline() != wake_at {
+                timer.as_mut().reset(wake_at);
+            }
+            tokio::select! {
+                biased;
+                () = &mut stopped, if !self.cx.is_ending => self.cx.is_ending = true,
+                Some(response) = self.effects.next_response() => {
+                    self.handle(response);
+                    // More responses may be there already. One round of sending then serves them all.
+                    while let Some(Some(response)) = self.effects.next_response().now_or_never() {
+                        self.handle(response);
+                    }
+                }
+                changed = self.cx.parts.topics.changed(), if !self.cx.is_ending && topics_at <= Instant::now() => match changed {
+                    Ok(()) => {
+                        let begun = Instant::now();
+                        self.assign();
+                        // An assignment reads all partitions. Topics that come in a burst share an assignment.
+                        topics_at = Instant::now() + begun.elapsed() * 10;
+                        self.effects.wake_at(topics_at, Timer::Topics);
+                    }
+                    Err(_) => self.cx.is_ending = true,
+                },
+                // Each created topic changes the leaders too.
+                Ok(()) = self.changes.destination_leaders.changed(), if topics_at <= Instant::now() => self.follow_destination_leaders(),
+                Ok(()) = self.changes.source_leaders.changed() => self.follow_source_leaders(),
+                Ok(()) = self.changes.membership.changed() => self.assign(),
+                Ok(()) = self.changes.states.changed(), if !self.state_reader.has_timer() => self.state_reader.schedule(&mut self.effects),
+                () = &mut timer => self.fire_timers(),
+            }
+        }
+        self.reporter.report_memory(0, &self.cx);
+        if self.turns.leads() {
+            warn!(mirror = %self.cx.name, "mirror ended during a turn as a broker; the next start gives the partitions back to their brokers");
+        }
+        let unanswered = self.appenders.in_flight();
+        if unanswered > 0 {
+            warn!(mirror = %self.cx.name, unanswered, "mirror ended with unanswered appends; the next start continues at the end of the copy");
+        }
+    }
+
+    /// Does everything that needs no waiting.
+    fn work(&mut self) {
+        self.notice_freeze();
+        loop {
+            while let Some((tag, effect)) = self.effects.next_machine_effect() {
+                if self.partitions.current(tag).is_some() {
+                    self.effects.step(tag.key, Step::Machine(effect));
+                    self.take_steps();
+                }
+            }
+            let Self {
+                cx,
+                effects,
+                partitions,
+                memory,
+                ..
+            } = self;
+            self.state_writer.send(partitions, cx, effects);
+            self.reads.send(cx, effects);
+            self.stops.send(cx, effects);
+            self.markers.send(partitions, cx, effects);
+            self.aligner.send(partitions, cx, effects);
+            self.bulks.send(partitions, cx, effects);
+            self.appenders.send(partitions, memory, cx, effects);
+            self.fetchers.send(partitions, memory, cx, effects);
+            self.take_steps();
+            // An append can find a lost connection, which leads to more work.
+            if !self.effects.has_machine_effects() {
+                return;
+            }
+        }
+    }
+
+    fn notice_freeze(&mut self) {
+        if self.effects.was_frozen() {
+            self.cx.ownership.note_freeze();
+        }
+    }
+
+    /// Takes the current topics and the current membership.
+    fn assign(&mut self) {
+        self.cx.topics = Arc::clone(&self.cx.parts.topics.borrow_and_update());
+        let membership = Arc::clone(&self.changes.membership.borrow_and_update());
+        self.cx.members.update(&membership);
+        if self.cx.ownership.renew(&membership) {
+            self.partitions.reset();
+        }
+        self.config_holds.update(&self.cx.topics);
+        self.partitions
+            .assign(&membership, &self.cx, &mut self.effects);
+        self.take_steps();
+        self.follow_destination_leaders();
+        self.read_states();
+    }
+
+    fn follow_destination_leaders(&mut self) {
+        self.changes.destination_leaders.mark_unchanged();
+        self.turns.replicas_changed();
+        append::follow_leaders(&mut self.partitions, &self.cx, &mut self.effects);
+        self.follow_source_leaders();
+    }
+
+    fn follow_source_leaders(&mut self) {
+        self.changes.source_leaders.mark_unchanged();
+        self.fetchers
+            .follow_leaders(&mut self.partitions, &mut self.memory, &self.cx);
+    }
+
+    fn read_states(&mut self) {
+        self.state_reader
+            .read(&mut self.partitions, &self.cx, &mut self.effects);
+        self.take_steps();
+    }
+
+    fn advance_turns(&mut self) {
+        self.turns.advance(
+            &mut self.partitions,
+            &mut self.memory,
+            &self.cx,
+            &mut self.effects,
+        );
+        self.take_steps();
+    }
+
+    // ---- steps
+
+    fn take_steps(&mut self) {
+        while let Some((key, step)) = self.effects.next_step() {
+            self.take_step(key, step);
+        }
+    }
+
+    fn take_step(&mut self, key: PartitionKey, step: Step) {
+        let Self {
+            cx,
+            effects,
+            partitions,
+            ..
+        } = self;
+        let Some(partition) = partitions.get_mut(key) else {
+            return;
+        };
+        match step {
+            Step::Reconcile => partition.on(Event::Reconcile, cx, effects),
+            Step::Begin => retention::begin(partition, cx, effects),
+            Step::Copy => {
+                gaps::finish(partition, cx, effects);
+                partition.consider_bulk(cx);
+                partition.on(Event::Copy, cx, effects);
+            }
+            Step::Advance => match partition.state() {
+                State::Stopping { .. } => {
+                    gaps::advance_stop(partition, cx, effects);
+                    let inputs =
+                        stop::inputs(partition, self.fetchers.is_in_backlog(partition), cx);
+                    partition.on(Event::StopStep(inputs), cx, effects);
+                }
+                State::Draining { .. } if partition.is_drained() => {
+                    partition.on(Event::Drained, cx, effects)
+                }
+                _ => {}
+            },
+            Step::FailIfBlocked => partition.fail_if_blocked(cx, effects),
+            Step::Release => {
+                let round = self.changes.membership.borrow().round;
+                partitions.release(key, round, cx);
+            }
+            Step::Fetch => {
+                if !self.fetchers.wake_for(partition) {
+                    self.follow_source_leaders();
+                }
+            }
+            Step::Append => {
+                self.bulks.advance(partition, cx, effects);
+                self.appenders.list(partition, cx);
+            }
+            Step::WriteState => self.state_writer.wake(key),
+            Step::HoldConfigs => self.config_holds.request(&partition.name().topic, cx),
+            Step::AllowHoldAgain => self.config_holds.forget(&partition.name().topic),
+            Step::ReadGroups => self.gaps.read_groups(cx, effects),
+            Step::ReadWatermark => self.reads.read_watermarks(partitions, &[key], cx, effects),
+            Step::Trim => retention::trim(partitions, &[key], cx, effects),
+            Step::Turn => self.turns.queue(key, effects),
+            Step::ReadSourceEnds => self.stops.read_source_ends(partition, cx),
+            Step::ReadUndecided(range) => stop::read_undecided(partition, range, cx, effects),
+            Step::Machine(effect) => match effect {
+                Effect::None => {}
+                Effect::ReadEnd => self.reads.queue(partition, &effect, cx, effects),
+                Effect::ReadProducer => {
+                    self.reads.queue(partition, &effect, cx, effects);
+                    self.appenders.note_losses(partition, cx);
+                }
+                Effect::Wait { pause, id } => {
+                    effects.wake_in(pause, Timer::Waited(partition.tag(), id))
+                }
+                Effect::Compare { log_end_offset } => {
+                    self.aligner.queue(partition, log_end_offset, cx, effects)
+                }
+                Effect::Ready { cursor } => append::resumed(partition, cursor, cx, effects),
+                Effect::Acknowledged { end_offset } => {
+                    partition.acknowledged(end_offset, cx, effects)
+                }
+                Effect::SendFillers {
+                    producer_epoch,
+                    count,
+                } => self
+                    .markers
+                    .queue(partition, producer_epoch, count, cx, effects),
+                Effect::Fail(failure) => append::failed(partition, &failure, cx, effects),
+            },
+        }
+    }
+
+    /// Does nothing if the machine has been replaced.
+    fn drive(&mut self, tag: Tag, event: impl FnOnce(&mut AppendMachine) -> Effect) {
+        if let Some(partition) = self.partitions.current(tag) {
+            partition.drive(&mut self.effects, event);
+        }
+    }
+
+    // ---- responses
+
+    fn handle(&mut self, response: Response) {
+        let Self {
+            cx,
+            effects,
+            partitions,
+            ..
+        } = self;
+        match response {
+            Response::Fetched(end) => {
+                if let Some(records) = self.fetchers.ended(*end, partitions, cx, effects) {
+                    self.take_steps();
+                    let (partitions, memory) = (&mut self.partitions, &mut self.memory);
+                    self.fetchers
+                        .queue(records, partitions, memory, &self.cx, &mut self.effects);
+                }
+            }
+            Response::Recoded(job) => {
+                self.fetchers
+                    .recoded(job, partitions, &mut self.memory, effects)
+            }
+            Response::Joined(job) => {
+                self.appenders
+                    .joined(*job, partitions, &mut self.memory, effects)
+            }
+            Response::Encoded(key, filled) => self.appenders.encoder().ended(key, *filled, effects),
+            Response::Produced(produced) => {
+                self.fetchers.wake_for_broker(produced.lane.broker);
+                self.appenders.produced(produced, partitions, cx, effects);
+            }
+            Response::Connected(lane, connection) => self
+                .appenders
+                .connected(lane, connection, partitions, cx, effects),
+            Response::Pinged(lane, took) => self.appenders.pinged(lane, took),
+            Response::Others(response) => self.appenders.looked(response, cx),
+            Response::LogEnds(ends) => {
+                for (tag, end) in ends {
+                    let partition = self.partitions.get_mut(tag.key);
+                    let end =
+                        partition.and_then(|one| append::log_end_read(one, end, &mut self.effects));
+                    self.take_steps();
+                    self.drive(tag, |machine| match end {
+                        Some(end) => machine.end_read(end),
+                        None => machine.read_failed(),
+                    });
+                }
+            }
+            Response::Watermarks(broker, found) => {
+                self.reads
+                    .watermarks_read(broker, &found, partitions, effects);
+                self.take_steps();
+                let keys: Vec<_> = found.iter().map(|(tag, _)| tag.key).collect();
+                retention::trim(&mut self.partitions, &keys, &self.cx, &mut self.effects);
+            }
+            Response::Filled(lane, responses) => {
+                self.markers.filled(lane, responses, partitions, effects)
+            }
+            Response::Aligned(pair, tag, alignment) => {
+                self.aligner
+                    .aligned(pair, partitions.current(tag), alignment, cx, effects)
+            }
+            Response::Verified(tag, offsets, report) => self
+                .verifier
+                .verified(partitions, tag, offsets, report, cx, effects),
+            Response::Written(responses) => {
+                for (key, write, response) in responses {
+                    if let Some(partition) = partitions.get_mut(key) {
+                        self.state_writer
+                            .written(partition, write, response, cx, effects);
+                    }
+                }
+            }
+            Response::StateRead(key, found) => {
+                if let Some(partition) = partitions.get_mut(key) {
+                    self.state_writer.state_read(partition, found, cx, effects);
+                }
+            }
+            Response::StopEnds(responses) => {
+                stop::source_ends_read(partitions, responses, cx, effects)
+            }
+            Response::EpochEnds(ends) => stop::epoch_ends_read(partitions, ends),
+            Response::RestingEnds(source, destination) => {
+                status::resting_ends_read(partitions, &source, &destination, effects)
+            }
+            Response::Readers(found) => self.gaps.groups_read(&found, partitions, effects),
+            Response::ShareGroups(search) => {
+                effects.wake_in(search.pause(), Timer::ShareGroups(search.side));
+                cx.shared_topics.add(search, &cx.name);
+            }
+            Response::OwnEnd(key, end, found) => {
+                gaps::own_end_read(partitions, (key, end), found, cx, effects)
+            }
+            Response::Bulk(response) => self.bulks.responded(response, partitions, cx, effects),
+            Response::ProducerExpiration(found) => {
+                cx.producer_expiration = Some(found.unwrap_or(PRODUCER_EXPIRATION));
+                self.read_states();
+            }
+            Response::TurnEnded(outcomes) => self.turns.ended(outcomes, partitions, cx, effects),
+            Response::Tidied(outcome) => self.turns.tidied(outcome, cx, effects),
+            Response::Partitions(responses) => {
+                for (tag, response) in responses {
+                    self.handle_for_partition(tag, response);
+                }
+            }
+        }
+        self.take_steps();
+    }
+
+    fn handle_for_partition(&mut self, tag: Tag, response: PartitionResponse) {
+        let Self {
+            cx,
+            effects,
+            partitions,
+            ..
+        } = self;
+        let Some(partition) = partitions.current(tag) else {
+            return;
+        };
+        match response {
+            PartitionResponse::Producer(Some(entry)) => {
+                partition.drive(effects, |machine| machine.producer_read(entry))
+            }
+            PartitionResponse::Producer(None) => {
+                partition.drive(effects, AppendMachine::read_failed)
+            }
+            PartitionResponse::ForeignWriter {
+                offset,
+                reason,
+                producer_id,
+            } => {
+                append::foreign_writer_read(partition, offset, &reason, producer_id, cx, effects);
+            }
+            PartitionResponse::SourceLog { offset, log } => {
+                fetch::source_log_read(partition, offset, log, cx, effects)
+            }
+            PartitionResponse::Hole(hole) => fetch::hole_read(partition, hole, effects),
+            PartitionResponse::Start(start) => retention::start_read(partition, start, cx, effects),
+            PartitionResponse::Starts {
+                destination,
+                source,
+            } => retention::compare_starts(partition, destination, source, cx, effects),
+            PartitionResponse::Trimmed(outcome) => {
+                self.retention.trimmed(partition, outcome, cx, effects)
+            }
+            PartitionResponse::OpenTransaction(found) => {
+                status::open_transaction_read(partition, found, cx, effects)
+            }
+            PartitionResponse::Undecided(found) => {
+                stop::undecided_read(partition, found, cx, effects)
+            }
+        }
+    }
+
+    // ---- timers
+
+    fn fire_timers(&mut self) {
+        self.notice_freeze();
+        let now = Instant::now();
+        while let Some(timer) = self.effects.next_due_timer(now) {
+            self.fire(timer, now);
+            self.take_steps();
+        }
+    }
+
+    fn fire(&mut self, timer: Timer, now: Instant) {
+        let Self {
+            cx,
+            effects,
+            partitions,
+            ..
+        } = self;
+        match timer {
+            Timer::Tick => {
+                effects.wake_in(TICK, timer);
+                self.advance_turns();
+                self.tick(now);
+            }
+            Timer::Report => {
+                effects.wake_in(REPORT_EVERY, timer);
+                status::measure(partitions, now, cx);
+                retention::find_missed_deletions(partitions, now, cx, effects);
+                self.verifier.earn(partitions, cx);
+                self.reporter.report_memory(self.memory.held_bytes(), cx);
+                let limits = self.limits();
+                self.reporter
+                    .report(&mut self.partitions, &limits, now, &self.cx);
+            }
+            Timer::Waited(tag, id) => self.drive(tag, |machine| machine.waited(id)),
+            Timer::Retry(key) => partitions.each(&[key], |partition| {
+                partition.on(Event::RetryDue, cx, effects)
+            }),
+            Timer::EndDelay(key) => {
+                partitions.each(&[key], |partition| {
+                    partition.source_mut().set_delayed(false)
+                });
+                effects.step(key, Step::Fetch);
+            }
+            Timer::OldLeader(key, round) => {
+                if let Some(partition) = partitions.get_mut(key).filter(|one| one.round() == round)
+                {
+                    append::give_up_responses(partition, effects);
+                }
+            }
+            Timer::Fetch(key) => self.fetchers.wake(key),
+            Timer::Append(key) => self.appenders.wake(key),
+            Timer::ProducerExpiration => {
+                effects.send(
+                    append::read_producer_expiration(cx.destination())
+                        .map(Response::ProducerExpiration),
+                );
+            }
+            // The next turn of the loop takes the topics.
+            Timer::Topics => {}
+            Timer::ReadStates => {
+                self.state_reader.timer_fired();
+                self.read_states();
+            }
+            Timer::WriteState(key) => self.state_writer.wake(key),
+            Timer::Starts => {
+                effects.wake_in(cx.parts.config.metadata_refresh_interval, timer);
+                retention::read_starts(partitions, cx, effects);
+            }
+            Timer::RestingEnds => status::read_resting_ends(partitions, cx, effects),
+            Timer::ShareGroups(side) => {
+                effects.send(share_groups::search(cx.cluster(side)).map(Response::ShareGroups));
+            }
+            Timer::Turn => self.advance_turns(),
+            Timer::RateLimit(Side::Source) => self.fetchers.end_rate_limit(),
+            Timer::RateLimit(Side::Destination) => self.appenders.end_rate_limit(),
+        }
+    }
+
+    /// Repeats the steps for which no response comes.
+    fn tick(&mut self, now: Instant) {
+        let Self {
+            cx,
+            effects,
+            partitions,
+            ..
+        } = self;
+        let busy = partitions.iter().filter(|one| !one.is_idle());
+        let keys: &[_] = &busy.map(|one| one.key()).collect::<Vec<_>>();
+        partitions.each(keys, |partition| {
+            partition.free_stalled_queue(now);
+            gaps::tick(partition, now, effects);
+            let unconfirmed_since = partition.source().unconfirmed_since();
+            partition.on(Event::SourceLeader { unconfirmed_since }, cx, effects);
+            // The process may not have been allowed to fill them before.
+            if partition.queue().next_hole().is_some() || partition.state().prefix().is_some() {
+                effects.step(partition.key(), Step::Append);
+            }
+        });
+        self.bulks.tick(partitions, keys, cx, effects);
+        self.appenders.encoder().drop_unused(partitions);
+        // Memory may have been freed without a response, or a partition given up.
+        self.fetchers.wake_all();
+        // The lease may have returned.
+        self.appenders.wake_waiting();
+        self.reads.read_watermarks(partitions, keys, cx, effects);
+        retention::trim(partitions, keys, cx, effects);
+        self.open_transactions
+            .check(partitions, keys, now, cx, effects);
+        for partition in partitions.among(keys) {
+            match partition.state() {
+                // The queue to `sync` was full, or the topic came late.
+                State::Aligning { .. } => effects.step(partition.key(), Step::Copy),
+                // A machine gives up a response that never comes, and then may compare its log for as long as the source is away.
+                state if state.goes_on() => effects.step(partition.key(), Step::Advance),
+                _ => {}
+            }
+        }
+        self.take_steps();
+        self.verifier
+            .send(&mut self.partitions, now, &self.cx, &mut self.effects);
+        // Operators wait for changed states.
+        if status::has_new_states(&self.partitions, keys.is_empty(), &self.cx) {
+            status::publish(&self.partitions, &self.limits(), now, &self.cx);
+        }
+    }
+
+    fn limits(&self) -> Limits {
+        Limits {
+            rate: self
+                .fetchers
+                .rate_limit_reason()
+                .or_else(|| self.appenders.rate_limit_reason()),
+            backing_off: self.appenders.backing_off(),
+            round_trips: self.fetchers.round_trips(),
+        }
+    }
+}

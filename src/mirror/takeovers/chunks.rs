@@ -1,0 +1,369 @@
+//! Turns the batches of the source into the bytes that followers get: the records that an append would give them, with the holes left in.
+//! Must not fetch, nor wait.
+
+use std::collections::VecDeque;
+
+use bytes::{Bytes, BytesMut};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::partition::Reading;
+use truemirror_domain::records::aborted::Aborted;
+use truemirror_domain::records::plan::{Action, Seen, plan};
+use truemirror_domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId, Sequence};
+use truemirror_wire::batch::{ProducerStamp, RawBatch, rewrite_for_follower};
+use truemirror_wire::encode::{BatchOptions, encode_raw_batch};
+use truemirror_wire::fillers::{FILLER_TIME, has_fillers};
+use truemirror_wire::recode::{Piece, RecodeLimits, recode};
+use truemirror_wire::records::{Record, is_abort_marker};
+
+use crate::response::Served;
+
+/// A follower appends a chunk to one segment, and the index of a segment has offsets of 31 bits.
+const CHUNK_OFFSETS: i64 = (1 << 31) - 2;
+
+/// The chunks of one partition, from the end of its copy on.
+#[derive(Debug)]
+pub(super) struct Chunks {
+    producer: (ProducerId, ProducerEpoch),
+    limits: RecodeLimits,
+    /// Only a chunk with a single batch is larger.
+    chunk_bytes: usize,
+    /// The next offset to read at the source. It is ahead of `sum` by a hole.
+    reading: Reading,
+    /// All batches so far.
+    sum: Served,
+    max_timestamp: i64,
+    open: Option<OpenChunk>,
+    ready: VecDeque<(BytesMut, Served)>,
+}
+
+/// A chunk that can take more batches.
+#[derive(Debug)]
+struct OpenChunk {
+    first_offset: i64,
+    bytes: usize,
+    slices: Vec<Bytes>,
+}
+
+impl Chunks {
+    pub(super) fn new(
+        reading: Reading,
+        producer: (ProducerId, ProducerEpoch),
+        limits: RecodeLimits,
+        chunk_bytes: usize,
+    ) -> Self {
+        Self {
+            producer,
+            limits,
+            chunk_bytes,
+            sum: Served::at(reading.offset, reading.epoch),
+            reading,
+            max_timestamp: FILLER_TIME,
+            open: None,
+            ready: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn reading(&self) -> &Reading {
+        &self.reading
+    }
+
+    pub(super) fn sum(&self) -> Served {
+        self.sum
+    }
+
+    /// The next chunk, and the sum of all batches up to its end.
+    pub(super) fn pop(&mut self) -> Option<(BytesMut, Served)> {
+        self.ready.pop_front()
+    }
+
+    /// Takes the batches of a response. After an error, the batches in front of it stay. The append path then finds the error again, and
+    /// reports it with its remedy.
+    pub(super) fn take(
+        &mut self,
+        batches: &[RawBatch],
+        aborted: Vec<(ProducerId, i64)>,
+    ) -> Result<(), String> {
+        let outcome = self.add_visible(batches, aborted);
+        // A slice would keep the whole response in memory.
+        self.close();
+        outcome
+    }
+
+    fn add_visible(
+        &mut self,
+        batches: &[RawBatch],
+        aborted: Vec<(ProducerId, i64)>,
+    ) -> Result<(), String> {
+        let mut seen = Vec::with_capacity(batches.len());
+        for batch in batches {
+            let abort_marker = !aborted.is_empty()
+                && is_abort_marker(batch, self.limits.decompressed_bytes)
+                    .map_err(|error| chain(&error).to_string())?;
+            seen.push(Seen {
+                header: &batch.header,
+                abort_marker,
+            });
+        }
+        let (actions, failure) = plan(self.reading.offset, seen, Aborted::new(aborted));
+        for action in actions {
+            match action {
+                Action::Fill { end_offset, epoch } => self.reading = Reading::at(end_offset, epoch),
+                Action::Append { index } | Action::Recode { index } => {
+                    if let Some(batch) = batches.get(index) {
+                        self.add_from_reading(batch)?;
+                    }
+                }
+            }
+        }
+        failure.map_or(Ok(()), |failure| Err(failure.to_string()))
+    }
+
+    /// Unlike a leader, a follower takes a batch that lacks offsets.
+    fn add_from_reading(&mut self, batch: &RawBatch) -> Result<(), String> {
+        let header = &batch.header;
+        if has_fillers(batch, self.reading.offset) {
+            return Err("the source still has the fillers of another mirror".to_owned());
+        }
+        if header.base_offset >= self.reading.offset && !header.has(BatchHeader::LOG_APPEND_TIME) {
+            return self.add(batch);
+        }
+        let pieces = recode(batch, self.reading.offset, self.limits);
+        for piece in pieces.map_err(|error| chain(&error).to_string())? {
+            if let Piece::Batch(piece) = piece {
+                self.add(&piece)?;
+            }
+        }
+        self.reading = Reading::at(header.end_offset(), header.partition_leader_epoch);
+        Ok(())
+    }
+
+    /// Passes a hole that an earlier fetch has proved.
+    pub(super) fn skip_to(&mut self, behind_hole: &Reading) {
+        if behind_hole.offset > self.reading.offset {
+            self.reading = behind_hole.clone();
+        }
+    }
+
+    /// Ends the hole behind the last batch with a control record. A log ends only behind a batch, and kafka-go misreads a log that ends
+    /// with an empty batch.
+    pub(super) fn end_hole(&mut self) -> Result<(), String> {
+        if self.reading.offset <= self.sum.end_offset {
+            return Ok(());
+        }
+        let options = BatchOptions {
+            partition_leader_epoch: self.reading.epoch,
+            flags: BatchHeader::TRANSACTIONAL | BatchHeader::CONTROL,
+            producer_id: self.producer.0,
+            producer_epoch: self.producer.1,
+            ..BatchOptions::plain(Codec::None)
+        };
+        let offset = self.reading.offset.saturating_sub(1);
+        let abort = Record {
+            offset,
+            // A later time would lead a lookup by time to this record.
+            timestamp: self.max_timestamp,
+            key: Some(Bytes::from_static(&[0; 4])),
+            value: Some(Bytes::from_static(&[0; 6])),
+            headers: Vec::new(),
+        };
+        let batch = encode_raw_batch(&[abort], offset, &options);
+        self.add(&batch.map_err(|error| chain(&error).to_string())?)?;
+        self.close();
+        Ok(())
+    }
+
+    fn add(&mut self, batch: &RawBatch) -> Result<(), String> {
+        let header = &batch.header;
+        let (offset, end_offset, size) =
+            (header.base_offset, header.end_offset(), header.size_bytes);
+        // A follower checks no size, but fails for a batch that is larger than a segment.
+        if size > self.limits.batch_bytes {
+            return Err(format!(
+                "the batch at offset {offset} has {size} bytes, more than max.message.bytes of the destination topic allows"
+            ));
+        }
+        if self.open.as_ref().is_some_and(|open| {
+            open.bytes.saturating_add(size) > self.chunk_bytes
+                || end_offset.saturating_sub(open.first_offset) > CHUNK_OFFSETS
+        }) {
+            self.close();
+        }
+        let stamp = ProducerStamp {
+            producer_id: self.producer.0,
+            producer_epoch: self.producer.1,
+            base_sequence: Sequence::of_offset(offset),
+        };
+        let open = self.open.get_or_insert_with(|| OpenChunk {
+            first_offset: offset,
+            bytes: 0,
+            slices: Vec::new(),
+        });
+        open.bytes = open.bytes.saturating_add(size);
+        let records = if header.has(BatchHeader::CONTROL) {
+            open.slices.push(batch.bytes.clone());
+            0
+        } else {
+            open.slices.extend(rewrite_for_follower(batch, &stamp));
+            u64::try_from(header.record_count).unwrap_or(0)
+        };
+        let (sum, epoch) = (self.sum, header.partition_leader_epoch);
+        self.sum = Served {
+            end_offset,
+            epoch,
+            records: sum.records.saturating_add(records),
+            bytes: sum.bytes.saturating_add(u64::try_from(size).unwrap_or(0)),
+            batches: sum.batches.saturating_add(u64::from(records > 0)),
+        };
+        self.reading = Reading::at(end_offset, epoch);
+        self.max_timestamp = header.max_timestamp;
+        Ok(())
+    }
+
+    fn close(&mut self) {
+        if let Some(open) = self.open.take() {
+            let mut bytes = BytesMut::with_capacity(open.bytes);
+            for slice in &open.slices {
+                bytes.extend_from_slice(slice);
+            }
+            self.ready.push_back((bytes, self.sum));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::types::LeaderEpoch;
+    use truemirror_wire::batch::Batches;
+    use truemirror_wire::records::{Record, Records};
+
+    use super::*;
+
+    const OURS: (ProducerId, ProducerEpoch) = (ProducerId(1 << 62), ProducerEpoch(3));
+    const THEIRS: ProducerId = ProducerId(7);
+
+    fn chunks(cursor: i64, chunk_bytes: usize) -> Chunks {
+        let limits = RecodeLimits {
+            decompressed_bytes: 1 << 20,
+            batch_bytes: 1_000,
+        };
+        let reading = Reading::at(cursor, LeaderEpoch(1));
+        Chunks::new(reading, OURS, limits, chunk_bytes)
+    }
+
+    /// A batch of the source. The time of each record is its offset, unless the broker has set the time 99.
+    fn batch(offsets: &[i64], flags: i16) -> RawBatch {
+        let record = |offset: &i64| Record {
+            offset: *offset,
+            timestamp: *offset,
+            // As the key of a control record: version 0, abort.
+            key: Some(Bytes::from_static(&[0; 4])),
+            value: Some(Bytes::from_static(&[0; 6])),
+            headers: Vec::new(),
+        };
+        let options = BatchOptions {
+            flags,
+            partition_leader_epoch: LeaderEpoch(2),
+            producer_id: THEIRS,
+            max_timestamp: (flags & BatchHeader::LOG_APPEND_TIME != 0).then_some(99),
+            ..BatchOptions::plain(Codec::None)
+        };
+        let records: Vec<_> = offsets.iter().map(record).collect();
+        encode_raw_batch(&records, offsets[0], &options).unwrap()
+    }
+
+    /// The batches of each chunk. The walk checks their checksums.
+    fn served(chunks: &mut Chunks) -> Vec<Vec<RawBatch>> {
+        let walk = |(bytes, sum): (BytesMut, Served)| {
+            let batches = Batches::new(bytes.freeze(), usize::MAX).map(Result::unwrap);
+            let batches: Vec<_> = batches.collect();
+            assert_eq!(batches.last().unwrap().header.end_offset(), sum.end_offset);
+            batches
+        };
+        std::iter::from_fn(|| chunks.pop()).map(walk).collect()
+    }
+
+    fn records(batch: &RawBatch) -> Vec<(i64, i64)> {
+        let records = Records::new(batch, 1 << 20).unwrap().map(Result::unwrap);
+        records.map(|one| (one.offset, one.timestamp)).collect()
+    }
+
+    #[test]
+    fn followers_get_the_committed_records_under_our_producer() {
+        let transactional = BatchHeader::TRANSACTIONAL;
+        let source = [
+            batch(&[8, 9, 12], 0),
+            batch(&[20, 21], transactional),
+            batch(&[22], transactional | BatchHeader::CONTROL),
+            batch(&[30, 35], transactional),
+            batch(&[40, 41], BatchHeader::LOG_APPEND_TIME),
+        ];
+        let mut chunks = chunks(10, 1 << 20);
+        chunks.take(&source, vec![(THEIRS, 20)]).unwrap();
+        let served = served(&mut chunks).concat();
+        assert_eq!(
+            served.iter().map(records).collect::<Vec<_>>(),
+            [
+                vec![(12, 12)],
+                vec![(30, 30), (35, 35)],
+                vec![(40, 99), (41, 99)]
+            ]
+        );
+        assert_eq!(served[1].payload(), source[3].payload());
+        for RawBatch { header, .. } in &served {
+            assert_eq!((header.producer_id, header.producer_epoch), OURS);
+            assert_eq!(i64::from(header.base_sequence), header.base_offset);
+            assert_eq!(header.attributes, 0);
+        }
+        let sum = chunks.sum();
+        assert_eq!((sum.end_offset, sum.epoch), (42, LeaderEpoch(2)));
+        assert_eq!((sum.records, sum.batches), (5, 3));
+    }
+
+    #[test]
+    fn a_chunk_fits_into_one_segment() {
+        let size = batch(&[0], 0).header.size_bytes;
+        for (offsets, chunk_bytes, lengths) in [
+            (vec![1, 5, 9], size * 3, vec![3]),
+            (vec![1, 5, 9], size * 2, vec![2, 1]),
+            (vec![1, 5], 1, vec![1, 1]),
+            (vec![1, CHUNK_OFFSETS], size * 3, vec![2]),
+            (vec![1, CHUNK_OFFSETS + 1], size * 3, vec![1, 1]),
+            (vec![1 << 40, (1 << 40) + 9], size * 3, vec![2]),
+        ] {
+            let source: Vec<_> = offsets.iter().map(|one| batch(&[*one], 0)).collect();
+            let mut chunks = chunks(0, chunk_bytes);
+            chunks.take(&source, Vec::new()).unwrap();
+            let found: Vec<_> = served(&mut chunks).iter().map(Vec::len).collect();
+            assert_eq!(found, lengths, "{offsets:?}");
+        }
+    }
+
+    #[test]
+    fn a_hole_at_the_end_gets_a_control_record() {
+        let marker = BatchHeader::TRANSACTIONAL | BatchHeader::CONTROL;
+        let mut chunks = chunks(0, 1 << 20);
+        chunks
+            .take(&[batch(&[5], 0), batch(&[900], marker)], Vec::new())
+            .unwrap();
+        assert_eq!((chunks.sum().end_offset, chunks.reading().offset), (6, 901));
+        chunks.end_hole().unwrap();
+        chunks.end_hole().unwrap();
+        let served = served(&mut chunks).concat();
+        assert_eq!(served.len(), 2);
+        let header = served[1].header;
+        assert_eq!((header.base_offset, header.end_offset()), (900, 901));
+        assert_eq!((header.record_count, header.max_timestamp), (1, 5));
+        assert!(is_abort_marker(&served[1], 100).unwrap());
+        assert_eq!(chunks.sum().records, 1);
+        assert_eq!(header.producer_id, OURS.0);
+    }
+
+    #[test]
+    fn the_batches_in_front_of_a_large_batch_stay() {
+        let large: Vec<i64> = (10..110).collect();
+        let mut chunks = chunks(0, 1 << 20);
+        let taken = chunks.take(&[batch(&[5], 0), batch(&large, 0)], Vec::new());
+        assert!(taken.unwrap_err().contains("max.message.bytes"));
+        assert_eq!(served(&mut chunks).concat().len(), 1);
+    }
+}

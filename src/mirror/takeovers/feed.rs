@@ -1,0 +1,366 @@
+//! Reads the source for the partitions of a turn, and passes their chunks to the takeover. Must not lead, nor repair an error: a feed
+//! ends, and the append path finds the error again.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{Instant, sleep, timeout};
+use truemirror_config as config;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::fill::{Kind, Stretch, is_slow};
+use truemirror_domain::partition::Reading;
+use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
+use truemirror_kafka::cluster::contact::Contact;
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::records::fetch_session::{FetchLimits, Wanted};
+use truemirror_kafka::records::fetcher::{FetchOutcome, Fetched, Fetcher};
+use truemirror_takeover::Chunk;
+use truemirror_wire::recode::RecodeLimits;
+
+use super::chunks::Chunks;
+use crate::context::Context;
+use crate::partition::{Partition, RecordsJob};
+use crate::rate_limit::SharedPace;
+use crate::response::Served;
+
+/// The smallest segment of Kafka 4 has twice this size.
+const CHUNK_BYTES: usize = 512 << 10;
+
+/// The maximum number of chunks that wait for the followers. Their memory has a limit too.
+const QUEUED_CHUNKS: usize = 32;
+
+/// More memory does not make a feed faster.
+const FEED_BYTES_AT_MOST: usize = 32 << 20;
+
+/// Clients of the destination wait during a turn, so a turn does not wait for the source for longer.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// A hole that takes this long to read is ended, so that the end of the turn does not lose the work.
+const LONG_HOLE: Duration = Duration::from_secs(5);
+
+/// The pause after a response without partitions. A quota causes such a response.
+const EMPTY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The fetchers of the append path count their lanes from 1.
+const LANE: Lane = Lane::Fetch(0);
+
+/// The records of one partition during a turn.
+#[derive(Debug)]
+pub(super) struct Feed {
+    pub(super) partition: TopicPartition,
+    /// For each chunk that was passed on, the sum of all batches up to its end.
+    pub(super) served: Vec<Served>,
+    pub(super) error: Option<String>,
+    topic_id: TopicId,
+    job: RecordsJob,
+    chunks: Chunks,
+    /// The last stable offset of the first response. A busy source would otherwise make each turn as long as possible.
+    until: Option<i64>,
+    has_ended: bool,
+    /// Dropping it tells the takeover that no more chunks come.
+    sender: Option<mpsc::Sender<Chunk>>,
+    sent_at: Instant,
+    /// The bytes that the chunks may take until the followers have them.
+    memory: Arc<Semaphore>,
+    memory_bytes: usize,
+    /// The maximum size of the partition's records in a response.
+    fetch_bytes: usize,
+}
+
+impl Feed {
+    /// A feed from offset `end` on. Of its `memory_bytes`, a quarter is for a response, a quarter for the chunks of this response, and a
+    /// half for the chunks that the followers fetch.
+    pub(super) fn new(
+        partition: &Partition,
+        (end, job): (i64, RecordsJob),
+        memory_bytes: usize,
+        cx: &Context,
+    ) -> (Self, mpsc::Receiver<Chunk>) {
+        let quarter = (memory_bytes.min(FEED_BYTES_AT_MOST) / 4).max(1);
+        let machine = partition.machine();
+        let limits = RecodeLimits {
+            decompressed_bytes: cx.parts.memory_bytes.load(Ordering::Relaxed),
+            batch_bytes: machine.config().max_batch_bytes,
+        };
+        let (sender, receiver) = mpsc::channel(QUEUED_CHUNKS);
+        let feed = Self {
+            partition: partition.name().clone(),
+            served: Vec::new(),
+            error: None,
+            topic_id: partition.source_topic_id(),
+            chunks: Chunks::new(
+                Reading::at(end, job.last_epoch),
+                (machine.producer_id(), job.producer_epoch),
+                limits,
+                quarter.min(CHUNK_BYTES),
+            ),
+            job,
+            until: None,
+            has_ended: false,
+            sender: Some(sender),
+            sent_at: Instant::now(),
+            memory: Arc::new(Semaphore::new(quarter * 2)),
+            memory_bytes: quarter * 2,
+            fetch_bytes: quarter,
+        };
+        (feed, receiver)
+    }
+
+    /// Another leader refuses this request, because it names the epoch of the leader that has confirmed the copy.
+    fn wanted(&self, partition_bytes: usize) -> Wanted {
+        let (reading, bytes) = (self.chunks.reading(), partition_bytes.min(self.fetch_bytes));
+        Wanted {
+            partition: self.partition.clone(),
+            topic_id: self.topic_id,
+            fetch_offset: reading.offset,
+            current_leader_epoch: self.job.source.1,
+            last_fetched_epoch: reading.epoch,
+            partition_max_bytes: i32::try_from(bytes).unwrap_or(i32::MAX),
+        }
+    }
+
+    fn fail(&mut self, error: String) {
+        (self.error, self.has_ended) = (Some(error), true);
+    }
+
+    /// Takes the partition's part of a response. Only the partition that `is_first` in the request is sure to get a batch, if there is one.
+    fn take(&mut self, fetched: Fetched, is_first: bool) -> Result<(), String> {
+        let (offset, code) = (self.chunks.reading().offset, fetched.error_code);
+        if !code.is_none() {
+            return Err(format!(
+                "the source refuses a Fetch at offset {offset} with {code}"
+            ));
+        }
+        if let Some((_, end)) = fetched.diverging {
+            return Err(format!("the source's log differs from offset {end} on"));
+        }
+        let until = *self.until.get_or_insert(fetched.last_stable_offset);
+        self.chunks.take(&fetched.batches, fetched.aborted)?;
+        if let Some(fault) = fetched.fault {
+            return Err(chain(&fault).to_string());
+        }
+        let reached = self.chunks.reading().offset;
+        self.has_ended = reached >= until || is_first && reached == offset;
+        if !self.has_ended && self.sent_at.elapsed() < LONG_HOLE {
+            return Ok(());
+        }
+        let sum = self.chunks.sum();
+        // A turn that leaves the log as it was would be repeated.
+        let is_only_hole = sum.bytes == 0;
+        if is_only_hole && self.has_ended {
+            self.chunks.skip_to(&self.job.behind_hole);
+        }
+        let hole = Stretch::between(Kind::Holes, sum.end_offset, self.chunks.reading().offset);
+        match is_only_hole || is_slow(hole, self.job.means) {
+            true => self.chunks.end_hole(),
+            false => Ok(()),
+        }
+    }
+
+    /// Passes the chunks on, as fast as the followers make room for them.
+    async fn deliver(&mut self) -> &mut Self {
+        while let Some(sender) = self.sender.clone()
+            && let Some((bytes, sum)) = self.chunks.pop()
+        {
+            // A larger batch goes alone.
+            let needed = u32::try_from(bytes.len().min(self.memory_bytes)).unwrap_or(u32::MAX);
+            let is_sent = match Arc::clone(&self.memory).acquire_many_owned(needed).await {
+                Ok(memory) => {
+                    let chunk = Chunk {
+                        end_offset: sum.end_offset,
+                        bytes,
+                        memory,
+                    };
+                    sender.send(chunk).await.is_ok()
+                }
+                Err(_) => false,
+            };
+            if !is_sent {
+                self.has_ended = true;
+                break;
+            }
+            self.served.push(sum);
+            self.sent_at = Instant::now();
+        }
+        self.sender
+            .take_if(|sender| self.has_ended || sender.is_closed());
+        self
+    }
+}
+
+/// The source, and the limits for reading it.
+#[derive(Clone, Debug)]
+pub(super) struct Source {
+    cluster: Cluster,
+    contact: Arc<Contact>,
+    config: config::Fetch,
+    fetch_pace: SharedPace,
+    append_pace: SharedPace,
+}
+
+impl Source {
+    pub(super) fn new(fetch_pace: SharedPace, append_pace: SharedPace, cx: &Context) -> Self {
+        Self {
+            cluster: cx.parts.source.clone(),
+            contact: Arc::clone(&cx.parts.source_contact),
+            config: cx.parts.config.fetch,
+            fetch_pace,
+            append_pace,
+        }
+    }
+
+    /// Runs until all feeds have ended. Cancel safe: each feed keeps the list of its chunks.
+    pub(super) async fn read(&self, feeds: &mut [Feed]) {
+        let mut by_broker: BTreeMap<BrokerId, VecDeque<&mut Feed>> = BTreeMap::new();
+        for feed in feeds {
+            let broker = feed.job.source.0;
+            by_broker.entry(broker).or_default().push_back(feed);
+        }
+        let mut readers = Vec::new();
+        for (broker, feeds) in by_broker {
+            readers.push(self.read_broker(broker, feeds));
+        }
+        join_all(readers).await;
+    }
+
+    /// A request names the feeds whose chunks are all passed on, so a partition with slow followers delays no other partition.
+    async fn read_broker(&self, broker: BrokerId, mut ready: VecDeque<&mut Feed>) {
+        let mut delivering = FuturesUnordered::new();
+        let mut request_bytes = CHUNK_BYTES;
+        loop {
+            while let Some(Some(feed)) = delivering.next().now_or_never() {
+                rejoin(feed, &mut ready);
+            }
+            if ready.is_empty() {
+                match delivering.next().await {
+                    Some(feed) => rejoin(feed, &mut ready),
+                    None => return,
+                }
+                continue;
+            }
+            let mut requested = std::mem::take(&mut ready);
+            let request = self.request(requested.make_contiguous(), &mut request_bytes);
+            let mut fetching = pin!(self.fetch(broker, request));
+            let (response, took) = loop {
+                tokio::select! {
+                    biased;
+                    Some(feed) = delivering.next() => rejoin(feed, &mut ready),
+                    ended = &mut fetching => break ended,
+                }
+            };
+            // A response must arrive well within the patience, also over a slow link.
+            if took < PATIENCE / 8 {
+                request_bytes = request_bytes.saturating_mul(2);
+            } else if took > PATIENCE / 2 {
+                request_bytes /= 2;
+            }
+            for feed in self.take(response, requested, &mut ready) {
+                delivering.push(feed.deliver());
+            }
+        }
+    }
+
+    /// Lowers `request_bytes` to the limits of memory and rate.
+    fn request(
+        &self,
+        feeds: &[&mut Feed],
+        request_bytes: &mut usize,
+    ) -> (Vec<Wanted>, FetchLimits) {
+        let memory_bytes: usize = feeds.iter().map(|feed| feed.fetch_bytes).sum();
+        let bytes = self.fetch_pace.request_bytes(*request_bytes);
+        *request_bytes = self.append_pace.request_bytes(bytes).clamp(1, memory_bytes);
+        let (max_bytes, partition_bytes) = self.config.backlog_sizes(*request_bytes, feeds.len());
+        let limits = FetchLimits {
+            max_wait_ms: 0,
+            min_bytes: 1,
+            max_bytes: i32::try_from(max_bytes).unwrap_or(i32::MAX),
+            read_committed: true,
+        };
+        let wanted = feeds.iter().map(|feed| feed.wanted(partition_bytes));
+        (wanted.collect(), limits)
+    }
+
+    /// Returns the response, and the time that the source took for it.
+    async fn fetch(
+        &self,
+        broker: BrokerId,
+        (wanted, limits): (Vec<Wanted>, FetchLimits),
+    ) -> (Result<FetchOutcome, String>, Duration) {
+        let pause = self.fetch_pace.wait().max(self.append_pace.wait());
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+        let (sent_at, cluster) = (Instant::now(), self.cluster.clone());
+        let fetching =
+            Fetcher::without_session().fetch(cluster, broker, LANE, wanted, limits, PATIENCE);
+        let response = match timeout(PATIENCE, Box::pin(fetching)).await {
+            Ok((_, outcome)) => outcome.map_err(|error| format!("source: {}", chain(&error))),
+            Err(_) => Err(format!(
+                "source broker {broker} has not responded to a Fetch within {PATIENCE:?}"
+            )),
+        };
+        let took = sent_at.elapsed();
+        if matches!(&response, Ok(outcome) if outcome.partitions.is_empty()) {
+            sleep(EMPTY_PAUSE).await;
+        }
+        (response, took)
+    }
+
+    /// Returns the feeds that have advanced or ended. A broker fills its response in the order of the request, so the other feeds go to
+    /// the front of `ready`.
+    fn take<'f>(
+        &self,
+        response: Result<FetchOutcome, String>,
+        requested: VecDeque<&'f mut Feed>,
+        ready: &mut VecDeque<&'f mut Feed>,
+    ) -> Vec<&'f mut Feed> {
+        let mut found = response.map(|outcome| {
+            self.fetch_pace.count(outcome.record_bytes);
+            let partitions = outcome.partitions.into_iter();
+            let named = partitions.map(|one| (one.partition.clone(), one));
+            named.collect::<BTreeMap<_, _>>()
+        });
+        let is_throttled = found.as_ref().is_ok_and(BTreeMap::is_empty);
+        let mut changed = Vec::new();
+        for (place, feed) in requested.into_iter().enumerate().rev() {
+            let (offset, before) = (feed.chunks.reading().offset, feed.chunks.sum());
+            let taken = match found.as_mut().map(|found| found.remove(&feed.partition)) {
+                Ok(Some(fetched)) => {
+                    if fetched.error_code.is_none() {
+                        self.contact.answered();
+                    }
+                    feed.take(fetched, place == 0)
+                }
+                Ok(None) if is_throttled => Ok(()),
+                Ok(None) => Err("the source has left the partition out of its response".to_owned()),
+                Err(error) => Err(error.clone()),
+            };
+            if let Err(error) = taken {
+                self.cluster.request_refresh();
+                feed.fail(error);
+            }
+            let bytes = feed.chunks.sum().bytes.saturating_sub(before.bytes);
+            self.append_pace.count(usize::try_from(bytes).unwrap_or(0));
+            match feed.has_ended || bytes > 0 || feed.chunks.reading().offset > offset {
+                true => changed.push(feed),
+                false => ready.push_front(feed),
+            }
+        }
+        changed.reverse();
+        changed
+    }
+}
+
+/// A feed that has passed on its chunks is read again, unless it has ended.
+fn rejoin<'f>(feed: &'f mut Feed, ready: &mut VecDeque<&'f mut Feed>) {
+    if feed.sender.is_some() {
+        ready.push_back(feed);
+    }
+}

@@ -1,0 +1,481 @@
+//! Turns as a broker: gathers the partitions whose offsets without records are left out, and gives them to [`takeover`](truemirror_takeover),
+//! one turn at a time. Gives back the partitions that a dead process has led. Must not choose between a turn and fillers:
+//! [`choose`](truemirror_domain::fill::choose) does.
+
+mod chunks;
+mod feed;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+use truemirror_domain::fill::{FillStage, Method, Way};
+use truemirror_domain::memory::{served_partitions, turn_bytes};
+use truemirror_domain::partition::{CatchUp, Goal, Reading, Stop};
+use truemirror_domain::types::{BrokerId, ProducerEpoch, TopicPartition};
+use truemirror_host::random::random;
+use truemirror_takeover::{Content, Load, TURN_PARTITIONS, Takeover, TakeoverError};
+
+use self::feed::{Feed, Source};
+use super::context::Context;
+use super::effects::{Effects, Step, Timer};
+use super::keys::PartitionKey;
+use super::memory::{Held, Memory};
+use super::partition::{Job, Partition, Partitions, RecordsJob};
+use super::rate_limit::SharedPace;
+use super::response::{Response, TurnOutcome};
+
+/// The partitions of a topic ask for their turn at almost the same time. They share a turn if the first partition waits this long.
+const GATHER: Duration = Duration::from_millis(300);
+
+/// The shortest pause after a turn with an error. The longest is twice this time, so that two processes do not collide again.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The pause between two attempts to give back the partitions of a dead process, and the same after a refusal.
+const TIDY_PAUSE: Duration = Duration::from_secs(2);
+const REFUSED_TIDY_PAUSE: Duration = Duration::from_secs(60);
+
+/// True if the partition's next offsets without records are left to a turn, now or soon. Then no filler may go out.
+pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
+    let fill = cx.parts.config.fill;
+    let takeover = cx.parts.takeover.as_ref();
+    let Some(takeover) = takeover.filter(|_| fill.method == Method::Takeover) else {
+        return false;
+    };
+    if partition.turn().is_led() {
+        return true;
+    }
+    let reached = partition.machine().acknowledged_end();
+    // Such a prefix is never appended. It waits until the partition may lead.
+    let is_above_limit = partition.state().prefix().is_some_and(|prefix| {
+        prefix.end_offset.saturating_sub(reached) > fill.prefix_limit
+            && partition.fill_stage() != FillStage::Prefix
+    });
+    if !is_above_limit && partition.way(cx) != Some(Way::Leave) {
+        return false;
+    }
+    // An append in flight or a comparison comes first. Its end brings the partition here again.
+    let Some(end) = partition.machine().cursor() else {
+        return true;
+    };
+    let Some(job) = job(partition, takeover.broker_id(), end, cx) else {
+        return false;
+    };
+    if is_ready(partition, cx) {
+        partition.wait_for_turn(job);
+        effects.step(partition.key(), Step::Turn);
+    }
+    true
+}
+
+/// The work of a turn behind offset `end`. `None` if only appends can do it.
+fn job(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Option<Job> {
+    let jump = |goal: i64| {
+        (goal > end).then_some(Job {
+            broker,
+            end,
+            goal,
+            records: None,
+        })
+    };
+    if let Some(prefix) = partition.state().prefix() {
+        return jump(prefix.end_offset);
+    }
+    let (queue, logs) = (partition.queue(), partition.logs());
+    // A stop reads undecided records with its own list of transactions, and a fill with a stage must end as it has begun.
+    if partition.undecided().is_some() || partition.fill_stage() != FillStage::None {
+        return None;
+    }
+    let hole = queue.next_hole().filter(|hole| hole.first_offset == end)?;
+    // Removed records behind the hole are not recorded as a gap yet.
+    if let Some(start) = logs.source_start.filter(|start| *start > end) {
+        return jump(start.min(hole.end_offset));
+    }
+    // A feed would serve the rest of a transaction whose beginning an interrupted stop has left out.
+    if queue.leaves_out_from(end) {
+        return None;
+    }
+    let source = partition.source();
+    let stable = logs.source_ends.map_or(end, |ends| ends.last_stable_offset);
+    Some(Job {
+        broker,
+        end,
+        goal: stable.max(hole.end_offset),
+        records: Some(RecordsJob {
+            source: (source.broker()?, source.epoch()),
+            last_epoch: queue.cursor_epoch(),
+            behind_hole: Reading::at(hole.end_offset, hole.epoch),
+            producer_epoch: ProducerEpoch(partition.machine().producer_epoch().0.checked_add(1)?),
+            means: partition.means(cx),
+        }),
+    })
+}
+
+/// True if the log stands still on all replicas, and this process may change it. Each tick asks again.
+fn is_ready(partition: &Partition, cx: &Context) -> bool {
+    let name = partition.name();
+    // Only a partition that knows its position can fix the goal of its stop.
+    let lacks_goal = matches!(
+        partition.state().stop(),
+        Some(Stop::CatchUp(CatchUp {
+            goal: Goal::Unknown,
+            ..
+        }))
+    );
+    partition.turn().may_lead()
+        && partition.is_drained()
+        && partition.is_replicated()
+        && (partition.may_append() || partition.state().prefix().is_some())
+        && !partition.recorded().may_lack_gap()
+        && !lacks_goal
+        && !cx.is_ending
+        && cx.topics.is_held(&name.topic)
+        && cx.ownership.holds(name)
+}
+
+/// The task that has the broker id, or waits for it.
+#[derive(Debug)]
+enum Running {
+    Turn {
+        members: Vec<PartitionKey>,
+        begun_at: Instant,
+    },
+    Tidy,
+}
+
+/// The turns of one mirror.
+#[derive(Debug)]
+pub(super) struct Turns {
+    source: Source,
+    /// In the order of their arrival. Some of them may have withdrawn.
+    waiting: VecDeque<PartitionKey>,
+    /// No turn begins before this time.
+    begin_at: Instant,
+    running: Option<Running>,
+    /// The memory of the feeds, and its size.
+    reserved: Option<(Held, usize)>,
+    /// An earlier process may have left its registration, which no partition shows.
+    may_be_registered: bool,
+    /// The replicas of the partitions may have changed since none of them was on the broker id.
+    may_have_leftovers: bool,
+    /// A tidy has ended since the last turn, with or without success.
+    is_tidied: bool,
+    /// No tidy begins before this time.
+    tidy_at: Instant,
+    /// The last error of a tidy that the log has.
+    tidy_error: Option<TakeoverError>,
+}
+
+impl Turns {
+    /// The feeds share the rate limits of the fetchers and of the lanes.
+    pub(super) fn new(fetch_pace: SharedPace, append_pace: SharedPace, cx: &Context) -> Self {
+        Self {
+            source: Source::new(fetch_pace, append_pace, cx),
+            waiting: VecDeque::new(),
+            begin_at: cx.started_at,
+            running: None,
+            reserved: None,
+            may_be_registered: cx.parts.config.fill.method == Method::Takeover,
+            may_have_leftovers: false,
+            is_tidied: false,
+            tidy_at: cx.started_at,
+            tidy_error: None,
+        }
+    }
+
+    /// True if this mirror may be registered as a broker.
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// True if this mirror may lead partitions.
+    pub(super) fn leads(&self) -> bool {
+        matches!(self.running, Some(Running::Turn { .. }))
+    }
+
+    pub(super) fn queue(&mut self, key: PartitionKey, effects: &mut Effects) {
+        if self.waiting.is_empty() {
+            self.pause(GATHER, effects);
+        }
+        self.waiting.push_back(key);
+    }
+
+    /// The destination has new metadata, or this process has new partitions.
+    pub(super) fn replicas_changed(&mut self) {
+        self.may_have_leftovers = true;
+    }
+
+    fn pause(&mut self, time: Duration, effects: &mut Effects) {
+        self.begin_at = self.begin_at.max(Instant::now() + time);
+        effects.wake_at(self.begin_at, Timer::Turn);
+    }
+
+    /// Watches the partitions that wait or are led, and begins the next turn or tidy if it is due.
+    pub(super) fn advance(
+        &mut self,
+        partitions: &mut Partitions,
+        memory: &mut Memory,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let Some(takeover) = &cx.parts.takeover else {
+            return;
+        };
+        partitions.each(self.waiting.make_contiguous(), |partition| {
+            partition.watch_turn(cx, effects)
+        });
+        self.waiting
+            .retain(|key| waiting_job(partitions, *key).is_some());
+        match &self.running {
+            Some(Running::Turn { members, .. }) => {
+                partitions.each(members, |partition| partition.watch_turn(cx, effects))
+            }
+            Some(Running::Tidy) => {}
+            None => {
+                self.tidy(takeover, partitions, cx, effects);
+                // A turn fails for a partition that is not given back yet. If a tidy does not change that, these failures let
+                // appends take over.
+                let awaits_tidy = self.is_running() || self.may_have_leftovers && !self.is_tidied;
+                if self.waiting.is_empty() {
+                    self.reserved = None;
+                } else if !awaits_tidy && self.begin_at <= Instant::now() {
+                    let (keys, feed_bytes) = self.next_members(partitions, memory, cx);
+                    self.begin(takeover, (&keys, feed_bytes), partitions, cx, effects);
+                }
+            }
+        }
+    }
+
+    /// The partitions of the next turn, and the memory for each feed. Jumps take a moment, so they do not wait in a turn with records.
+    fn next_members(
+        &mut self,
+        partitions: &Partitions,
+        memory: &mut Memory,
+        cx: &Context,
+    ) -> (Vec<PartitionKey>, usize) {
+        let is_jump = |key: &PartitionKey| {
+            waiting_job(partitions, *key).is_some_and(|job| job.records.is_none())
+        };
+        let jumps = self.waiting.iter().copied().filter(is_jump);
+        let jumps: Vec<_> = jumps.take(TURN_PARTITIONS).collect();
+        if !jumps.is_empty() {
+            return (jumps, 0);
+        }
+        let (_, bytes) = self.reserved.get_or_insert_with(|| {
+            let bytes = turn_bytes(cx.parts.memory_bytes.load(Ordering::Relaxed));
+            (memory.reserve(bytes), bytes)
+        });
+        let bytes = *bytes;
+        // The shares of the fetchers have shrunk. Their queues follow within a second or so.
+        if !memory.is_within_limit() {
+            return (Vec::new(), 0);
+        }
+        let places = served_partitions(bytes).min(TURN_PARTITIONS);
+        let keys: Vec<_> = self.waiting.iter().copied().take(places).collect();
+        let feed_bytes = bytes / keys.len().max(1);
+        (keys, feed_bytes)
+    }
+
+    fn begin(
+        &mut self,
+        takeover: &Takeover,
+        (keys, feed_bytes): (&[PartitionKey], usize),
+        partitions: &mut Partitions,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let (mut members, mut loads, mut feeds) = (Vec::new(), Vec::new(), Vec::new());
+        partitions.each(keys, |partition| {
+            let Some((job, permit, reached)) = partition.begin_turn(cx) else {
+                return;
+            };
+            let content = match job.records {
+                None => Content::Jump { start: job.goal },
+                Some(records) => {
+                    let (feed, chunks) = Feed::new(partition, (job.end, records), feed_bytes, cx);
+                    feeds.push(feed);
+                    Content::Records(chunks)
+                }
+            };
+            let name = partition.name().clone();
+            members.push(partition.key());
+            loads.push(Load {
+                partition: name.clone(),
+                topic_id: partition.destination_topic_id(),
+                end: job.end,
+                content,
+                permit: Arc::new(move || permit.holds(&name)),
+                reached,
+            });
+        });
+        if members.is_empty() {
+            return;
+        }
+        info!(
+            mirror = %cx.name, broker = takeover.broker_id().0, partitions = members.len(), with_records = feeds.len(),
+            "leading partitions as a broker to leave out offsets without records; their clients wait meanwhile"
+        );
+        self.running = Some(Running::Turn {
+            members,
+            begun_at: Instant::now(),
+        });
+        // In a task of its own, because the mirror's task must not wait while batches are copied or encoded again.
+        let mut task = JoinSet::new();
+        task.spawn(lead(takeover.clone(), loads, self.source.clone(), feeds));
+        effects.send(async move {
+            let outcomes = task.join_next().await.and_then(Result::ok);
+            Response::TurnEnded(outcomes.unwrap_or_default())
+        });
+    }
+
+    /// Whatever the outcome, each partition of the turn reads the end of its log again, and compares it.
+    pub(super) fn ended(
+        &mut self,
+        mut outcomes: BTreeMap<TopicPartition, TurnOutcome>,
+        partitions: &mut Partitions,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let Some(Running::Turn { members, begun_at }) = self.running.take() else {
+            return;
+        };
+        self.reserved = None;
+        (self.may_have_leftovers, self.is_tidied) = (true, false);
+        self.tidy_at = self.tidy_at.max(Instant::now() + TIDY_PAUSE);
+        cx.parts.destination.request_refresh();
+        let (mut errors, mut paused) = (Vec::new(), Vec::new());
+        partitions.each(&members, |partition| {
+            let outcome = outcomes.remove(partition.name()).unwrap_or_else(|| {
+                let error = "the task of the turn has ended without a result".to_owned();
+                TurnOutcome::of(Err(TakeoverError::Passing(error)))
+            });
+            errors.extend(outcome.result.clone().err());
+            let error = partition.end_turn(outcome, cx, effects);
+            paused.extend(error.map(|error| (partition.name().clone(), error)));
+        });
+        let (mirror, took) = (&cx.name, begun_at.elapsed());
+        match errors.first() {
+            None => {
+                cx.count(&cx.parts.metrics.turns, "done");
+                info!(%mirror, partitions = members.len(), ?took, "turn as a broker ended");
+            }
+            Some(error) if errors.iter().all(TakeoverError::is_busy) => {
+                debug!(%mirror, %error, "another process has its turn as a broker");
+            }
+            Some(error) => {
+                cx.count(&cx.parts.metrics.turns, "failed");
+                info!(
+                    %mirror, partitions = members.len(), failed = errors.len(), ?took, %error,
+                    "turn as a broker ended early; the partitions continue at the ends of their logs"
+                );
+            }
+        }
+        if let Some((name, error)) = paused.first() {
+            warn!(
+                %mirror, topic = %name.topic, partition = name.partition, partitions = paused.len(), %error,
+                "truemirror cannot lead these partitions as a broker, and tries again in a minute; meanwhile it appends fillers, which \
+                 is slow, and a prefix above mirror.fill.prefix_limit waits"
+            );
+        }
+        let pause = match errors.is_empty() {
+            true => Duration::ZERO,
+            false => RETRY_PAUSE.mul_f64(1.0 + random::<f64>()),
+        };
+        self.pause(pause, effects);
+    }
+
+    /// Gives back the partitions that have a replica on the broker id. A live process keeps its partitions, because it has the
+    /// registration.
+    fn tidy(
+        &mut self,
+        takeover: &Takeover,
+        partitions: &Partitions,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        if self.may_have_leftovers {
+            let (leaders, us) = (cx.parts.destination.leaders(), takeover.broker_id());
+            let mut shown = partitions
+                .iter()
+                .filter_map(|one| leaders.partition(one.name()));
+            self.may_have_leftovers = shown.any(|one| one.replicas.contains(&us));
+        }
+        let is_needed = self.may_have_leftovers || self.may_be_registered;
+        if !is_needed || cx.is_ending || Instant::now() < self.tidy_at {
+            return;
+        }
+        self.running = Some(Running::Tidy);
+        let (mut task, takeover) = (JoinSet::new(), takeover.clone());
+        task.spawn(async move { Box::pin(takeover.tidy()).await });
+        effects.send(async move { Response::Tidied(task.join_next().await.and_then(Result::ok)) });
+    }
+
+    /// `outcome` is missing if the task has panicked.
+    pub(super) fn tidied(
+        &mut self,
+        outcome: Option<Result<(), TakeoverError>>,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        self.running = None;
+        let pause = match outcome {
+            None | Some(Err(TakeoverError::Refused(_))) => REFUSED_TIDY_PAUSE,
+            Some(Ok(()) | Err(TakeoverError::Passing(_))) => TIDY_PAUSE,
+        };
+        self.tidy_at = Instant::now() + pause;
+        self.is_tidied = !matches!(&outcome, Some(Err(error)) if error.is_busy());
+        match outcome {
+            Some(Ok(())) => (self.may_be_registered, self.tidy_error) = (false, None),
+            Some(Err(error)) if !error.is_busy() && self.tidy_error.as_ref() != Some(&error) => {
+                warn!(
+                    mirror = %cx.name, %error,
+                    "cannot make sure that no partition has a replica on destination.takeover.broker_id; truemirror retries"
+                );
+                self.tidy_error = Some(error);
+            }
+            Some(Err(_)) | None => {}
+        }
+        cx.parts.destination.request_refresh();
+        self.pause(Duration::ZERO, effects);
+    }
+}
+
+fn waiting_job(partitions: &Partitions, key: PartitionKey) -> Option<&Job> {
+    partitions.get(key)?.turn().waiting()
+}
+
+/// One turn. The feeds run until the real brokers have the partitions back.
+async fn lead(
+    takeover: Takeover,
+    loads: Vec<Load>,
+    source: Source,
+    mut feeds: Vec<Feed>,
+) -> BTreeMap<TopicPartition, TurnOutcome> {
+    let results = {
+        let feeding = Box::pin(async {
+            source.read(&mut feeds).await;
+            pending::<Infallible>().await
+        });
+        tokio::select! {
+            biased;
+            results = Box::pin(takeover.serve(loads)) => results,
+            never = feeding => match never {},
+        }
+    };
+    let mut outcomes = BTreeMap::new();
+    for (partition, result) in results {
+        outcomes.insert(partition, TurnOutcome::of(result));
+    }
+    for feed in feeds {
+        if let Some(outcome) = outcomes.get_mut(&feed.partition) {
+            (outcome.served, outcome.source_error) = (feed.served, feed.error);
+        }
+    }
+    outcomes
+}

@@ -1,0 +1,21 @@
+//! Reads secrets, certificates and users from files, and reads them again when the files change. Wraps streams in TLS, as client
+//! and as server. Limits the open connections of a port and of each address. Must not know Kafka, log in anywhere or open ports.
+
+mod certificate;
+mod connection_limit;
+mod jks;
+mod secret;
+mod store;
+mod subject;
+mod tls;
+mod trusted;
+mod users;
+mod watched;
+
+pub use self::certificate::CertificateFacts;
+pub use self::connection_limit::{ConnectionLimit, ConnectionLimitError, ConnectionPermit};
+pub use self::secret::{Secret, SecretError, read_secret};
+pub use self::store::{Store, store_kind};
+pub use self::tls::{CertificateCallback, TlsClient, TlsError, TlsServer};
+pub use self::users::{Role, Roles, User, Users, UsersError};
+pub use self::watched::{FileError, Watched};

@@ -1,0 +1,265 @@
+//! The listener for peers and operators: Kafka's protocol with the mirror calls of KIP-1279. Must not implement a call: a
+//! [`Service`] does.
+//!
+//! The listener is no Kafka broker. Its first response shows an ordinary client that no call it needs is offered. The client's next request
+//! closes the connection.
+
+mod access;
+mod changes;
+mod connection;
+mod connection_error;
+mod describe;
+mod dispatch;
+mod forecast;
+mod frames;
+mod handlers;
+mod login;
+mod mirror_service;
+mod paired_start;
+mod service;
+mod stop;
+mod switch;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::TcpListener;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+use truemirror_config::Limits;
+use truemirror_host::{Listener, Stream};
+use truemirror_metrics::Metrics;
+use truemirror_security::{ConnectionLimit, TlsServer};
+
+use self::access::Access;
+pub use self::access::ListenerSecurity;
+use self::connection::Connection;
+use self::connection_error::{ConnectionError, ErrorLog};
+use self::dispatch::Dispatch;
+pub use self::forecast::Forecasts;
+use self::login::Login;
+pub use self::mirror_service::Sources;
+pub use self::mirror_service::{
+    ConfiguredMirror, MembersSource, MirrorService, MirrorsSource, StatusSource,
+};
+pub use self::service::Service;
+
+/// The bounds of the listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListenerOptions {
+    /// Most connections at the same time; one address gets at most half of them. A further connection replaces the oldest
+    /// idle connection, or is closed at once if none is idle.
+    pub connections: usize,
+    /// The largest request frame in bytes. Also the bytes of requests that one connection may have in progress.
+    pub request_max_bytes: usize,
+    /// Requests that one connection may have in progress; further ones are not read.
+    pub max_in_flight: usize,
+    /// From the first byte of a request to its last, and from the connection to the first request.
+    pub frame_timeout: Duration,
+    /// From the connection, or from the end of the TLS handshake, to the end of the login; the handshake has as much.
+    pub login_timeout: Duration,
+    /// Silence between two requests.
+    pub idle_timeout: Duration,
+    /// From a request to its response; then the response is REQUEST_TIMED_OUT.
+    pub answer_timeout: Duration,
+    /// From a response to its last byte.
+    pub write_timeout: Duration,
+    /// How long a connection that we close is still read, so that the peer gets the last responses.
+    pub linger: Duration,
+}
+
+impl ListenerOptions {
+    /// Takes the limits from the configuration, and fixed deadlines. The idle timeout is Kafka's `connections.max.idle.ms`.
+    pub const fn new(limits: &Limits) -> Self {
+        Self {
+            connections: limits.connections,
+            request_max_bytes: limits.request_max_bytes,
+            max_in_flight: 32,
+            frame_timeout: Duration::from_secs(10),
+            login_timeout: Duration::from_secs(10),
+            idle_timeout: Duration::from_secs(600),
+            answer_timeout: Duration::from_secs(30),
+            write_timeout: Duration::from_secs(30),
+            linger: Duration::from_millis(500),
+        }
+    }
+}
+
+/// Serves `service` on `listener` until `stop`, to the clients that `security` lets in. Requests in progress then get a moment to finish.
+///
+/// # Cancel safety
+/// Dropping the future closes the listener and all connections at once.
+pub async fn serve<S: Service>(
+    listener: TcpListener,
+    service: S,
+    metrics: Metrics,
+    options: ListenerOptions,
+    security: ListenerSecurity,
+    stop: CancellationToken,
+) {
+    let listener = Listener::Tcp(listener);
+    serve_port(listener, service, metrics, options, security, stop).await;
+}
+
+/// [`serve`] on any port of the host.
+pub async fn serve_port<S: Service>(
+    mut listener: Listener,
+    service: S,
+    metrics: Metrics,
+    options: ListenerOptions,
+    security: ListenerSecurity,
+    stop: CancellationToken,
+) {
+    match listener.local_addr() {
+        Ok(addr) => info!(addr = %addr, "listener ready for peers and operators"),
+        Err(error) => warn!(%error, "listener on an unknown address"),
+    }
+    let options = Arc::new(options);
+    let security = Arc::new(security);
+    let (mut reloading, mut next_reload) = (None, Instant::now() + USERS_RELOAD_INTERVAL);
+    let error_log = Arc::new(ErrorLog::new(metrics.clone()));
+    let places = ConnectionLimit::new(options.connections);
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            () = stop.cancelled() => break,
+            Some(_) = connections.join_next() => continue,
+            () = sleep_until(next_reload) => {
+                // A task of its own reads the file, so that new connections do not wait. Only one such task runs. Errors of the file are
+                // logged there.
+                if let Some(users) = security.users.clone()
+                    && reloading.as_ref().is_none_or(AbortHandle::is_finished)
+                {
+                    reloading = Some(connections.spawn(async move { drop(users.current().await) }));
+                }
+                next_reload = Instant::now() + USERS_RELOAD_INTERVAL;
+                continue;
+            }
+            accepted = listener.accept() => accepted,
+        };
+        let (stream, peer) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                // Mostly there are no file descriptors left: connections that end free some.
+                warn!(%error, "listener cannot accept a connection");
+                tokio::select! {
+                    () = stop.cancelled() => break,
+                    () = sleep(ACCEPT_PAUSE) => continue,
+                }
+            }
+        };
+        let (permit, eviction) = match places.take_idle(peer.ip()) {
+            Ok(taken) => taken,
+            Err(none) => {
+                error_log.record(peer, &none.into());
+                continue;
+            }
+        };
+        let open = Open::new(&metrics);
+        let connection = Connection {
+            peer,
+            permit,
+            dispatch: Dispatch {
+                service: service.clone(),
+                metrics: metrics.clone(),
+                peer,
+                access: Access::Anybody,
+                answer_timeout: options.answer_timeout,
+            },
+            options: Arc::clone(&options),
+            error_log: Arc::clone(&error_log),
+            stop: stop.clone(),
+        };
+        let security = Arc::clone(&security);
+        let error_log = Arc::clone(&error_log);
+        connections.spawn(async move {
+            tokio::select! {
+                biased;
+                Ok(reached) = eviction => error_log.record(peer, &reached.into()),
+                () = accept_connection(connection, stream, &security) => {}
+            }
+            drop(open);
+        });
+    }
+    drop(listener);
+    let drained = timeout(DRAIN, async {
+        while connections.join_next().await.is_some() {}
+    });
+    if drained.await.is_err() {
+        debug!(
+            connections = connections.len(),
+            "listener connections closed without waiting longer"
+        );
+    }
+}
+
+/// Completes the TLS handshake, identifies the user by a certificate if there is one, and serves the connection.
+async fn accept_connection<S: Service>(
+    mut connection: Connection<S>,
+    stream: Box<dyn Stream>,
+    security: &ListenerSecurity,
+) {
+    let (peer, metrics) = (connection.peer, connection.dispatch.metrics.clone());
+    let login = |secure| {
+        let users = Arc::clone(security.users.as_ref()?);
+        Some(Login::new(users, metrics.clone(), peer, secure))
+    };
+    let Some(tls) = &security.tls else {
+        connection.serve(stream, login(false)).await;
+        return;
+    };
+    let after = connection.options.login_timeout;
+    let accepted = tokio::select! {
+        accepted = timeout(after, tls.accept(stream)) => accepted,
+        () = connection.stop.cancelled() => return,
+    };
+    let error = match accepted {
+        Ok(Ok(stream)) => {
+            let shown = TlsServer::shown(&stream);
+            let known = shown.as_ref().zip(security.users.as_ref());
+            let known =
+                known.and_then(|(shown, users)| Access::by_certificate(&shown.common_name, users));
+            match known {
+                Some(access) => {
+                    connection.dispatch.access = access;
+                    connection.serve(stream, None).await;
+                }
+                None => connection.serve(stream, login(true)).await,
+            }
+            return;
+        }
+        Ok(Err(error)) => ConnectionError::TlsHandshake(error),
+        Err(_) => ConnectionError::SlowHandshake { after },
+    };
+    connection.error_log.record(connection.peer, &error);
+}
+
+/// How often the users file is read: a removed user loses access this soon.
+const USERS_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const DRAIN: Duration = Duration::from_secs(2);
+
+/// A connection that counts as open until it is dropped.
+#[derive(Debug)]
+struct Open {
+    metrics: Metrics,
+}
+
+impl Open {
+    fn new(metrics: &Metrics) -> Self {
+        metrics.listener_connections.inc();
+        Self {
+            metrics: metrics.clone(),
+        }
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.metrics.listener_connections.dec();
+    }
+}

@@ -1,0 +1,513 @@
+//! The applications of the active cluster: plain and transactional producers, and consumer groups that remember every record that they
+//! have read. Each record has a number of its own as its value, and a tombstone as a header. Consumers have Kafka's default
+//! `auto.offset.reset=latest`. Must not know truemirror.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tracing::{debug, info};
+use truemirror_domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId, TopicPartition};
+use truemirror_wire::encode::{BatchOptions, encode_batch};
+use truemirror_wire::records::{Header, Record};
+
+use super::chance::{below, chance, offset_between, one_of};
+use super::kafka::log::Log;
+use super::kafka::{APPLICATIONS, Commit, Configs, Kafka, State};
+
+/// The numbers of records.
+pub(super) type Numbers = BTreeSet<u64>;
+
+pub(super) const GROUPS: [&str; 2] = ["billing", "counts"];
+
+/// Both clusters give out the same producer ids.
+const TRANSACTIONAL: [ProducerId; 2] = [ProducerId(1), ProducerId(2)];
+
+/// The producer that stays at the old cluster.
+pub(super) const FORGOTTEN: ProducerId = ProducerId(7);
+
+/// A store that needs every version of the last day.
+pub(super) const VERSIONED: &[(&str, &str)] = &[
+    ("cleanup.policy", "compact"),
+    ("min.compaction.lag.ms", "86400000"),
+];
+
+const TOPIC_CONFIGS: [&[(&str, &str)]; 7] = [
+    VERSIONED,
+    &[],
+    &[("retention.ms", "3600000")],
+    &[("retention.ms", "-1"), ("max.message.bytes", "2000000")],
+    &[("cleanup.policy", "compact")],
+    &[("cleanup.policy", "compact,delete")],
+    &[("message.timestamp.type", "LogAppendTime")],
+];
+
+/// A topic as its first owner has created it.
+#[derive(Debug)]
+pub(super) struct Topic {
+    /// All values in force.
+    pub(super) configs: Configs,
+    pub(super) partitions: usize,
+}
+
+#[derive(Debug, Default)]
+struct Transaction {
+    partitions: BTreeSet<TopicPartition>,
+    records: Numbers,
+}
+
+#[derive(Debug)]
+pub(super) struct Applications {
+    cluster: Kafka,
+    is_running: bool,
+    topics: BTreeMap<Arc<str>, Topic>,
+    /// Partitions without new records until the next failover.
+    quiet: BTreeSet<TopicPartition>,
+    written: u64,
+    transactions: BTreeMap<ProducerId, Transaction>,
+    acknowledged: Numbers,
+    /// Records that retention, compaction or the loss of a disk has removed somewhere.
+    expired: Numbers,
+    /// By group: the records that it has read, or that an operator has let it pass.
+    read: [Numbers; 2],
+    /// The second group is of the type `streams`.
+    has_streams_group: bool,
+    /// The second group commits in transactions, so it always has an open commit.
+    has_open_commit: bool,
+}
+
+/// The number of a record of the applications.
+pub(super) fn number(record: &Record) -> Option<u64> {
+    let in_header = || record.headers.first()?.value.as_ref();
+    str::from_utf8(record.value.as_ref().or_else(in_header)?)
+        .ok()?
+        .parse()
+        .ok()
+}
+
+pub(super) fn numbers(log: &Log) -> Numbers {
+    log.committed().iter().filter_map(number).collect()
+}
+
+fn log<'s>(state: &'s mut State, partition: &TopicPartition) -> &'s mut Log {
+    let found = state.partition(&partition.topic, partition.partition);
+    &mut found
+        .unwrap_or_else(|_| panic!("the active cluster has lost {partition}"))
+        .log
+}
+
+impl Applications {
+    pub(super) fn new(cluster: Kafka) -> Self {
+        Self {
+            cluster,
+            is_running: false,
+            topics: BTreeMap::new(),
+            quiet: BTreeSet::new(),
+            written: 0,
+            transactions: BTreeMap::new(),
+            acknowledged: Numbers::new(),
+            expired: Numbers::new(),
+            read: Default::default(),
+            has_streams_group: chance(15),
+            has_open_commit: chance(15),
+        }
+    }
+
+    pub(super) fn topics(&self) -> &BTreeMap<Arc<str>, Topic> {
+        &self.topics
+    }
+
+    pub(super) fn partitions(&self) -> Vec<TopicPartition> {
+        let topics = self.topics.iter();
+        let partitions = topics.flat_map(|(name, topic)| {
+            (0..)
+                .take(topic.partitions)
+                .map(|partition| TopicPartition {
+                    topic: Arc::clone(name),
+                    partition,
+                })
+        });
+        partitions.collect()
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.is_running
+    }
+
+    pub(super) fn has_open_transaction(&self) -> bool {
+        !self.transactions.is_empty()
+    }
+
+    /// The acknowledged records that must still exist.
+    pub(super) fn needed(&self) -> Numbers {
+        &self.acknowledged - &self.expired
+    }
+
+    pub(super) fn expire(&mut self, records: impl IntoIterator<Item = u64>) {
+        self.expired.extend(records);
+    }
+
+    /// Starts the applications at a cluster. They create the topics and partitions that it lacks.
+    pub(super) fn start_at(&mut self, cluster: &Kafka) {
+        info!("the applications start at {}", cluster.state().name);
+        (self.cluster, self.is_running) = (cluster.clone(), true);
+        self.transactions.clear();
+        let share = one_of(&[0, 30, 100]);
+        self.quiet = self
+            .partitions()
+            .into_iter()
+            .filter(|_| chance(share))
+            .collect();
+        cluster.change(|state| {
+            for (name, topic) in &self.topics {
+                let mut own = topic.configs.clone();
+                own.retain(|key, value| state.defaults[key] != *value);
+                state.create_topic(name, topic.partitions, own);
+                state.topics.get_mut(name).unwrap().widen(topic.partitions);
+            }
+            for group in GROUPS {
+                state.group(group).has_consumers = true;
+            }
+            state.group(GROUPS[1]).is_streams = self.has_streams_group;
+        });
+        for partition in self.partitions() {
+            for group in 0..GROUPS.len() {
+                self.position(group, &partition);
+            }
+        }
+    }
+
+    /// Stops the applications. Producers that crash leave their transactions open.
+    pub(super) fn stop(&mut self, crashes: bool) {
+        info!(crashes, "the applications stop");
+        if !crashes {
+            for producer in TRANSACTIONAL {
+                self.end_transaction(producer, true);
+            }
+        }
+        self.is_running = false;
+        self.cluster.change(|state| {
+            for group in GROUPS {
+                state.group(group).has_consumers = false;
+                state.group(group).unstable.clear();
+            }
+        });
+    }
+
+    pub(super) fn add_topic(&mut self) {
+        self.add_topic_with(one_of(&TOPIC_CONFIGS));
+    }
+
+    pub(super) fn add_topic_with(&mut self, own: &[(&str, &str)]) {
+        let name: Arc<str> = format!("t{}", self.topics.len()).into();
+        let own = own.iter();
+        let own: Configs = own
+            .map(|(key, value)| ((*key).into(), (*value).into()))
+            .collect();
+        let partitions = 1 + below(2);
+        info!(topic = %name, partitions, ?own, "the applications create a topic");
+        let mut configs = self.cluster.state().defaults.clone();
+        configs.extend(own.clone());
+        self.cluster
+            .change(|state| state.create_topic(&name, partitions, own));
+        self.topics.insert(
+            name,
+            Topic {
+                configs,
+                partitions,
+            },
+        );
+    }
+
+    pub(super) fn add_partition(&mut self) {
+        let name = one_of(&self.partitions()).topic;
+        let topic = self.topics.get_mut(&name).unwrap();
+        topic.partitions += 1;
+        info!(topic = %name, topic.partitions, "the applications add a partition");
+        self.cluster
+            .change(|state| state.topics.get_mut(&name).unwrap().widen(topic.partitions));
+    }
+
+    /// A producer writes a batch, or ends its transaction.
+    pub(super) fn write(&mut self) {
+        let producer = chance(40).then(|| one_of(&TRANSACTIONAL));
+        if let Some(producer) = producer.filter(|_| chance(50)) {
+            return self.end_transaction(producer, chance(65));
+        }
+        let partition = one_of(&self.partitions());
+        if self.is_fenced(&partition) {
+            // A refused producer aborts its transaction, and its commit of offsets with it.
+            self.cluster.state().group(GROUPS[1]).unstable.clear();
+            for producer in TRANSACTIONAL {
+                self.end_transaction(producer, false);
+            }
+        } else if !self.quiet.contains(&partition) {
+            self.write_batch(&partition, producer, None);
+        }
+    }
+
+    /// A plain producer writes to the first partition of the first topic, also if that partition is quiet.
+    pub(super) fn write_to_first_partition(&mut self) {
+        let partition = self.partitions().remove(0);
+        self.write_batch(&partition, None, None);
+    }
+
+    /// Writes a batch behind offsets that the cleaner has emptied. Without compaction, partition 0 gets a whole transaction.
+    pub(super) fn write_with_hole(&mut self, partition: &TopicPartition, time: i64) {
+        if self.topics[&partition.topic].configs["cleanup.policy"].contains("compact") {
+            log(&mut self.cluster.state(), partition).skip(one_of(&[0, 1, 9, 80]));
+            self.write_batch(partition, None, Some(time));
+        } else if partition.partition > 0 {
+            self.write_batch(partition, None, Some(time));
+        } else {
+            self.write_batch(partition, Some(TRANSACTIONAL[0]), Some(time));
+            self.end_transaction(TRANSACTIONAL[0], chance(65));
+        }
+    }
+
+    fn is_fenced(&self, partition: &TopicPartition) -> bool {
+        let state = self.cluster.state();
+        state.denies_write(&partition.topic, APPLICATIONS)
+    }
+
+    fn write_batch(
+        &mut self,
+        partition: &TopicPartition,
+        producer: Option<ProducerId>,
+        time: Option<i64>,
+    ) {
+        let written = self.written + 1..=self.written + one_of(&[1, 1, 2, 4]);
+        self.written = *written.end();
+        let mut options = BatchOptions::plain(Codec::None);
+        if let Some(producer_id) = producer {
+            let transaction = self.transactions.entry(producer_id).or_default();
+            transaction.partitions.insert(partition.clone());
+            transaction.records.extend(written.clone());
+            options = BatchOptions {
+                flags: BatchHeader::TRANSACTIONAL,
+                producer_id,
+                producer_epoch: ProducerEpoch(0),
+                base_sequence: self.written.try_into().unwrap(),
+                ..options
+            };
+        } else {
+            self.acknowledged.extend(written.clone());
+        }
+        self.cluster.change(|state| {
+            let records = (0..).zip(written.clone()).map(|(offset, number)| {
+                let mut value = Some(number.to_string().into());
+                let tombstone = chance(10).then(|| Header {
+                    key: "number".into(),
+                    value: value.take(),
+                });
+                Record {
+                    offset,
+                    timestamp: time.unwrap_or_else(|| state.now_ms()),
+                    key: Some(format!("k{}", below(6)).into()),
+                    value,
+                    headers: tombstone.into_iter().collect(),
+                }
+            });
+            let records: Vec<Record> = records.collect();
+            let log = log(state, partition);
+            let base = log.end();
+            if state.config(&partition.topic, "message.timestamp.type") == "LogAppendTime" {
+                options.flags |= BatchHeader::LOG_APPEND_TIME;
+            }
+            debug!(%partition, base, ?written, ?producer, "a producer writes");
+            self::log(state, partition).append(&encode_batch(&records, 0, &options).unwrap());
+        });
+    }
+
+    /// [`FORGOTTEN`] writes a record to a cluster that the applications have left. Returns its number, if the partition exists.
+    pub(super) fn write_as_forgotten(
+        &mut self,
+        cluster: &Kafka,
+        partition: &TopicPartition,
+        is_transactional: bool,
+    ) -> Option<u64> {
+        self.written += 1;
+        let written = self.written;
+        let mut options = BatchOptions {
+            producer_id: FORGOTTEN,
+            producer_epoch: ProducerEpoch(0),
+            base_sequence: written.try_into().unwrap(),
+            ..BatchOptions::plain(Codec::None)
+        };
+        if is_transactional {
+            options.flags |= BatchHeader::TRANSACTIONAL;
+        }
+        cluster.change(|state| {
+            let now = state.now_ms();
+            let record = Record {
+                offset: 0,
+                timestamp: now,
+                key: Some(format!("forgotten-{written}").into()),
+                value: Some(written.to_string().into()),
+                headers: Vec::new(),
+            };
+            let found = state.partition(&partition.topic, partition.partition);
+            let log = &mut found.ok()?.log;
+            log.append(&encode_batch(&[record], 0, &options).unwrap());
+            if is_transactional {
+                log.end_transaction((FORGOTTEN, ProducerEpoch(0)), true, now)
+                    .unwrap();
+            }
+            Some(written)
+        })
+    }
+
+    fn end_transaction(&mut self, producer: ProducerId, commits: bool) {
+        let Some(transaction) = self.transactions.remove(&producer) else {
+            return;
+        };
+        debug!(%producer, commits, "a transaction ends");
+        self.cluster.change(|state| {
+            let now = state.now_ms();
+            for partition in &transaction.partitions {
+                let log = log(state, partition);
+                log.end_transaction((producer, ProducerEpoch(0)), commits, now)
+                    .unwrap();
+            }
+        });
+        if commits {
+            self.acknowledged.extend(transaction.records);
+        }
+    }
+
+    /// The offset at which a group goes on; without a valid commit, the end of the log. No unread record may lie below a commit.
+    fn position(&self, group: usize, partition: &TopicPartition) -> i64 {
+        let (name, mut state) = (GROUPS[group], self.cluster.state());
+        let committed = state.group(name).offsets.get(partition);
+        let committed = committed.map_or(-1, |commit| commit.offset);
+        let log = log(&mut state, partition);
+        assert!(
+            committed <= log.end(),
+            "a group would skip new records: {name} is at offset {committed} of {partition}, which ends at {}",
+            log.end()
+        );
+        let mut passed = log.committed();
+        passed.retain(|record| record.offset < committed);
+        for record in passed {
+            let is_known =
+                |number| self.read[group].contains(&number) || self.expired.contains(&number);
+            assert!(
+                number(&record).is_none_or(is_known),
+                "a group skips a record: {name} is at offset {committed} of {partition} and has not read offset {}",
+                record.offset
+            );
+        }
+        if committed < log.start() {
+            log.last_stable()
+        } else {
+            committed
+        }
+    }
+
+    /// The first record that a group would pass without having read it, if it went to the end of this log.
+    pub(super) fn first_unread(&self, group: usize, log: &Log) -> Option<Record> {
+        let is_unread = |number| !self.read[group].contains(&number);
+        log.committed()
+            .into_iter()
+            .find(|record| number(record).is_some_and(is_unread))
+    }
+
+    /// Both groups read a partition. Returns the offset below which the applications delete its records then, if they run at `cluster`.
+    pub(super) fn read_to_delete(
+        &mut self,
+        cluster: &Kafka,
+        partition: &TopicPartition,
+    ) -> Option<i64> {
+        if !self.is_running
+            || self.cluster.address() != cluster.address()
+            || self.is_fenced(partition)
+        {
+            return None;
+        }
+        (0..GROUPS.len())
+            .map(|group| self.read_some(group, partition))
+            .min()
+    }
+
+    /// Takes the records that a cleaner has removed at `now_ms`. The owner of the topic relies on its `min.compaction.lag.ms`.
+    pub(super) fn assert_cleanable(
+        &self,
+        partition: &TopicPartition,
+        before: &[Record],
+        log: &Log,
+        now_ms: i64,
+    ) {
+        let lag: i64 = self.topics[&partition.topic].configs["min.compaction.lag.ms"]
+            .parse()
+            .unwrap();
+        let kept = log.committed();
+        let mut young = before
+            .iter()
+            .filter(|one| lag > 0 && one.timestamp > now_ms - lag);
+        let lost = young.find(|one| one.offset >= log.start() && !kept.contains(one));
+        assert_eq!(
+            lost, None,
+            "the cleaner removes a guaranteed version of {partition}"
+        );
+    }
+
+    /// Returns the new commit.
+    fn read_some(&mut self, group: usize, partition: &TopicPartition) -> i64 {
+        let from = self.position(group, partition);
+        let stable = log(&mut self.cluster.state(), partition)
+            .last_stable()
+            .max(from);
+        let offset = one_of(&[stable, offset_between(from, stable)]);
+        self.commit(group, partition, offset);
+        offset
+    }
+
+    /// A group reads some records and commits.
+    pub(super) fn consume(&mut self) {
+        let (group, partition) = (below(GROUPS.len()), one_of(&self.partitions()));
+        self.read_some(group, &partition);
+        if group == 1 && self.has_open_commit && !self.is_fenced(&partition) {
+            self.cluster.state().group(GROUPS[group]).unstable = [partition].into();
+        }
+    }
+
+    /// An operator sets the offset of a group, forwards or backwards.
+    pub(super) fn reset_group(&mut self) {
+        let (group, partition) = (below(GROUPS.len()), one_of(&self.partitions()));
+        self.position(group, &partition);
+        let mut state = self.cluster.state();
+        let log = log(&mut state, &partition);
+        let offset = offset_between(log.start(), log.last_stable());
+        drop(state);
+        info!(group = GROUPS[group], %partition, offset, "an operator resets a group");
+        self.commit(group, &partition, offset);
+    }
+
+    fn commit(&mut self, group: usize, partition: &TopicPartition, offset: i64) {
+        // Nothing promises a commit behind the write fence: a switch may have copied its last commits.
+        if self.is_fenced(partition) {
+            return;
+        }
+        debug!(group = GROUPS[group], %partition, offset, "a group commits");
+        let mut state = self.cluster.state();
+        let log = log(&mut state, partition);
+        let mut passed = log.committed();
+        passed.retain(|record| record.offset < offset);
+        self.read[group].extend(passed.iter().filter_map(number));
+        let commit = Commit {
+            offset,
+            metadata: String::new(),
+            leader_epoch: log.last_epoch().0,
+        };
+        state
+            .group(GROUPS[group])
+            .offsets
+            .insert(partition.clone(), commit);
+    }
+
+    /// The producers end their transactions, so that every record is decided.
+    pub(super) fn end_transactions(&mut self) {
+        for producer in TRANSACTIONAL {
+            self.end_transaction(producer, chance(65));
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! The truemirror processes of one mirror, and the operator's commands for them. Must not know the runbook.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tracing::{Instrument, debug, info, info_span};
+use truemirror_app::Daemon;
+use truemirror_cli::operate::{self, OperateError};
+use truemirror_cli::program::call;
+use truemirror_cli::{self as cli, Command, plan};
+use truemirror_cli::{AnyCommand, CommandLine};
+use truemirror_config::FullConfig;
+use truemirror_host::simulated::Output;
+use truemirror_metrics::Metrics;
+
+use super::chance::{below, chance, one_of};
+use super::kafka::Kafka;
+
+pub(super) const STATE_PARTITIONS: i32 = 2;
+
+/// The keys of a mirror that an operator changes on the way.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Settings {
+    pub(super) include: &'static str,
+    pub(super) on_divergence: &'static str,
+    pub(super) rescue: bool,
+    /// The mirror names the mirror of the opposite direction as its `pair`.
+    pub(super) has_pair: bool,
+}
+
+#[derive(Debug)]
+struct Process {
+    port: u16,
+    /// Dropping it is a SIGKILL.
+    running: Option<JoinSet<()>>,
+    restart_at: Instant,
+    /// The configuration file.
+    file: watch::Sender<Option<FullConfig>>,
+}
+
+thread_local! {
+    /// Compiling the patterns of a configuration would take a quarter of the time of a journey.
+    static PARSED: RefCell<BTreeMap<String, FullConfig>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+#[derive(Debug)]
+pub(super) struct Deployment {
+    pub(super) name: String,
+    pub(super) source: Kafka,
+    pub(super) destination: Kafka,
+    settings: Settings,
+    /// A supervisor starts the processes again and again.
+    pub(super) is_installed: bool,
+    /// With a `method`, each stretch of offsets without records counts as slow.
+    pub(super) fill_method: Option<&'static str>,
+    refresh_interval: &'static str,
+    processes: Vec<Process>,
+}
+
+impl Deployment {
+    /// Uses the ports from `first_port` on. Starts no process.
+    pub(super) fn new(
+        source: &Kafka,
+        destination: &Kafka,
+        settings: Settings,
+        first_port: u16,
+    ) -> Self {
+        let process = |port| Process {
+            port,
+            running: None,
+            restart_at: Instant::now(),
+            file: watch::Sender::default(),
+        };
+        let count = if chance(15) { 2 } else { 1 };
+        let (from, to) = (source.state().name, destination.state().name);
+        Self {
+            name: format!("{from}-to-{to}"),
+            source: source.clone(),
+            destination: destination.clone(),
+            settings,
+            is_installed: false,
+            fill_method: None,
+            refresh_interval: one_of(&["2s", "5s", "5s", "30s"]),
+            processes: (first_port..).take(count).map(process).collect(),
+        }
+    }
+
+    fn config(&self, port: u16) -> FullConfig {
+        let Self {
+            name,
+            refresh_interval,
+            ..
+        } = self;
+        let Settings {
+            include,
+            on_divergence,
+            rescue,
+            has_pair,
+        } = self.settings;
+        let (source, destination) = (self.source.address(), self.destination.address());
+        let takeover_port = port + 1_000;
+        let (from, to) = (self.source.state().name, self.destination.state().name);
+        let pair = match has_pair {
+            true => format!(r#"pair = "{to}-to-{from}""#),
+            false => String::new(),
+        };
+        let fill = match self.fill_method {
+            Some(method) => format!(r#"fill = {{ method = "{method}", threshold = "0s" }}"#),
+            None => String::new(),
+        };
+        let text = format!(
+            r#"
+            listener.bind = "127.0.0.1:{port}"
+            group.member_id = "process-{port}"
+            state.partitions = {STATE_PARTITIONS}
+
+            [destination]
+            bootstrap_servers = ["{destination}"]
+            takeover = {{ controllers = ["{destination}"], broker_id = 900, bind = "127.0.0.1:{takeover_port}" }}
+
+            [[mirror]]
+            name = "{name}"
+            {pair}
+            metadata_refresh_interval = "{refresh_interval}"
+            source.bootstrap_servers = ["{source}"]
+            topics = {{ include = ["{include}"], on_unselected = "keep" }}
+            groups.interval = "2s"
+            {fill}
+            policy = {{ on_divergence = "{on_divergence}", rescue = {rescue} }}
+            "#
+        );
+        let parse = |text: &String| {
+            FullConfig::parse("journey.toml", text).unwrap_or_else(|errors| panic!("{errors}"))
+        };
+        PARSED.with_borrow_mut(|parsed| parsed.entry(text).or_insert_with_key(parse).clone())
+    }
+
+    pub(super) fn settings(&self) -> Settings {
+        self.settings
+    }
+
+    /// Edits the file of each process.
+    pub(super) fn configure(&mut self, change: impl FnOnce(&mut Settings)) {
+        change(&mut self.settings);
+        info!(mirror = self.name, ?self.settings, "the operator edits the configuration");
+        for process in &self.processes {
+            process.file.send_replace(Some(self.config(process.port)));
+        }
+    }
+
+    /// Starts the processes whose time has come.
+    pub(super) fn supervise(&mut self) {
+        for at in 0..self.processes.len() {
+            let Process {
+                port,
+                running,
+                restart_at,
+                file,
+            } = &self.processes[at];
+            if self.is_installed && running.is_none() && *restart_at <= Instant::now() {
+                info!(mirror = self.name, port, "a process starts");
+                let running = run(self.config(*port), file.subscribe())
+                    .instrument(info_span!("process", port));
+                self.processes[at]
+                    .running
+                    .insert(JoinSet::new())
+                    .spawn(running);
+            }
+        }
+    }
+
+    /// Kills one of the processes.
+    pub(super) fn kill(&mut self, downtime: Duration) {
+        let at = below(self.processes.len());
+        self.kill_process(at, downtime);
+    }
+
+    pub(super) fn kill_all(&mut self) {
+        for at in 0..self.processes.len() {
+            self.kill_process(at, Duration::ZERO);
+        }
+    }
+
+    fn kill_process(&mut self, at: usize, downtime: Duration) {
+        let process = &mut self.processes[at];
+        if process.running.take().is_some() {
+            info!(
+                mirror = self.name,
+                process.port,
+                ?downtime,
+                "a process is killed"
+            );
+            // The tasks of the process need a moment to end and to close its ports.
+            process.restart_at = Instant::now() + downtime + Duration::from_millis(10);
+        }
+    }
+
+    /// The rows of `truemirror plan --json`.
+    pub(super) fn plan(&self) -> impl Future<Output = Vec<Value>> + use<> {
+        let config = self.config(self.processes[0].port);
+        async move {
+            let plan = Box::pin(plan::plan(&config, None)).await.unwrap().json();
+            let mut plan: Value = serde_json::from_str(&plan).unwrap();
+            serde_json::from_value(plan["rows"].take()).unwrap()
+        }
+    }
+
+    /// Runs a command for this mirror at one of its processes.
+    pub(super) fn command(&self, words: &str) -> impl Future<Output = Outcome> + use<> {
+        let port = self.processes[below(self.processes.len())].port;
+        let line = format!(
+            "truemirror {words} --mirror {} --server 127.0.0.1:{port}",
+            self.name
+        );
+        async move {
+            // A killed command has left its output.
+            Output::Stdout.take();
+            Output::Stderr.take();
+            let Ok((AnyCommand::Released(command), flags)) = CommandLine::read(line.split(' '))
+            else {
+                panic!("the operator does not know {line}");
+            };
+            let result = call(&command, &flags).unwrap().await;
+            let (output, errors) = (Output::Stdout.take(), Output::Stderr.take());
+            let error = result
+                .as_ref()
+                .err()
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            if line.contains("describe") {
+                debug!("{line}\n{output}{errors}{error}");
+            } else {
+                info!("{line}\n{output}{errors}{error}");
+            }
+            Outcome {
+                result,
+                output,
+                errors,
+            }
+        }
+    }
+}
+
+/// The end of a command.
+#[derive(Debug)]
+pub(super) struct Outcome {
+    pub(super) result: Result<bool, OperateError>,
+    pub(super) output: String,
+    /// Standard error.
+    pub(super) errors: String,
+}
+
+impl Outcome {
+    /// True for the exit code 0.
+    pub(super) fn is_done(&self) -> bool {
+        matches!(self.result, Ok(true))
+    }
+}
+
+async fn run(config: FullConfig, mut file: watch::Receiver<Option<FullConfig>>) {
+    let metrics = Metrics::new("0").unwrap();
+    let mut daemon = Box::pin(Daemon::start(&config, &metrics)).await.unwrap();
+    loop {
+        tokio::select! {
+            ended = daemon.parts.join_next() => panic!("a process ends by itself: {ended:?}"),
+            Ok(()) = file.changed() => {
+                let edited = file.borrow().clone().unwrap();
+                daemon.configs.send(edited).await.unwrap();
+            }
+        }
+    }
+}

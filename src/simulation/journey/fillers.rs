@@ -1,0 +1,110 @@
+//! Compares the logs of a destination with its state topic after each change: no consumer of a MIRRORING or STOPPED partition sees a
+//! filler. Reads the cluster directly, not through truemirror.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::{
+    MirrorPartition, PartitionValue, StateKey, StateRecord, StateValue,
+};
+use truemirror_domain::types::BatchHeader;
+use truemirror_wire::batch::Batches;
+use truemirror_wire::state_record::decode;
+
+use super::applications::number;
+use super::kafka::log::records;
+use super::kafka::{Kafka, State};
+
+const STATE_TOPIC: &str = "__mirror_state";
+
+#[derive(Default)]
+struct Watch {
+    /// The next offset to read in each state partition.
+    positions: BTreeMap<usize, i64>,
+    recorded: BTreeMap<MirrorPartition, PartitionValue>,
+    /// The state and the end of each log at its last check.
+    checked: BTreeMap<MirrorPartition, (PartitionState, FillStage, i64)>,
+    was_mirroring: BTreeSet<MirrorPartition>,
+}
+
+/// Checks a cluster, without end.
+pub(super) async fn watch(cluster: &Kafka) {
+    let mut watch = Watch::default();
+    loop {
+        let check = |state: &mut State| {
+            watch.read_states(state);
+            watch.check_logs(state);
+            None::<()>
+        };
+        cluster.wait_for(Duration::from_secs(3_600), check).await;
+    }
+}
+
+impl Watch {
+    fn read_states(&mut self, state: &State) {
+        let Some(topic) = state.topics.get(STATE_TOPIC) else {
+            return;
+        };
+        for (index, partition) in topic.partitions.iter().enumerate() {
+            let end = partition.log.end();
+            let from = self.positions.insert(index, end).unwrap_or(0);
+            let (bytes, _) = partition.log.read(from..end, usize::MAX);
+            let batches = Batches::new(bytes, usize::MAX).map(Result::unwrap);
+            for batch in batches.filter(|batch| !batch.header.has(BatchHeader::CONTROL)) {
+                for record in records(&batch) {
+                    self.take(decode(record.key.as_ref(), record.value.as_ref()).unwrap());
+                }
+            }
+        }
+    }
+
+    fn take(&mut self, record: StateRecord) {
+        let StateKey::Partition(key) = record.key else {
+            return;
+        };
+        let Some(StateValue::Partition(value)) = record.value else {
+            self.recorded.remove(&key);
+            return;
+        };
+        let known = self.recorded.get(&key);
+        if known.is_none_or(|known| known.state_epoch <= value.state_epoch) {
+            self.recorded.insert(key, value);
+        }
+    }
+
+    fn check_logs(&mut self, state: &mut State) {
+        for (key, value) in &self.recorded {
+            let (name, stage) = (&key.partition, value.fill_stage);
+            let Ok(partition) = state.partition(&name.topic, name.partition) else {
+                continue;
+            };
+            let seen = (value.state, stage, partition.log.end());
+            if self.checked.insert(key.clone(), seen) == Some(seen) {
+                continue;
+            }
+            match value.state {
+                // It is shown as LOG_TRUNCATION.
+                PartitionState::Mirroring if stage == FillStage::Prefix => continue,
+                PartitionState::Mirroring => {
+                    self.was_mirroring.insert(key.clone());
+                }
+                PartitionState::Stopped => assert!(
+                    !partition.is_led_by_guest(),
+                    "{name} is STOPPED, and truemirror leads it"
+                ),
+                _ => continue,
+            }
+            assert_eq!(stage, FillStage::None, "{name} is {}", value.state);
+            // A disturbed stop before the first MIRRORING can leave the empty records of the prefix, as `docs/mirroring.md` says.
+            let may_keep_prefix = !self.was_mirroring.contains(key);
+
+            let mut shown = partition.log.committed().into_iter();
+            let filler = shown.find(|record| {
+                record.key.is_none() || (number(record).is_none() && !may_keep_prefix)
+            });
+            assert_eq!(filler, None, "{name} is {} and has a filler", value.state);
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The authorizer of the cluster. It enforces only the ACLs that deny Write on a topic. Nobody is a super user.
+
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::create_acls_response::AclCreationResult;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
+use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
+use kafka_protocol::messages::{
+    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
+    DescribeAclsRequest, DescribeAclsResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use tracing::info;
+use truemirror_domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use truemirror_wire::api::admin::text;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::State;
+
+/// The principal of all requests.
+pub(crate) const TRUEMIRROR: &str = "User:truemirror";
+
+/// The principal of the applications.
+pub(crate) const APPLICATIONS: &str = "User:applications";
+
+/// In a filter: each type, operation or permission.
+const ANY: i8 = 1;
+
+fn rule(new: &AclCreation) -> AclRule {
+    AclRule {
+        resource_type: ResourceType::from_number(new.resource_type).unwrap(),
+        resource_name: new.resource_name.as_str().into(),
+        pattern_type: PatternType::from_number(new.resource_pattern_type).unwrap(),
+        principal: new.principal.as_str().into(),
+        host: new.host.as_str().into(),
+        operation: Operation::from_number(new.operation).unwrap(),
+        permission: Permission::from_number(new.permission_type).unwrap(),
+    }
+}
+
+fn is_selected(rule: &AclRule, filter: &DeleteAclsFilter) -> bool {
+    let number = |wanted: i8, own: i8| wanted == ANY || wanted == own;
+    let name = |wanted: &Option<StrBytes>, own: &str| {
+        wanted.as_ref().is_none_or(|wanted| wanted.as_str() == own)
+    };
+    number(filter.resource_type_filter, rule.resource_type.number())
+        && name(&filter.resource_name_filter, &rule.resource_name)
+        && number(filter.pattern_type_filter, rule.pattern_type.number())
+        && name(&filter.principal_filter, &rule.principal)
+        && name(&filter.host_filter, &rule.host)
+        && number(filter.operation, rule.operation.number())
+        && number(filter.permission_type, rule.permission.number())
+}
+
+impl State {
+    /// Turns the authorizer on, and allows truemirror and the applications their work.
+    pub(crate) fn add_authorizer(&mut self) {
+        let allow = |principal: &str, resource_type, name: &str, pattern_type| AclRule {
+            resource_type,
+            resource_name: name.into(),
+            pattern_type,
+            principal: principal.into(),
+            host: "*".into(),
+            operation: Operation::All,
+            permission: Permission::Allow,
+        };
+        self.has_authorizer = true;
+        self.acls.extend([
+            allow(
+                TRUEMIRROR,
+                ResourceType::Cluster,
+                "kafka-cluster",
+                PatternType::Literal,
+            ),
+            allow(TRUEMIRROR, ResourceType::Topic, "*", PatternType::Literal),
+            allow(
+                APPLICATIONS,
+                ResourceType::Topic,
+                "t",
+                PatternType::Prefixed,
+            ),
+        ]);
+    }
+
+    pub(crate) fn denies_write(&self, topic: &str, principal: &str) -> bool {
+        self.acls.iter().any(|rule| {
+            (rule.permission, rule.operation) == (Permission::Deny, Operation::Write)
+                && [principal, "User:*"].contains(&&*rule.principal)
+                && rule.is_about_topic(topic)
+        })
+    }
+
+    fn acl_error_code(&self) -> i16 {
+        match self.has_authorizer {
+            true => ErrorCode::NONE.0,
+            false => ErrorCode::SECURITY_DISABLED.0,
+        }
+    }
+
+    pub(super) fn describe_acls(&self, request: DescribeAclsRequest) -> DescribeAclsResponse {
+        let filter = DeleteAclsFilter::default()
+            .with_resource_type_filter(request.resource_type_filter)
+            .with_resource_name_filter(request.resource_name_filter)
+            .with_pattern_type_filter(request.pattern_type_filter)
+            .with_principal_filter(request.principal_filter)
+            .with_host_filter(request.host_filter)
+            .with_operation(request.operation)
+            .with_permission_type(request.permission_type);
+        let selected = self.acls.iter().filter(|rule| is_selected(rule, &filter));
+        let resources = selected.map(|rule| {
+            let acl = AclDescription::default()
+                .with_principal(text(&rule.principal))
+                .with_host(text(&rule.host))
+                .with_operation(rule.operation.number())
+                .with_permission_type(rule.permission.number());
+            DescribeAclsResource::default()
+                .with_resource_type(rule.resource_type.number())
+                .with_resource_name(text(&rule.resource_name))
+                .with_pattern_type(rule.pattern_type.number())
+                .with_acls(vec![acl])
+        });
+        DescribeAclsResponse::default()
+            .with_error_code(self.acl_error_code())
+            .with_resources(resources.collect())
+    }
+
+    pub(super) fn create_acls(&mut self, request: CreateAclsRequest) -> CreateAclsResponse {
+        for rule in request.creations.iter().map(rule) {
+            if self.has_authorizer && self.acls.insert(rule.clone()) {
+                info!(cluster = self.name, %rule, "an ACL is created");
+            }
+        }
+        let result = AclCreationResult::default().with_error_code(self.acl_error_code());
+        CreateAclsResponse::default().with_results(vec![result; request.creations.len()])
+    }
+
+    pub(super) fn delete_acls(&mut self, request: DeleteAclsRequest) -> DeleteAclsResponse {
+        let cluster = self.name;
+        self.acls.retain(|rule| {
+            let mut filters = request.filters.iter();
+            let is_deleted = filters.any(|filter| is_selected(rule, filter));
+            if is_deleted {
+                info!(cluster, %rule, "an ACL is deleted");
+            }
+            !is_deleted
+        });
+        let result = DeleteAclsFilterResult::default().with_error_code(self.acl_error_code());
+        DeleteAclsResponse::default().with_filter_results(vec![result; request.filters.len()])
+    }
+}

@@ -1,0 +1,233 @@
+//! The real broker as a follower of the guest: it truncates, jumps and appends as Kafka's `AbstractFetcherThread` does. Must not elect a
+//! leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt;
+use tokio::time::timeout;
+use truemirror_domain::types::{BatchHeader, BrokerId};
+use truemirror_host::simulated::connect;
+use truemirror_wire::api::fetch::{
+    EpochEndOffset, FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
+    ReplicaState,
+};
+use truemirror_wire::api::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use truemirror_wire::batch::Batches;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::frame::{RequestFrame, decode_response, response_correlation_id};
+use truemirror_wire::records::is_abort_marker;
+use truemirror_wire::schema::Request;
+
+use super::log::Log;
+use super::{BROKER, Destruction, Fill, Kafka, State, read_frame};
+
+const FETCH_VERSION: i16 = 17;
+const LIST_OFFSETS_VERSION: i16 = 6;
+
+/// The longest wait for a response of the guest.
+const TIMEOUT: Duration = Duration::from_secs(9);
+
+/// The timestamps of ListOffsets for the end and the start of a log.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+
+impl Kafka {
+    /// Fetches once for the partitions that the guest leads.
+    pub(super) async fn fetch_from_guest(&self, port: u16) {
+        let request = self.state().follower_request();
+        if request.topics.is_empty() {
+            return;
+        }
+        let Some(response) = call(port, &request, FETCH_VERSION).await else {
+            return;
+        };
+        let out_of_range = self.change(|state| state.take_as_follower(&request, response));
+        for (topic, sent) in out_of_range {
+            if let Some(start) = start_of_guest(port, &topic, &sent).await {
+                self.change(|state| state.jump(&topic, &sent, start));
+            }
+        }
+    }
+}
+
+impl State {
+    fn follower_request(&self) -> FetchRequest {
+        let topics = self.topics.values().flat_map(|topic| {
+            let all = (0..).zip(&topic.partitions);
+            let followed = all.filter(|(_, partition)| partition.leader != BROKER);
+            followed.map(|(index, partition)| FetchTopic {
+                topic: Arc::default(),
+                topic_id: topic.id,
+                partitions: vec![FetchPartition {
+                    partition: index,
+                    current_leader_epoch: partition.epoch,
+                    fetch_offset: partition.log.end(),
+                    last_fetched_epoch: partition.log.last_epoch(),
+                    log_start_offset: partition.log.start(),
+                    partition_max_bytes: 1 << 20,
+                }],
+            })
+        });
+        FetchRequest {
+            replica_state: ReplicaState {
+                replica_id: BrokerId(BROKER),
+                replica_epoch: 1,
+            },
+            max_wait_ms: 500,
+            topics: topics.collect(),
+            ..FetchRequest::default()
+        }
+    }
+
+    /// The log of a partition whose leader and end have not changed since the request.
+    fn followed(&mut self, topic: &str, sent: &FetchPartition) -> Option<&mut Log> {
+        let partition = self.partition(topic, sent.partition).ok()?;
+        let is_current = partition.epoch == sent.current_leader_epoch
+            && partition.log.end() == sent.fetch_offset;
+        is_current.then_some(&mut partition.log)
+    }
+
+    /// Returns the partitions whose offsets are out of range.
+    fn take_as_follower(
+        &mut self,
+        request: &FetchRequest,
+        response: FetchResponse,
+    ) -> Vec<(Arc<str>, FetchPartition)> {
+        let mut out_of_range = Vec::new();
+        for topic in response.responses {
+            let Ok(name) = self.name_of(&topic.topic, topic.topic_id) else {
+                continue;
+            };
+            for data in topic.partitions {
+                let of_topic = request.topics.iter();
+                let sent = of_topic
+                    .filter(|sent| sent.topic_id == topic.topic_id)
+                    .flat_map(|sent| &sent.partitions)
+                    .find(|sent| sent.partition == data.partition_index)
+                    .unwrap();
+                if data.diverging_epoch.end_offset >= 0 {
+                    self.truncate_as_follower(&name, sent.partition, &data.diverging_epoch);
+                } else if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
+                    out_of_range.push((Arc::clone(&name), sent.clone()));
+                } else if data.error_code.is_none() {
+                    self.append_as_follower(&name, sent, data);
+                }
+            }
+        }
+        out_of_range
+    }
+
+    /// Kafka's `getOffsetTruncationState`.
+    fn truncate_as_follower(&mut self, topic: &Arc<str>, index: i32, leaders: &EpochEndOffset) {
+        let found = self.partition(topic, index).ok();
+        let Some(partition) = found.filter(|partition| partition.leader != BROKER) else {
+            return;
+        };
+        let log = &mut partition.log;
+        let end = match log.end_of(leaders.epoch) {
+            Some((epoch, ours)) if epoch != leaders.epoch => ours,
+            Some((_, ours)) => ours.min(leaders.end_offset),
+            None => leaders.end_offset,
+        };
+        let records = log.count();
+        log.truncate(end);
+        if log.count() < records {
+            self.destroyed
+                .insert((Arc::clone(topic), Destruction::Truncated));
+        }
+        self.changes += 1;
+    }
+
+    /// A real follower takes nearly anything in silence, and is damaged then. This one checks.
+    fn append_as_follower(&mut self, topic: &str, sent: &FetchPartition, data: PartitionData) {
+        let records = data.records.filter(|records| !records.is_empty());
+        let Some((records, log)) = records.zip(self.followed(topic, sent)) else {
+            return;
+        };
+        assert!(
+            data.high_watermark <= log.end(),
+            "the guest's high watermark of {topic} is ahead of its follower"
+        );
+        assert!(
+            data.log_start_offset <= log.start(),
+            "the guest raises the start of {topic}"
+        );
+        let mut has_hole = false;
+        for batch in Batches::new(records, usize::MAX) {
+            let batch = batch.unwrap();
+            let header = batch.header;
+            assert!(
+                header.base_offset >= log.end()
+                    && header.partition_leader_epoch == sent.current_leader_epoch
+                    && header.record_count > 0
+                    && ((header.attributes & !BatchHeader::CODEC_MASK) == 0
+                        || is_abort_marker(&batch, usize::MAX).unwrap()),
+                "the guest serves {header:?} of {topic} for {sent:?}"
+            );
+            has_hole |= header.end_offset() - log.end() > i64::from(header.record_count);
+            log.append_as_follower(batch);
+        }
+        self.fills.extend(has_hole.then_some(Fill::ServedHole));
+        self.changes += 1;
+    }
+
+    fn jump(&mut self, topic: &str, sent: &FetchPartition, start: i64) {
+        if let Some(log) = self.followed(topic, sent)
+            && start > log.end()
+        {
+            log.start_anew(start);
+            self.fills.insert(Fill::Jump);
+            self.changes += 1;
+        }
+    }
+}
+
+/// Kafka's `fetchOffsetAndTruncate` asks for the leader's end first.
+async fn start_of_guest(port: u16, topic: &Arc<str>, sent: &FetchPartition) -> Option<i64> {
+    let end = list_offset(port, topic, sent, LATEST).await?;
+    assert!(
+        end >= sent.fetch_offset,
+        "the guest makes {topic} lose its offsets from {end} on"
+    );
+    list_offset(port, topic, sent, EARLIEST).await
+}
+
+async fn list_offset(
+    port: u16,
+    topic: &Arc<str>,
+    sent: &FetchPartition,
+    timestamp: i64,
+) -> Option<i64> {
+    let request = ListOffsetsRequest {
+        replica_id: BrokerId(BROKER),
+        isolation_level: 0,
+        topics: vec![ListOffsetsTopic {
+            name: Arc::clone(topic),
+            partitions: vec![ListOffsetsPartition {
+                partition_index: sent.partition,
+                current_leader_epoch: sent.current_leader_epoch,
+                timestamp,
+            }],
+        }],
+    };
+    let response = call(port, &request, LIST_OFFSETS_VERSION).await?;
+    let found = &response.topics[0].partitions[0];
+    found.error_code.is_none().then_some(found.offset)
+}
+
+/// Sends a request to the guest, on a new connection.
+async fn call<R: Request>(port: u16, request: &R, version: i16) -> Option<R::Response> {
+    let request = RequestFrame::encode(request, version, "broker").unwrap();
+    let exchange = async {
+        let mut stream = connect(port).ok()?;
+        let mut frame = request.number(1).unwrap();
+        stream.write_all_buf(&mut frame).await.ok()?;
+        read_frame(&mut stream).await
+    };
+    let mut frame = timeout(TIMEOUT, exchange).await.ok()??;
+    response_correlation_id(&mut frame).unwrap();
+    Some(decode_response::<R>(version, &mut frame).unwrap())
+}

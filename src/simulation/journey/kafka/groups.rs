@@ -1,0 +1,369 @@
+//! The groups of the cluster: committed offsets, and static members of the classic protocol.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use kafka_protocol::messages::list_groups_response::ListedGroup;
+use kafka_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
+};
+use kafka_protocol::messages::{
+    DescribeGroupsRequest, DescribeGroupsResponse, ListGroupsRequest, ListGroupsResponse,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
+};
+use tokio::time::Instant;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_host::random::random;
+use truemirror_wire::api::admin::text;
+use truemirror_wire::api::groups::*;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::topics::ALL_RIGHTS;
+use super::{BROKER, Kafka, State};
+
+/// How often a waiting JoinGroup looks for members whose session has ended.
+const EXPIRY_CHECK: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Commit {
+    pub(crate) offset: i64,
+    pub(crate) metadata: String,
+    pub(crate) leader_epoch: i32,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Group {
+    pub(crate) offsets: BTreeMap<TopicPartition, Commit>,
+    /// Partitions with a commit in an open transaction.
+    pub(crate) unstable: BTreeSet<TopicPartition>,
+    /// The group is of the type `streams` (KIP-1071).
+    pub(crate) is_streams: bool,
+    /// An application consumes, so that nobody else may commit.
+    pub(crate) has_consumers: bool,
+    /// By instance id.
+    members: BTreeMap<Arc<str>, Member>,
+    generation: i32,
+    is_rebalancing: bool,
+    /// By member id. `None` until the leader of this generation has sent them.
+    assignments: Option<BTreeMap<Arc<str>, Bytes>>,
+}
+
+#[derive(Debug)]
+struct Member {
+    id: Arc<str>,
+    metadata: Bytes,
+    has_joined: bool,
+    session: Duration,
+    last_contact: Instant,
+}
+
+impl Group {
+    fn rebalance(&mut self) {
+        if !std::mem::replace(&mut self.is_rebalancing, true) {
+            self.members
+                .values_mut()
+                .for_each(|member| member.has_joined = false);
+        }
+    }
+
+    /// Removes members without a session, and begins the next generation when all others have joined.
+    fn advance(&mut self) {
+        let (before, waits) = (self.members.len(), self.is_rebalancing);
+        self.members.retain(|_, member| {
+            (waits && member.has_joined) || member.last_contact.elapsed() < member.session
+        });
+        if self.members.len() < before {
+            self.rebalance();
+        }
+        if self.is_rebalancing && self.members.values().all(|member| member.has_joined) {
+            self.generation += 1;
+            (self.is_rebalancing, self.assignments) = (false, None);
+            self.members
+                .values_mut()
+                .for_each(|member| member.last_contact = Instant::now());
+        }
+    }
+
+    /// Notes a request of a member.
+    fn contact(&mut self, instance: Option<&Arc<str>>, id: &str) -> Result<(), ErrorCode> {
+        self.advance();
+        match self.members.get_mut(instance.unwrap()) {
+            None => Err(ErrorCode::UNKNOWN_MEMBER_ID),
+            Some(member) if *member.id != *id => Err(ErrorCode::FENCED_INSTANCE_ID),
+            Some(member) => {
+                member.last_contact = Instant::now();
+                Ok(())
+            }
+        }
+    }
+
+    fn is_stable_in(&self, generation: i32) -> Result<(), ErrorCode> {
+        if generation != self.generation {
+            Err(ErrorCode::ILLEGAL_GENERATION)
+        } else if self.is_rebalancing {
+            Err(ErrorCode::REBALANCE_IN_PROGRESS)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns the member id.
+    fn join(&mut self, request: &JoinGroupRequest) -> Result<Arc<str>, ErrorCode> {
+        let instance = request.group_instance_id.as_ref();
+        let id: Arc<str> = if request.member_id.is_empty() {
+            format!("member-{}", random::<u32>()).into()
+        } else {
+            self.contact(instance, &request.member_id)?;
+            Arc::clone(&request.member_id)
+        };
+        self.rebalance();
+        let member = Member {
+            id: Arc::clone(&id),
+            metadata: request.protocols[0].metadata.clone(),
+            has_joined: true,
+            session: Duration::from_millis(request.session_timeout_ms.try_into().unwrap()),
+            last_contact: Instant::now(),
+        };
+        self.members.insert(Arc::clone(instance.unwrap()), member);
+        Ok(id)
+    }
+
+    /// The response to a member that has joined behind `generation`; `None` while it must wait.
+    fn joined(
+        &mut self,
+        request: &JoinGroupRequest,
+        id: &Arc<str>,
+        generation: i32,
+    ) -> Result<Option<JoinGroupResponse>, ErrorCode> {
+        self.contact(request.group_instance_id.as_ref(), id)?;
+        if self.generation == generation {
+            return Ok(None);
+        }
+        let leader = Arc::clone(&self.members.values().next().unwrap().id);
+        let members = self.members.iter().filter(|_| leader == *id);
+        let members = members.map(|(instance, member)| JoinGroupResponseMember {
+            member_id: Arc::clone(&member.id),
+            group_instance_id: Some(Arc::clone(instance)),
+            metadata: member.metadata.clone(),
+        });
+        Ok(Some(JoinGroupResponse {
+            generation_id: self.generation,
+            protocol_type: Some(Arc::clone(&request.protocol_type)),
+            protocol_name: ProtocolName(Some(Arc::clone(&request.protocols[0].name))),
+            member_id: Arc::clone(id),
+            members: members.collect(),
+            leader,
+            ..JoinGroupResponse::default()
+        }))
+    }
+
+    /// The assignment of a member; `None` while the leader has not sent it.
+    fn sync(&mut self, request: &SyncGroupRequest) -> Result<Option<Bytes>, ErrorCode> {
+        self.contact(request.group_instance_id.as_ref(), &request.member_id)?;
+        self.is_stable_in(request.generation_id)?;
+        if !request.assignments.is_empty() {
+            let all = request.assignments.iter().cloned();
+            self.assignments = Some(all.map(|one| (one.member_id, one.assignment)).collect());
+        }
+        let all = self.assignments.as_ref();
+        Ok(all.map(|all| all.get(&request.member_id).cloned().unwrap_or_default()))
+    }
+
+    fn has_members(&self) -> bool {
+        self.has_consumers || !self.members.is_empty()
+    }
+
+    fn state(&self) -> &'static str {
+        if self.has_members() {
+            "Stable"
+        } else {
+            "Empty"
+        }
+    }
+}
+
+impl Kafka {
+    /// Repeats `look` until it has an outcome, and wakes the other members then.
+    async fn await_group<T>(
+        &self,
+        id: &Arc<str>,
+        mut look: impl FnMut(&mut Group) -> Result<Option<T>, ErrorCode>,
+    ) -> Result<T, ErrorCode> {
+        loop {
+            let found = self.wait_for(EXPIRY_CHECK, |state| look(state.group(id)).transpose());
+            if let Some(outcome) = found.await {
+                return self.change(|_| outcome);
+            }
+        }
+    }
+
+    pub(super) async fn join_group(&self, request: JoinGroupRequest) -> JoinGroupResponse {
+        let joining = async {
+            let (id, generation) = self.change(|state| {
+                let group = state.group(&request.group_id);
+                group.join(&request).map(|id| (id, group.generation))
+            })?;
+            self.await_group(&request.group_id, |group| {
+                group.joined(&request, &id, generation)
+            })
+            .await
+        };
+        joining
+            .await
+            .unwrap_or_else(|error_code| JoinGroupResponse {
+                error_code,
+                ..JoinGroupResponse::default()
+            })
+    }
+
+    pub(super) async fn sync_group(&self, request: SyncGroupRequest) -> SyncGroupResponse {
+        let synced = self
+            .await_group(&request.group_id, |group| group.sync(&request))
+            .await;
+        SyncGroupResponse {
+            error_code: synced.clone().err().unwrap_or_default(),
+            assignment: synced.unwrap_or_default(),
+            protocol_type: request.protocol_type,
+            protocol_name: request.protocol_name,
+            throttle_time_ms: 0,
+        }
+    }
+}
+
+impl State {
+    pub(crate) fn group(&mut self, id: &str) -> &mut Group {
+        self.groups.entry(id.into()).or_default()
+    }
+
+    pub(super) fn find_coordinator(
+        &self,
+        request: FindCoordinatorRequest,
+    ) -> FindCoordinatorResponse {
+        let coordinators = request.coordinator_keys.into_iter().map(|key| Coordinator {
+            key,
+            node_id: BrokerId(BROKER),
+            host: self.name.into(),
+            port: self.port.into(),
+            ..Coordinator::default()
+        });
+        FindCoordinatorResponse {
+            coordinators: coordinators.collect(),
+            ..FindCoordinatorResponse::default()
+        }
+    }
+
+    pub(super) fn heartbeat(&mut self, request: HeartbeatRequest) -> HeartbeatResponse {
+        let group = self.group(&request.group_id);
+        let known = group.contact(request.group_instance_id.as_ref(), &request.member_id);
+        let stable = known.and_then(|()| group.is_stable_in(request.generation_id));
+        HeartbeatResponse {
+            error_code: stable.err().unwrap_or_default(),
+            throttle_time_ms: 0,
+        }
+    }
+
+    pub(super) fn leave_group(&mut self, request: LeaveGroupRequest) -> LeaveGroupResponse {
+        let group = self.group(&request.group_id);
+        group
+            .members
+            .retain(|_, member| member.id != request.members[0].member_id);
+        group.rebalance();
+        LeaveGroupResponse::default()
+    }
+
+    pub(super) fn list_groups(&self, _: ListGroupsRequest) -> ListGroupsResponse {
+        let groups = self.groups.iter().map(|(id, group)| {
+            let (protocol, kind) = match group.is_streams {
+                true => ("streams", "Streams"),
+                false => ("consumer", "Classic"),
+            };
+            ListedGroup::default()
+                .with_group_id(text(id))
+                .with_protocol_type(protocol.into())
+                .with_group_type(kind.into())
+                .with_group_state(group.state().into())
+        });
+        ListGroupsResponse::default().with_groups(groups.collect())
+    }
+
+    pub(super) fn describe_groups(&self, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+        let groups = request.groups.into_iter().map(|id| {
+            let group = self.groups.get(id.as_str());
+            let member = group
+                .is_some_and(Group::has_members)
+                .then(DescribedGroupMember::default);
+            DescribedGroup::default()
+                .with_group_id(id)
+                .with_group_state(group.map_or("Dead", Group::state).into())
+                .with_members(member.into_iter().collect())
+                .with_authorized_operations(ALL_RIGHTS)
+        });
+        DescribeGroupsResponse::default().with_groups(groups.collect())
+    }
+
+    pub(super) fn offset_fetch(&self, request: OffsetFetchRequest) -> OffsetFetchResponse {
+        let groups = request.groups.into_iter().map(|wanted| {
+            let group = self.groups.get(wanted.group_id.as_str());
+            let topics = group.iter().flat_map(|group| {
+                group.offsets.iter().map(|(partition, commit)| {
+                    let found = OffsetFetchResponsePartitions::default()
+                        .with_partition_index(partition.partition);
+                    let found = if request.require_stable && group.unstable.contains(partition) {
+                        found.with_error_code(ErrorCode::UNSTABLE_OFFSET_COMMIT.0)
+                    } else {
+                        found
+                            .with_committed_offset(commit.offset)
+                            .with_committed_leader_epoch(commit.leader_epoch)
+                            .with_metadata(Some(text(&commit.metadata)))
+                    };
+                    OffsetFetchResponseTopics::default()
+                        .with_name(text(&partition.topic))
+                        .with_partitions(vec![found])
+                })
+            });
+            OffsetFetchResponseGroup::default()
+                .with_topics(topics.collect())
+                .with_group_id(wanted.group_id)
+        });
+        OffsetFetchResponse::default().with_groups(groups.collect())
+    }
+
+    pub(super) fn offset_commit(&mut self, request: OffsetCommitRequest) -> OffsetCommitResponse {
+        let topics = request.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.into_iter().map(|sent| {
+                let partition = TopicPartition {
+                    topic: topic.name.as_str().into(),
+                    partition: sent.partition_index,
+                };
+                let mut outcome = self
+                    .partition(&partition.topic, partition.partition)
+                    .map(drop);
+                let group = self.group(&request.group_id);
+                if group.has_members() {
+                    outcome = Err(ErrorCode::UNKNOWN_MEMBER_ID);
+                }
+                if outcome.is_ok() {
+                    let commit = Commit {
+                        offset: sent.committed_offset,
+                        metadata: sent.committed_metadata.unwrap_or_default().to_string(),
+                        leader_epoch: sent.committed_leader_epoch,
+                    };
+                    group.offsets.insert(partition, commit);
+                }
+                OffsetCommitResponsePartition::default()
+                    .with_partition_index(sent.partition_index)
+                    .with_error_code(outcome.err().unwrap_or_default().0)
+            });
+            OffsetCommitResponseTopic::default()
+                .with_partitions(partitions.collect())
+                .with_name(topic.name)
+        });
+        OffsetCommitResponse::default().with_topics(topics.collect())
+    }
+}

@@ -1,0 +1,503 @@
+//! The log of one partition as a broker keeps it: offsets, leader epochs, producers, transactions, retention and compaction. Must not know
+//! requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use truemirror_domain::types::{BatchHeader, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
+use truemirror_wire::batch::{Batches, RawBatch};
+use truemirror_wire::encode::{BatchOptions, encode_batch};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::records::{Record, Records};
+
+/// Batches of a producer that a broker recognises when they come again.
+const WINDOW: usize = 5;
+
+/// A segment with this many batches is full.
+const SEGMENT_BATCHES: usize = 5;
+
+/// A broker's memory of a producer.
+#[derive(Clone, Debug)]
+pub(crate) struct Producer {
+    pub(crate) epoch: ProducerEpoch,
+    pub(crate) last_timestamp: i64,
+    /// Its last batches with records.
+    window: Vec<BatchHeader>,
+    /// The first offset of its open transaction.
+    pub(crate) open_from: Option<i64>,
+}
+
+impl Producer {
+    pub(crate) fn last_sequence(&self) -> Option<i32> {
+        let last = self.window.last()?;
+        Some(plus(last.base_sequence, last.last_offset_delta))
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Log {
+    batches: Vec<RawBatch>,
+    start: i64,
+    end: i64,
+    /// The first offset of each leader epoch.
+    epochs: Vec<(LeaderEpoch, i64)>,
+    /// Each batch that was appended, and whether it aborts. A truncation rebuilds the producers from them.
+    appended: Vec<(BatchHeader, bool)>,
+    producers: BTreeMap<ProducerId, Producer>,
+    /// Aborted transactions, from their first offset to their control record.
+    aborted: Vec<(ProducerId, Range<i64>)>,
+    /// Only tiered storage has the records below this offset.
+    pub(crate) uploaded_end: i64,
+    /// The first batch of the active segment.
+    active: Option<BatchHeader>,
+    /// The first offsets of the segments behind the first segment.
+    rolls: BTreeSet<i64>,
+    /// The batches of the first segment that lie below the start.
+    trimmed: Vec<BatchHeader>,
+    /// The cluster's own retention or applications have removed the records below this offset.
+    pub(crate) expired_end: i64,
+    /// The cleaner has passed the closed segments below this offset.
+    cleaned_end: i64,
+}
+
+impl Log {
+    pub(crate) fn start(&self) -> i64 {
+        self.start
+    }
+
+    pub(crate) fn end(&self) -> i64 {
+        self.end
+    }
+
+    pub(crate) fn last_stable(&self) -> i64 {
+        let open = self.producers.values().filter_map(|one| one.open_from);
+        open.min().unwrap_or(self.end).max(self.start)
+    }
+
+    pub(crate) fn producers(&self) -> &BTreeMap<ProducerId, Producer> {
+        &self.producers
+    }
+
+    pub(crate) fn begin_epoch(&mut self, epoch: LeaderEpoch) {
+        self.epochs.retain(|(_, start)| *start < self.end);
+        self.epochs.push((epoch, self.end));
+    }
+
+    pub(crate) fn last_epoch(&self) -> LeaderEpoch {
+        let last = self.epochs.last();
+        last.map_or(LeaderEpoch::NONE, |(epoch, _)| *epoch)
+    }
+
+    /// Kafka's `LeaderEpochFileCache.endOffsetFor`.
+    pub(crate) fn end_of(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, i64)> {
+        if epoch == self.last_epoch() {
+            return Some((epoch, self.end));
+        }
+        let higher = self.epochs.iter().position(|(one, _)| *one > epoch)?;
+        let floor = higher.checked_sub(1).map_or(epoch, |at| self.epochs[at].0);
+        Some((floor, self.epochs[higher].1))
+    }
+
+    /// Whole batches with these offsets, at least one, and the offset behind them.
+    pub(crate) fn read(&self, offsets: Range<i64>, max_bytes: usize) -> (Bytes, i64) {
+        let (mut read, mut end) = (BytesMut::new(), offsets.start);
+        let is_below = |batch: &RawBatch| batch.header.end_offset() <= offsets.start;
+        for batch in &self.batches[self.batches.partition_point(is_below)..] {
+            let is_full = !read.is_empty() && read.len() + batch.bytes.len() > max_bytes;
+            if batch.header.base_offset >= offsets.end || is_full {
+                break;
+            }
+            read.extend_from_slice(&batch.bytes);
+            end = batch.header.end_offset();
+        }
+        (read.freeze(), end)
+    }
+
+    /// Producers and first offsets of the aborted transactions that reach into `offsets`.
+    pub(crate) fn aborted_in(&self, offsets: Range<i64>) -> Vec<(ProducerId, i64)> {
+        let all = self.aborted.iter();
+        all.filter(|(_, aborted)| aborted.start < offsets.end && aborted.end >= offsets.start)
+            .map(|(producer, aborted)| (*producer, aborted.start))
+            .collect()
+    }
+
+    fn is_committed(&self, header: &BatchHeader) -> bool {
+        if !header.has(BatchHeader::TRANSACTIONAL) {
+            return true;
+        }
+        let (by, base) = (header.producer_id, header.base_offset);
+        let open_from = self.producers.get(&by).and_then(|known| known.open_from);
+        let mut aborted = self.aborted.iter();
+        !header.has(BatchHeader::CONTROL)
+            && open_from.is_none_or(|from| base < from)
+            && !aborted.any(|(producer, offsets)| *producer == by && offsets.contains(&base))
+    }
+
+    /// Counts the records of producers, whether their transactions are committed or not.
+    pub(crate) fn count(&self) -> usize {
+        let data = self
+            .batches
+            .iter()
+            .filter(|one| !one.header.has(BatchHeader::CONTROL));
+        data.flat_map(records)
+            .filter(|record| record.offset >= self.start)
+            .count()
+    }
+
+    /// The committed records, also behind an open transaction of another producer.
+    pub(crate) fn committed(&self) -> Vec<Record> {
+        let batches = self.batches.iter();
+        let committed = batches.filter(|batch| self.is_committed(&batch.header));
+        let all = committed.flat_map(records);
+        all.filter(|record| record.offset >= self.start).collect()
+    }
+
+    /// The offset of the first such record that a consumer gets.
+    pub(crate) fn first_without_key(&self) -> Option<i64> {
+        let mut records = self.committed().into_iter();
+        let found = records.find(|record| record.key.is_none());
+        found.map(|record| record.offset)
+    }
+
+    /// Checks the sequence of a batch. Returns the header from the log if the batch is a repetition.
+    pub(crate) fn check(&self, sent: &BatchHeader) -> Result<Option<BatchHeader>, ErrorCode> {
+        let Some(known) = self.producers.get(&sent.producer_id) else {
+            return Ok(None);
+        };
+        if sent.producer_epoch < known.epoch {
+            return Err(ErrorCode::INVALID_PRODUCER_EPOCH);
+        }
+        let mut next = 0;
+        if sent.producer_epoch == known.epoch {
+            let sequences = |header: &BatchHeader| (header.base_sequence, header.last_offset_delta);
+            let mut window = known.window.iter();
+            if let Some(earlier) = window.find(|earlier| sequences(earlier) == sequences(sent)) {
+                return Ok(Some(*earlier));
+            }
+            next = known.last_sequence().map_or(0, |last| plus(last, 1));
+        }
+        match sent.base_sequence == next {
+            true => Ok(None),
+            false => Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER),
+        }
+    }
+
+    /// Gives the batch the next offsets and the current leader epoch. Returns its base offset.
+    pub(crate) fn append(&mut self, batch: &[u8]) -> i64 {
+        self.push(batch, false)
+    }
+
+    /// Ends a transaction, which need not exist.
+    pub(crate) fn end_transaction(
+        &mut self,
+        (producer_id, producer_epoch): (ProducerId, ProducerEpoch),
+        commits: bool,
+        timestamp: i64,
+    ) -> Result<(), ErrorCode> {
+        let known = self.producers.get(&producer_id);
+        if known.is_some_and(|known| producer_epoch < known.epoch) {
+            return Err(ErrorCode::INVALID_PRODUCER_EPOCH);
+        }
+        let record = Record {
+            offset: 0,
+            timestamp,
+            key: Some(vec![0, 0, 0, commits.into()].into()),
+            value: Some(Bytes::from_static(&[0; 6])),
+            headers: Vec::new(),
+        };
+        let options = BatchOptions {
+            flags: BatchHeader::CONTROL | BatchHeader::TRANSACTIONAL,
+            producer_id,
+            producer_epoch,
+            ..BatchOptions::plain(Codec::None)
+        };
+        self.push(&encode_batch(&[record], 0, &options).unwrap(), !commits);
+        Ok(())
+    }
+
+    fn push(&mut self, batch: &[u8], aborts: bool) -> i64 {
+        let base = self.end;
+        let mut bytes = BytesMut::with_capacity(batch.len());
+        // Neither field is under the checksum.
+        bytes.put_i64(base);
+        bytes.extend_from_slice(&batch[8..12]);
+        bytes.put_i32(self.last_epoch().0);
+        bytes.extend_from_slice(&batch[16..]);
+        self.add(only_batch(bytes.freeze()), aborts);
+        base
+    }
+
+    fn add(&mut self, batch: RawBatch, aborts: bool) {
+        self.end = batch.header.end_offset();
+        self.active.get_or_insert(batch.header);
+        self.remember(batch.header, aborts);
+        self.batches.push(batch);
+    }
+
+    /// Takes a batch with its offsets and its leader epoch. A follower checks no sequence.
+    pub(crate) fn append_as_follower(&mut self, batch: RawBatch) {
+        let epoch = batch.header.partition_leader_epoch;
+        if epoch != self.last_epoch() {
+            self.epochs.retain(|(_, start)| *start < self.end);
+            self.epochs.push((epoch, batch.header.base_offset));
+        }
+        self.add(batch, false);
+    }
+
+    /// Kafka's `truncateFullyAndStartAt`: the log forgets its records, its epochs and its producers.
+    pub(crate) fn start_anew(&mut self, start: i64) {
+        *self = Self {
+            start,
+            end: start,
+            ..Self::default()
+        };
+    }
+
+    /// Passes offsets whose records are gone by now. A batch or a new start must follow.
+    pub(crate) fn skip(&mut self, offsets: i64) {
+        self.end += offsets;
+    }
+
+    /// Kafka's `LogSegment.shouldRoll` for the last batch. Only the times of the records count, not the broker's clock.
+    pub(crate) fn roll(&mut self, segment_ms: i64) {
+        if let (Some(first), Some(last)) = (self.active, self.batches.last())
+            && (last.header.max_timestamp - first.max_timestamp > segment_ms
+                || self.segment(first.base_offset).count() > SEGMENT_BATCHES)
+        {
+            self.active = Some(last.header);
+            self.rolls.insert(last.header.base_offset);
+        }
+    }
+
+    fn segment_start(&self, offset: i64) -> i64 {
+        self.rolls
+            .range(..=offset)
+            .next_back()
+            .copied()
+            .unwrap_or(0)
+    }
+
+    /// The batches of the segment that has this offset.
+    fn segment(&self, offset: i64) -> impl Iterator<Item = &RawBatch> {
+        let end = self
+            .rolls
+            .range(offset + 1..)
+            .next()
+            .copied()
+            .unwrap_or(i64::MAX);
+        let index = |offset| {
+            self.batches
+                .partition_point(|one| one.header.base_offset < offset)
+        };
+        self.batches[index(self.segment_start(offset))..index(end)].iter()
+    }
+
+    /// The first batch on the disk with this time or a later time.
+    pub(crate) fn batch_at(&self, time: i64) -> Option<&BatchHeader> {
+        let mut headers = self
+            .trimmed
+            .iter()
+            .chain(self.batches.iter().map(|batch| &batch.header));
+        headers.find(|header| header.max_timestamp >= time)
+    }
+
+    /// Kafka's `UnifiedLog.searchOffsetInLocalLog`: it searches only the first segment that has such a time.
+    pub(crate) fn record_at(&self, time: i64) -> Option<Record> {
+        let batches = self.segment(self.batch_at(time)?.base_offset);
+        let mut found = batches
+            .filter(|batch| batch.header.max_timestamp >= time)
+            .flat_map(records);
+        found.find(|record| record.timestamp >= time && record.offset >= self.start)
+    }
+
+    /// The end of the segments that have no record of this time or a later time.
+    pub(crate) fn end_before(&self, time: i64) -> i64 {
+        self.batch_at(time)
+            .map_or(self.end, |young| self.segment_start(young.base_offset))
+    }
+
+    /// The end of the offsets that the cleaner may read: never the active segment, nor a segment with a `young` time.
+    fn cleanable_end(&self, young: i64) -> i64 {
+        let closed_end = self.active.map_or(self.end, |first| first.base_offset);
+        closed_end
+            .min(self.last_stable())
+            .min(self.end_before(young))
+    }
+
+    pub(crate) fn is_dirty(&self, young: i64) -> bool {
+        self.cleanable_end(young) > self.cleaned_end.max(self.start)
+    }
+
+    /// One pass of the cleaner over the closed segments.
+    pub(crate) fn clean(&mut self, young: i64) {
+        self.cleaned_end = self.cleanable_end(young);
+        self.compact(self.cleaned_end);
+    }
+
+    fn remember(&mut self, header: BatchHeader, aborts: bool) {
+        self.appended.push((header, aborts));
+        if header.producer_id == ProducerId::NONE {
+            return;
+        }
+        let known = self.producers.entry(header.producer_id);
+        let known = known.or_insert_with(|| Producer {
+            epoch: header.producer_epoch,
+            last_timestamp: -1,
+            window: Vec::new(),
+            open_from: None,
+        });
+        if known.epoch != header.producer_epoch {
+            known.epoch = header.producer_epoch;
+            known.window.clear();
+        }
+        known.last_timestamp = header.max_timestamp;
+        if header.has(BatchHeader::CONTROL) {
+            if let Some(first) = known.open_from.take().filter(|_| aborts) {
+                let offsets = first..header.base_offset;
+                self.aborted.push((header.producer_id, offsets));
+            }
+            return;
+        }
+        if header.has(BatchHeader::TRANSACTIONAL) {
+            known.open_from.get_or_insert(header.base_offset);
+        }
+        if known.window.len() == WINDOW {
+            known.window.remove(0);
+        }
+        known.window.push(header);
+    }
+
+    /// Removes each batch that ends behind `end`. As in Kafka, a log whose local part begins behind `end` becomes empty.
+    pub(crate) fn truncate(&mut self, end: i64) {
+        if end >= self.end {
+            return;
+        }
+        let first_removed = self
+            .batches
+            .iter()
+            .find(|one| one.header.end_offset() > end);
+        let end = first_removed.map_or(end, |batch| batch.header.base_offset.min(end));
+        if end < self.uploaded_end {
+            self.raise_start(end);
+            self.uploaded_end = 0;
+        }
+        self.batches.retain(|batch| batch.header.base_offset < end);
+        self.epochs.retain(|(_, start)| *start < end);
+        (self.start, self.end) = (self.start.min(end), end);
+        self.active = self.active.filter(|first| first.base_offset < end);
+        self.cleaned_end = self.cleaned_end.min(end);
+        self.rolls.retain(|start| *start < end);
+        self.trimmed.retain(|header| header.base_offset < end);
+        let mut aborted = std::mem::take(&mut self.aborted);
+        aborted.retain(|(_, offsets)| offsets.end < end);
+        self.producers.clear();
+        for (header, aborts) in std::mem::take(&mut self.appended) {
+            if (self.start + 1..=end).contains(&header.end_offset()) {
+                self.remember(header, aborts);
+            }
+        }
+        self.aborted = aborted;
+    }
+
+    /// The highest offset up to `offset` at which the log of a follower can end.
+    pub(crate) fn batch_end(&self, offset: i64) -> i64 {
+        let mut ends = self.batches.iter().map(|batch| batch.header.end_offset());
+        ends.rfind(|end| *end <= offset).unwrap_or(self.start)
+    }
+
+    pub(crate) fn raise_start(&mut self, start: i64) {
+        self.start = self.start.max(start);
+        let below = self
+            .batches
+            .partition_point(|one| one.header.end_offset() <= start);
+        self.trimmed
+            .extend(self.batches.drain(..below).map(|batch| batch.header));
+        let first = self.segment_start(self.start);
+        self.trimmed.retain(|header| header.base_offset >= first);
+    }
+
+    /// Like [`Self::raise_start`], for retention and applications.
+    pub(crate) fn expire(&mut self, end: i64) {
+        self.raise_start(end);
+        self.expired_end = self.expired_end.max(end);
+    }
+
+    /// One pass of the cleaner over the batches below `end`. Control records go a pass later than the records of their transaction.
+    pub(crate) fn compact(&mut self, end: i64) {
+        let end = end.min(self.last_stable());
+        let count = self
+            .batches
+            .partition_point(|one| one.header.end_offset() <= end);
+        if count > 0 {
+            self.trimmed.clear();
+        }
+        let dirty: Vec<RawBatch> = self.batches.drain(..count).collect();
+        let committed = dirty.iter().filter(|one| self.is_committed(&one.header));
+        let newest: BTreeMap<_, _> = committed
+            .flat_map(records)
+            .map(|record| (record.key, record.offset))
+            .collect();
+        let (mut cleaned, mut in_transaction) = (Vec::new(), BTreeSet::new());
+        for (index, batch) in dirty.iter().enumerate() {
+            let header = batch.header;
+            let by = header.producer_id;
+            let mut kept = records(batch);
+            if header.has(BatchHeader::CONTROL) {
+                if !in_transaction.remove(&by) {
+                    kept.clear();
+                    let is_other = |(producer, offsets): &(ProducerId, Range<i64>)| {
+                        (*producer, offsets.end) != (by, header.base_offset)
+                    };
+                    self.aborted.retain(is_other);
+                }
+            } else {
+                if header.has(BatchHeader::TRANSACTIONAL) {
+                    in_transaction.insert(by);
+                }
+                // Kafka's `Cleaner.shouldRetainRecord` keeps no record without a key.
+                kept.retain(|one| one.key.is_some() && newest.get(&one.key) == Some(&one.offset));
+            }
+            // The cleaner keeps the last batch of its range and of each producer, also without records.
+            let last_of_producer = self.producers.get(&by).and_then(|one| one.window.last());
+            let is_last = index + 1 == count
+                || last_of_producer.is_some_and(|last| last.base_offset == header.base_offset);
+            if is_last || !kept.is_empty() {
+                cleaned.push(with_records(&header, &kept));
+            }
+        }
+        self.batches.splice(..0, cleaned);
+    }
+}
+
+pub(crate) fn records(batch: &RawBatch) -> Vec<Record> {
+    let records = Records::new(batch, usize::MAX).unwrap();
+    records.map(Result::unwrap).collect()
+}
+
+fn with_records(header: &BatchHeader, records: &[Record]) -> RawBatch {
+    let keeps_time = records.is_empty() || header.has(BatchHeader::LOG_APPEND_TIME);
+    let options = BatchOptions {
+        flags: header.attributes,
+        partition_leader_epoch: header.partition_leader_epoch,
+        producer_id: header.producer_id,
+        producer_epoch: header.producer_epoch,
+        base_sequence: header.base_sequence,
+        last_offset_delta: Some(header.last_offset_delta),
+        max_timestamp: keeps_time.then_some(header.max_timestamp),
+        ..BatchOptions::plain(header.codec().unwrap())
+    };
+    only_batch(encode_batch(records, header.base_offset, &options).unwrap())
+}
+
+/// Sequences begin anew behind the largest number.
+fn plus(sequence: i32, count: i32) -> i32 {
+    sequence.wrapping_add(count) & i32::MAX
+}
+
+pub(crate) fn only_batch(bytes: Bytes) -> RawBatch {
+    let mut batches = Batches::new(bytes, usize::MAX);
+    let batch = batches.next().unwrap().unwrap();
+    assert!(batches.next().is_none());
+    batch
+}

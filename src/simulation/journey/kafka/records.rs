@@ -1,0 +1,431 @@
+//! The requests that read and change the logs of the cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::messages::list_transactions_response::TransactionState;
+use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
+use truemirror_domain::topics::rescue::is_rescue_topic;
+use truemirror_domain::types::{BrokerId, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
+use truemirror_host::random::random;
+use truemirror_wire::api::admin::text;
+use truemirror_wire::api::delete_records::*;
+use truemirror_wire::api::fetch::*;
+use truemirror_wire::api::leader_epoch::{
+    self, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
+};
+use truemirror_wire::api::list_offsets::*;
+use truemirror_wire::api::produce::{
+    PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
+};
+use truemirror_wire::api::producers::*;
+use truemirror_wire::api::txn_markers::*;
+use truemirror_wire::empties::is_empty;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::log::{Log, only_batch, records};
+use super::{BROKER, Fill, Kafka, State, TRUEMIRROR};
+
+/// No journey fills so many offsets with records. A process that tries it would keep the test busy for hours.
+const MOST_FILLED: i64 = 50_000;
+
+impl Kafka {
+    pub(super) async fn fetch(&self, request: FetchRequest) -> FetchResponse {
+        if request.replica_state.replica_id > BrokerId(0) {
+            self.change(|state| state.guest_follows(&request));
+        }
+        let wait = Duration::from_millis(request.max_wait_ms.try_into().unwrap());
+        self.wait_for(wait, |state| state.has_news(&request).then_some(()))
+            .await;
+        self.state().fetched(&request)
+    }
+}
+
+impl State {
+    /// The log of a partition that the broker leads in `epoch`.
+    fn led(&mut self, topic: &str, index: i32, epoch: LeaderEpoch) -> Result<&mut Log, ErrorCode> {
+        let partition = self.partition(topic, index)?;
+        if epoch != LeaderEpoch::NONE && epoch < partition.epoch {
+            Err(ErrorCode::FENCED_LEADER_EPOCH)
+        } else if epoch > partition.epoch {
+            Err(ErrorCode::UNKNOWN_LEADER_EPOCH)
+        } else if partition.leader != BROKER {
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        } else {
+            Ok(&mut partition.log)
+        }
+    }
+
+    fn has_news(&mut self, request: &FetchRequest) -> bool {
+        request.topics.iter().any(|topic| {
+            topic.partitions.iter().any(|wanted| {
+                !self.read(request, topic, wanted).is_ok_and(|data| {
+                    data.diverging_epoch.end_offset < 0 && data.records.unwrap().is_empty()
+                })
+            })
+        })
+    }
+
+    fn fetched(&mut self, request: &FetchRequest) -> FetchResponse {
+        let responses = request.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|wanted| {
+                let data = self.read(request, topic, wanted);
+                data.unwrap_or_else(|error_code| PartitionData {
+                    partition_index: wanted.partition,
+                    error_code,
+                    high_watermark: -1,
+                    ..PartitionData::default()
+                })
+            });
+            FetchableTopicResponse {
+                topic: Arc::clone(&topic.topic),
+                topic_id: topic.topic_id,
+                partitions: partitions.collect(),
+            }
+        });
+        FetchResponse {
+            responses: responses.collect(),
+            ..FetchResponse::default()
+        }
+    }
+
+    fn read(
+        &mut self,
+        request: &FetchRequest,
+        topic: &FetchTopic,
+        wanted: &FetchPartition,
+    ) -> Result<PartitionData, ErrorCode> {
+        let name = self.name_of(&topic.topic, topic.topic_id)?;
+        let log = self.led(&name, wanted.partition, wanted.current_leader_epoch)?;
+        let mut data = PartitionData {
+            partition_index: wanted.partition,
+            high_watermark: log.end(),
+            last_stable_offset: log.last_stable(),
+            log_start_offset: log.start(),
+            records: Some(Bytes::new()),
+            ..PartitionData::default()
+        };
+        let from = wanted.fetch_offset;
+        if wanted.last_fetched_epoch != LeaderEpoch::NONE && from >= log.start() {
+            let found = log.end_of(wanted.last_fetched_epoch);
+            let (epoch, end_offset) = found.ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
+            if epoch < wanted.last_fetched_epoch || end_offset < from {
+                data.diverging_epoch = EpochEndOffset { epoch, end_offset };
+                return Ok(data);
+            }
+        }
+        if !(log.start()..=log.end()).contains(&from) {
+            return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+        }
+        let reads_committed = request.isolation_level > 0;
+        let readable = match reads_committed {
+            true => data.last_stable_offset,
+            false => data.high_watermark,
+        };
+        if from < readable {
+            let max_bytes = wanted.partition_max_bytes.try_into().unwrap();
+            let (records, end) = log.read(from..readable, max_bytes);
+            let aborted = log.aborted_in(from..end).into_iter();
+            let aborted = aborted.map(|(producer_id, first_offset)| AbortedTransaction {
+                producer_id,
+                first_offset,
+            });
+            data.records = Some(records);
+            data.aborted_transactions = reads_committed.then(|| aborted.collect());
+        }
+        Ok(data)
+    }
+
+    pub(super) fn produce(&mut self, request: ProduceRequest) -> ProduceResponse {
+        let responses = request.topic_data.into_iter().map(|topic| {
+            let partitions = topic.partition_data.into_iter().map(|data| {
+                let name = self.name_of(&topic.name, topic.topic_id);
+                let batch = data.records.0.concat().into();
+                let appended = name.and_then(|name| self.append(&name, data.index, batch));
+                let (base_offset, log_append_time_ms) = appended.unwrap_or((-1, -1));
+                PartitionProduceResponse {
+                    index: data.index,
+                    error_code: appended.err().unwrap_or_default(),
+                    base_offset,
+                    log_append_time_ms,
+                    ..PartitionProduceResponse::default()
+                }
+            });
+            TopicProduceResponse {
+                partition_responses: partitions.collect(),
+                name: topic.name,
+                topic_id: topic.topic_id,
+            }
+        });
+        ProduceResponse {
+            responses: responses.collect(),
+            ..ProduceResponse::default()
+        }
+    }
+
+    /// The base offset and the log append time.
+    fn append(&mut self, topic: &str, index: i32, bytes: Bytes) -> Result<(i64, i64), ErrorCode> {
+        if self.denies_write(topic, TRUEMIRROR) {
+            return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        }
+        if self.has_applications && !topic.starts_with("__") && !is_rescue_topic(topic) {
+            self.copied_into_use = Some(topic.into());
+        }
+        let batch = only_batch(bytes);
+        let repeated = self
+            .led(topic, index, LeaderEpoch::NONE)?
+            .check(&batch.header)?;
+        if let Some(earlier) = repeated {
+            return Ok((earlier.base_offset, earlier.max_timestamp));
+        }
+        assert!(
+            i64::from(batch.header.record_count) < MOST_FILLED,
+            "{topic} gets a fill that is too large to append"
+        );
+        let records = records(&batch);
+        let lacks_key = records.iter().any(|record| record.key.is_none());
+        if lacks_key && self.config(topic, "cleanup.policy").contains("compact") {
+            return Err(ErrorCode::INVALID_RECORD);
+        }
+        assert!(
+            !lacks_key || matches!(batch.header.codec(), Ok(Codec::None | Codec::Gzip)),
+            "a bulk fill of {topic} needs a codec that a client may lack"
+        );
+        let ahead = self.config(topic, "message.timestamp.after.max.ms");
+        if batch.header.max_timestamp - self.now_ms() > ahead.parse().unwrap() {
+            return Err(ErrorCode::INVALID_TIMESTAMP);
+        }
+        let is_stamped = self.config(topic, "message.timestamp.type") == "LogAppendTime";
+        let time = if is_stamped { self.now_ms() } else { -1 };
+        let log = self.led(topic, index, LeaderEpoch::NONE)?;
+        let base_offset = log.append(&batch.bytes);
+        let fill = match lacks_key {
+            true => Some(Fill::RecordsWithoutKey),
+            false => records.iter().any(is_empty).then_some(Fill::EmptyRecords),
+        };
+        self.appended(topic, index, fill);
+        Ok((base_offset, time))
+    }
+
+    fn appended(&mut self, topic: &str, index: i32, fill: Option<Fill>) {
+        self.roll(topic, index);
+        self.fills.extend(fill.filter(|_| !topic.starts_with("__")));
+    }
+
+    pub(super) fn write_markers(
+        &mut self,
+        request: WriteTxnMarkersRequest,
+    ) -> WriteTxnMarkersResponse {
+        let now = self.now_ms();
+        let mut markers: Vec<WritableTxnMarkerResult> = Vec::new();
+        for marker in request.markers {
+            let producer = (marker.producer_id, marker.producer_epoch);
+            let topics = marker.topics.into_iter().map(|topic| {
+                let partitions = topic.partition_indexes.iter().map(|index| {
+                    let log = self.led(&topic.name, *index, LeaderEpoch::NONE);
+                    let ended = log.and_then(|log| {
+                        assert!(
+                            log.end() - log.start() < MOST_FILLED,
+                            "{} gets control records without end",
+                            topic.name
+                        );
+                        log.end_transaction(producer, marker.transaction_result, now)
+                    });
+                    if ended.is_ok() {
+                        self.appended(&topic.name, *index, Some(Fill::ControlRecord));
+                    }
+                    WritableTxnMarkerPartitionResult {
+                        partition_index: *index,
+                        error_code: ended.err().unwrap_or_default(),
+                    }
+                });
+                WritableTxnMarkerTopicResult {
+                    partitions: partitions.collect(),
+                    name: topic.name,
+                }
+            });
+            // Each producer has one result: that of its last marker.
+            markers.retain(|earlier| earlier.producer_id != marker.producer_id);
+            markers.push(WritableTxnMarkerResult {
+                producer_id: marker.producer_id,
+                topics: topics.collect(),
+            });
+        }
+        WriteTxnMarkersResponse { markers }
+    }
+
+    pub(super) fn delete_records(
+        &mut self,
+        request: DeleteRecordsRequest,
+    ) -> DeleteRecordsResponse {
+        let topics = request.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|wanted| {
+                let start = self.raise_start(&topic.name, wanted);
+                DeleteRecordsPartitionResult {
+                    partition_index: wanted.partition_index,
+                    low_watermark: start.unwrap_or(-1),
+                    error_code: start.err().unwrap_or_default(),
+                }
+            });
+            DeleteRecordsTopicResult {
+                partitions: partitions.collect(),
+                name: topic.name,
+            }
+        });
+        DeleteRecordsResponse {
+            topics: topics.collect(),
+            ..DeleteRecordsResponse::default()
+        }
+    }
+
+    fn raise_start(
+        &mut self,
+        topic: &str,
+        wanted: &DeleteRecordsPartition,
+    ) -> Result<i64, ErrorCode> {
+        self.partition(topic, wanted.partition_index)?;
+        if !self.config(topic, "cleanup.policy").contains("delete") {
+            return Err(ErrorCode::POLICY_VIOLATION);
+        }
+        let log = self.led(topic, wanted.partition_index, LeaderEpoch::NONE)?;
+        if !(0..=log.end()).contains(&wanted.offset) {
+            return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+        }
+        log.raise_start(wanted.offset);
+        Ok(log.start())
+    }
+
+    pub(super) fn list_offsets(&mut self, request: ListOffsetsRequest) -> ListOffsetsResponse {
+        let is_stable = request.replica_id == BrokerId(-1) && request.isolation_level > 0;
+        let topics = request.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|wanted| {
+                let log = self.led(
+                    &topic.name,
+                    wanted.partition_index,
+                    wanted.current_leader_epoch,
+                );
+                let mut timestamp = -1;
+                let found = log.map(|log| {
+                    let offset = match wanted.timestamp {
+                        -1 if is_stable => log.last_stable(),
+                        -1 => log.end(),
+                        -2 => log.start(),
+                        // The first local offset, and the last uploaded one.
+                        -4 => log.uploaded_end.max(log.start()),
+                        -5 => log.uploaded_end - 1,
+                        time @ 0.. => {
+                            let found = log
+                                .record_at(time)
+                                .filter(|record| !is_stable || record.offset < log.last_stable());
+                            timestamp = found.as_ref().map_or(-1, |record| record.timestamp);
+                            found.map_or(-1, |record| record.offset)
+                        }
+                        other => panic!("the cluster cannot look up the time {other}"),
+                    };
+                    (offset, log.last_epoch())
+                });
+                let (offset, leader_epoch) = found.unwrap_or((-1, LeaderEpoch::NONE));
+                ListOffsetsPartitionResponse {
+                    partition_index: wanted.partition_index,
+                    error_code: found.err().unwrap_or_default(),
+                    timestamp,
+                    offset,
+                    leader_epoch,
+                }
+            });
+            ListOffsetsTopicResponse {
+                partitions: partitions.collect(),
+                name: topic.name,
+            }
+        });
+        ListOffsetsResponse {
+            topics: topics.collect(),
+            ..ListOffsetsResponse::default()
+        }
+    }
+
+    pub(super) fn offset_for_leader_epoch(
+        &mut self,
+        request: OffsetForLeaderEpochRequest,
+    ) -> OffsetForLeaderEpochResponse {
+        let topics = request.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|wanted| {
+                let log = self.led(&topic.topic, wanted.partition, wanted.current_leader_epoch);
+                let found = log.map(|log| log.end_of(wanted.leader_epoch));
+                let (leader_epoch, end_offset) =
+                    found.ok().flatten().unwrap_or((LeaderEpoch::NONE, -1));
+                leader_epoch::EpochEndOffset {
+                    error_code: found.err().unwrap_or_default(),
+                    partition: wanted.partition,
+                    leader_epoch,
+                    end_offset,
+                }
+            });
+            OffsetForLeaderTopicResult {
+                partitions: partitions.collect(),
+                topic: topic.topic,
+            }
+        });
+        OffsetForLeaderEpochResponse {
+            topics: topics.collect(),
+            ..OffsetForLeaderEpochResponse::default()
+        }
+    }
+
+    pub(super) fn describe_producers(
+        &mut self,
+        request: DescribeProducersRequest,
+    ) -> DescribeProducersResponse {
+        let topics = request.topics.into_iter().map(|topic| {
+            let partitions = topic.partition_indexes.iter().map(|index| {
+                let log = self.led(&topic.name, *index, LeaderEpoch::NONE);
+                let known = log.iter().flat_map(|log| log.producers());
+                let known = known.map(|(id, known)| ProducerState {
+                    producer_id: *id,
+                    producer_epoch: known.epoch.0.into(),
+                    last_sequence: known.last_sequence().unwrap_or(-1),
+                    last_timestamp: known.last_timestamp,
+                    coordinator_epoch: 0,
+                    current_txn_start_offset: known.open_from.unwrap_or(-1),
+                });
+                PartitionResponse {
+                    partition_index: *index,
+                    active_producers: known.collect(),
+                    error_code: log.err().unwrap_or_default(),
+                    error_message: None,
+                }
+            });
+            TopicResponse {
+                partitions: partitions.collect(),
+                name: topic.name,
+            }
+        });
+        DescribeProducersResponse {
+            topics: topics.collect(),
+            ..DescribeProducersResponse::default()
+        }
+    }
+
+    /// Each producer in the filter has a transactional id.
+    pub(super) fn list_transactions(
+        &self,
+        request: ListTransactionsRequest,
+    ) -> ListTransactionsResponse {
+        let states = request.producer_id_filters.into_iter().map(|id| {
+            TransactionState::default()
+                .with_transactional_id(text(&format!("application-{}", id.0)))
+                .with_producer_id(id)
+                .with_transaction_state("CompleteCommit".into())
+        });
+        ListTransactionsResponse::default().with_transaction_states(states.collect())
+    }
+
+    pub(super) fn init_producer_id(&self, _: InitProducerIdRequest) -> InitProducerIdResponse {
+        InitProducerIdResponse {
+            producer_id: ProducerId(random::<u32>().into()),
+            producer_epoch: ProducerEpoch(0),
+            ..InitProducerIdResponse::default()
+        }
+    }
+}

@@ -1,0 +1,356 @@
+//! The topics of the cluster with their configs, and the requests that show and change them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use kafka_protocol::messages::create_topics_response::{
+    CreatableTopicConfigs, CreatableTopicResult,
+};
+use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
+};
+use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::*;
+use kafka_protocol::protocol::StrBytes;
+use truemirror_domain::types::TopicId;
+use truemirror_host::random::random;
+use truemirror_wire::api::admin::text;
+use truemirror_wire::error_code::ErrorCode;
+use uuid::Uuid;
+
+use super::controller::Partition;
+use super::{BROKER, Destruction, State, TRUEMIRROR};
+
+pub(crate) type Configs = BTreeMap<String, String>;
+
+/// `ConfigResource.Type`.
+const TOPIC: i8 = 2;
+const BROKER_RESOURCE: i8 = 4;
+
+/// `ConfigSource`.
+const OWN: i8 = 1;
+const DEFAULT: i8 = 5;
+
+/// A bit for each `AclOperation`, and the bits of Write and Create.
+pub(super) const ALL_RIGHTS: i32 = 0x1ff8;
+const WRITE: i32 = 1 << 4;
+const CREATE: i32 = 1 << 5;
+
+#[derive(Debug)]
+pub(crate) struct Topic {
+    pub(crate) id: TopicId,
+    /// The values that are set for the topic itself.
+    pub(crate) configs: Configs,
+    pub(crate) partitions: Vec<Partition>,
+}
+
+impl Topic {
+    pub(crate) fn widen(&mut self, count: usize) {
+        let count = count.max(self.partitions.len());
+        self.partitions.resize_with(count, Partition::new);
+    }
+}
+
+pub(super) fn configs<const N: usize>(pairs: [(&str, &str); N]) -> Configs {
+    pairs.map(|(key, value)| (key.into(), value.into())).into()
+}
+
+pub(super) fn defaults() -> Configs {
+    configs([
+        ("cleanup.policy", "delete"),
+        ("compression.type", "producer"),
+        ("delete.retention.ms", "86400000"),
+        ("max.message.bytes", "1048588"),
+        ("message.timestamp.after.max.ms", "3600000"),
+        ("message.timestamp.before.max.ms", "9223372036854775807"),
+        ("message.timestamp.type", "CreateTime"),
+        ("min.compaction.lag.ms", "0"),
+        ("min.insync.replicas", "1"),
+        ("remote.storage.enable", "false"),
+        ("retention.bytes", "-1"),
+        ("retention.ms", "604800000"),
+    ])
+}
+
+fn broker_configs() -> Configs {
+    configs([
+        ("inter.broker.listener.name", "PLAINTEXT"),
+        ("listeners", "PLAINTEXT://:9092,CLIENTS://:9094"),
+        ("process.roles", "broker"),
+        ("producer.id.expiration.ms", "86400000"),
+    ])
+}
+
+impl State {
+    pub(crate) fn create_topic(
+        &mut self,
+        name: &str,
+        partitions: usize,
+        configs: Configs,
+    ) -> TopicId {
+        let mut topic = Topic {
+            id: TopicId(random()),
+            configs,
+            partitions: Vec::new(),
+        };
+        topic.widen(partitions);
+        self.topics.entry(name.into()).or_insert(topic).id
+    }
+
+    /// Removes a topic, and with it the offsets that groups have committed.
+    pub(crate) fn delete_topic(&mut self, name: &str) {
+        self.topics.remove(name);
+        for group in self.groups.values_mut() {
+            group
+                .offsets
+                .retain(|partition, _| *partition.topic != *name);
+        }
+    }
+
+    /// The value in force.
+    pub(crate) fn config(&self, topic: &str, key: &str) -> &str {
+        let own = self.topics[topic].configs.get(key);
+        own.unwrap_or_else(|| &self.defaults[key])
+    }
+
+    /// The name of a topic that a request gives by name or by id.
+    pub(super) fn name_of(&self, name: &Arc<str>, id: TopicId) -> Result<Arc<str>, ErrorCode> {
+        if id.is_zero() {
+            return Ok(Arc::clone(name));
+        }
+        let found = self.topics.iter().find(|(_, topic)| topic.id == id);
+        let found = found.map(|(name, _)| Arc::clone(name));
+        found.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)
+    }
+
+    pub(super) fn metadata(&self, request: MetadataRequest) -> MetadataResponse {
+        let names: Vec<TopicName> = match request.topics {
+            Some(topics) => topics.into_iter().filter_map(|topic| topic.name).collect(),
+            None => self.topics.keys().map(|name| text(name)).collect(),
+        };
+        let topics = names.into_iter().map(|name| {
+            let shown = MetadataResponseTopic::default().with_name(Some(name.clone()));
+            let Some(topic) = self.topics.get(name.as_str()) else {
+                return shown.with_error_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
+            };
+            let ids = |ids: &[i32]| ids.iter().map(|id| BrokerId(*id)).collect();
+            let partitions = (0..).zip(&topic.partitions).map(|(index, partition)| {
+                MetadataResponsePartition::default()
+                    .with_partition_index(index)
+                    .with_leader_id(partition.leader.into())
+                    .with_leader_epoch(partition.epoch.0)
+                    .with_replica_nodes(ids(&partition.replicas))
+                    .with_isr_nodes(ids(&partition.isr))
+            });
+            let denied = self.create_denied.contains(name.as_str());
+            let rights = match request.include_topic_authorized_operations {
+                true if denied => ALL_RIGHTS & !CREATE,
+                true if self.denies_write(name.as_str(), TRUEMIRROR) => ALL_RIGHTS & !WRITE,
+                true => ALL_RIGHTS,
+                false => i32::MIN,
+            };
+            shown
+                .with_topic_id(Uuid::from_bytes(topic.id.0))
+                .with_topic_authorized_operations(rights)
+                .with_partitions(partitions.collect())
+        });
+        let guest = self.guest.as_ref().filter(|guest| !guest.is_fenced);
+        let guest = guest.map(|guest| (guest.id, guest.port));
+        let brokers = [(BROKER, self.port)].into_iter().chain(guest);
+        let brokers = brokers.map(|(id, port)| {
+            MetadataResponseBroker::default()
+                .with_node_id(id.into())
+                .with_host(self.name.into())
+                .with_port(port.into())
+        });
+        MetadataResponse::default()
+            .with_cluster_id(Some(self.name.into()))
+            .with_controller_id(BROKER.into())
+            .with_brokers(brokers.collect())
+            .with_topics(topics.collect())
+    }
+
+    pub(super) fn describe_cluster(
+        &self,
+        request: DescribeClusterRequest,
+    ) -> DescribeClusterResponse {
+        let guest = self.guest.iter();
+        let guest = guest.map(|guest| (guest.id, &*guest.host, guest.port, guest.is_fenced));
+        let brokers = [(BROKER, self.name, self.port, false)]
+            .into_iter()
+            .chain(guest);
+        let brokers =
+            brokers.filter(|(.., is_fenced)| request.include_fenced_brokers || !is_fenced);
+        let brokers = brokers.map(|(id, host, port, is_fenced)| {
+            DescribeClusterBroker::default()
+                .with_broker_id(id.into())
+                .with_host(text(host))
+                .with_port(port.into())
+                .with_is_fenced(is_fenced)
+        });
+        let rights = match self.create_denied.is_empty() {
+            true => ALL_RIGHTS,
+            false => ALL_RIGHTS & !CREATE,
+        };
+        DescribeClusterResponse::default()
+            .with_cluster_id(self.name.into())
+            .with_controller_id(BROKER.into())
+            .with_brokers(brokers.collect())
+            .with_cluster_authorized_operations(rights)
+    }
+
+    pub(super) fn describe_configs(
+        &self,
+        request: DescribeConfigsRequest,
+    ) -> DescribeConfigsResponse {
+        let (none, mut of_broker) = (Configs::new(), broker_configs());
+        of_broker.extend(self.cleaner_configs());
+        let results = request.resources.into_iter().map(|resource| {
+            let result = DescribeConfigsResult::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name.clone());
+            let topic = self.topics.get(resource.resource_name.as_str());
+            let (own, defaults) = match (resource.resource_type, topic) {
+                (TOPIC, Some(topic)) => (&topic.configs, &self.defaults),
+                (TOPIC, None) => {
+                    return result.with_error_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
+                }
+                (BROKER_RESOURCE, _) => (&none, &of_broker),
+                _ => (&none, &none),
+            };
+            let keys = resource.configuration_keys.unwrap_or_default();
+            let is_wanted = |key: &str| keys.is_empty() || keys.iter().any(|one| **one == *key);
+            let wanted = defaults.iter().filter(|(key, _)| is_wanted(key));
+            let configs = wanted.map(|(key, default)| {
+                let synonym = request.include_synonyms.then(|| {
+                    DescribeConfigsSynonym::default()
+                        .with_name(text(key))
+                        .with_value(Some(text(default)))
+                        .with_source(DEFAULT)
+                });
+                DescribeConfigsResourceResult::default()
+                    .with_name(text(key))
+                    .with_value(Some(text(own.get(key).unwrap_or(default))))
+                    .with_config_source(if own.contains_key(key) { OWN } else { DEFAULT })
+                    .with_synonyms(synonym.into_iter().collect())
+            });
+            result.with_configs(configs.collect())
+        });
+        DescribeConfigsResponse::default().with_results(results.collect())
+    }
+
+    pub(super) fn alter_configs(
+        &mut self,
+        request: IncrementalAlterConfigsRequest,
+    ) -> IncrementalAlterConfigsResponse {
+        let responses = request.resources.into_iter().map(|resource| {
+            let mut keys = resource.configs.iter().map(|config| config.name.as_str());
+            let code = match self.topics.get_mut(resource.resource_name.as_str()) {
+                None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                Some(_) if !keys.all(|key| self.defaults.contains_key(key)) => {
+                    ErrorCode::INVALID_CONFIG
+                }
+                Some(_) if request.validate_only => ErrorCode::NONE,
+                Some(topic) => {
+                    for config in &resource.configs {
+                        let key = config.name.to_string();
+                        match config
+                            .value
+                            .as_ref()
+                            .filter(|_| config.config_operation == 0)
+                        {
+                            Some(value) => topic.configs.insert(key, value.to_string()),
+                            None => topic.configs.remove(&key),
+                        };
+                    }
+                    ErrorCode::NONE
+                }
+            };
+            AlterConfigsResourceResponse::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name)
+                .with_error_code(code.0)
+        });
+        IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
+    }
+
+    pub(super) fn create_topics(&mut self, request: CreateTopicsRequest) -> CreateTopicsResponse {
+        let results = request.topics.into_iter().map(|new| {
+            let result = CreatableTopicResult::default().with_name(new.name.clone());
+            let value = |value: Option<StrBytes>| value.unwrap().to_string();
+            let own = new.configs.into_iter();
+            let own: Configs = own
+                .map(|one| (one.name.to_string(), value(one.value)))
+                .collect();
+            let refusal = if self.create_denied.contains(new.name.as_str()) {
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED
+            } else if self.topics.contains_key(new.name.as_str()) {
+                ErrorCode::TOPIC_ALREADY_EXISTS
+            } else if !own.keys().all(|key| self.defaults.contains_key(key)) {
+                ErrorCode::INVALID_CONFIG
+            } else {
+                ErrorCode::NONE
+            };
+            if !refusal.is_none() {
+                return result.with_error_code(refusal.0);
+            }
+            let in_force = self.defaults.iter().map(|(key, default)| {
+                CreatableTopicConfigs::default()
+                    .with_name(text(key))
+                    .with_value(Some(text(own.get(key).unwrap_or(default))))
+            });
+            let result = result
+                .with_num_partitions(new.num_partitions)
+                .with_replication_factor(1)
+                .with_configs(Some(in_force.collect()));
+            if request.validate_only {
+                return result;
+            }
+            let id = self.create_topic(&new.name, new.num_partitions.try_into().unwrap(), own);
+            result.with_topic_id(Uuid::from_bytes(id.0))
+        });
+        CreateTopicsResponse::default().with_topics(results.collect())
+    }
+
+    pub(super) fn create_partitions(
+        &mut self,
+        request: CreatePartitionsRequest,
+    ) -> CreatePartitionsResponse {
+        let results = request.topics.into_iter().map(|more| {
+            let count = usize::try_from(more.count).unwrap();
+            let code = match self.topics.get_mut(more.name.as_str()) {
+                None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                Some(topic) if count <= topic.partitions.len() => ErrorCode::INVALID_PARTITIONS,
+                Some(_) if request.validate_only => ErrorCode::NONE,
+                Some(topic) => {
+                    topic.widen(count);
+                    ErrorCode::NONE
+                }
+            };
+            let result = CreatePartitionsTopicResult::default().with_name(more.name);
+            result.with_error_code(code.0)
+        });
+        CreatePartitionsResponse::default().with_results(results.collect())
+    }
+
+    pub(super) fn delete_topics(&mut self, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+        let results = request.topics.into_iter().map(|gone| {
+            let result = DeletableTopicResult::default().with_topic_id(gone.topic_id);
+            match self.name_of(&"".into(), TopicId(gone.topic_id.into_bytes())) {
+                Ok(name) => {
+                    self.delete_topic(&name);
+                    self.destroyed.insert((name, Destruction::Deleted));
+                    result
+                }
+                Err(code) => result.with_error_code(code.0),
+            }
+        });
+        DeleteTopicsResponse::default().with_responses(results.collect())
+    }
+}

@@ -1,0 +1,168 @@
+//! A simulation of whole journeys: failovers and ways back, again and again, with applications that remember what they wrote and read.
+//!
+//! The processes and the operator's commands are the real ones. Two or three Kafka clusters, the network and the clocks are in memory. The
+//! clock stands still while there is work, so a journey of minutes takes a fraction of a second. A seed repeats exactly.
+//!
+//! | file | content |
+//! |---|---|
+//! | `runbook` | the operator's steps, and the checks after each step |
+//! | `runbook/switches` | the same for a pair: switches, and a forgotten producer |
+//! | `runbook/old_sources` | the same for logs with prefixes, holes and gaps, under each `method` |
+//! | `world` | the events that happen at any moment |
+//! | `applications` | producers and consumer groups |
+//! | `promises` | the comparison of a source and its copy |
+//! | `fillers` | the check that no consumer sees a filler |
+//! | `announcements` | the deletions and truncations that `plan` and dry runs show |
+//! | `deployment` | the processes of a mirror, and the commands |
+//! | `kafka` | a cluster |
+
+#![expect(clippy::future_not_send, reason = "a journey runs on one thread")]
+
+mod announcements;
+mod applications;
+mod chance;
+mod deployment;
+mod fillers;
+mod kafka;
+mod promises;
+mod runbook;
+mod story;
+mod world;
+
+use std::sync::Mutex;
+
+use futures::future::join4;
+use truemirror_host::simulated;
+
+use self::kafka::{Cleaner, Fill};
+use self::runbook::Operator;
+use self::runbook::old_sources::{Phase, Ways};
+use self::story::Story;
+use self::world::World;
+use crate::seeds;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// The operator stops and starts each mirror.
+    WaysBack,
+    /// A pair runs all the time, and the operator switches.
+    Switches,
+    /// The source's logs start above 0 and have holes, and an outage leaves gaps.
+    OldSources,
+}
+
+/// `mirror.fill.method` and the destination's cleaner. The seeds of old sources take them in turn.
+const FILLS: [(&str, Cleaner); 8] = [
+    ("append", Cleaner::On),
+    ("takeover", Cleaner::On),
+    ("append", Cleaner::Stuck),
+    ("takeover", Cleaner::Off),
+    ("append", Cleaner::On),
+    ("takeover", Cleaner::On),
+    ("append", Cleaner::Off),
+    ("control-records", Cleaner::On),
+];
+
+async fn copy_old_sources(story: Story, seed: u64) -> Ways {
+    let (method, cleaner) = FILLS[usize::try_from(seed).unwrap() % FILLS.len()];
+    let world = World::with_fills(story, method, cleaner);
+    let without_end = join4(
+        world.go_on(),
+        world.clean_logs(),
+        fillers::watch(&world.clusters[0]),
+        fillers::watch(&world.clusters[1]),
+    );
+    tokio::select! {
+        _ = without_end => panic!("the world has ended"),
+        ways = Box::pin(Operator::copy_old_sources(&world)) => ways,
+    }
+}
+
+/// Runs a journey. Returns its story, and the ways of its fills or the broken promise.
+fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
+    let story = Story::default();
+    let travelling = Box::pin(async {
+        let _recording = story.record();
+        simulated::start();
+        // One more branch below would change the order of the polls, and with it the story of each seed.
+        if kind == Kind::OldSources {
+            return Box::pin(copy_old_sources(story.clone(), seed)).await;
+        }
+        let world = World::new(story.clone(), kind == Kind::Switches);
+        tokio::select! {
+            () = world.go_on() => {}
+            () = Box::pin(Operator::travel(&world)), if kind == Kind::WaysBack => {}
+            () = Box::pin(Operator::switch_back_and_forth(&world)), if kind == Kind::Switches => {}
+        }
+        Ways::new()
+    });
+    let result = seeds::run(seed, travelling);
+    (story.since(0), result)
+}
+
+/// Runs `count` journeys, unless `TRUEMIRROR_JOURNEYS` says another number. Unless they are fewer, they must take all of the `wanted` ways.
+fn assert_all_pass(kind: Kind, count: u64, wanted: &[(Phase, Fill)]) {
+    let seeds = seeds::from_env("TRUEMIRROR_JOURNEYS", count);
+    let taken = Mutex::new(Ways::new());
+    seeds::assert_all_pass(seeds.clone(), |seed| {
+        let (story, result) = journey(kind, seed);
+        if seeds.end == seeds.start + 1 {
+            println!("{story}");
+        }
+        result.map(|ways| taken.lock().unwrap().extend(ways))
+    });
+    let taken = taken.into_inner().unwrap();
+    let missing: Vec<_> = wanted.iter().filter(|way| !taken.contains(*way)).collect();
+    assert!(
+        missing.is_empty() || seeds.end - seeds.start < count,
+        "no journey has taken these ways: {missing:?}"
+    );
+}
+
+#[test]
+fn failovers_and_ways_back_lose_nothing() {
+    assert_all_pass(Kind::WaysBack, 160, &[]);
+}
+
+#[test]
+fn switches_of_a_pair_lose_nothing() {
+    assert_all_pass(Kind::Switches, 40, &[]);
+}
+
+#[test]
+fn old_sources_are_copied_in_every_way_and_show_no_filler() {
+    let ways = [
+        (Phase::FirstCopy, Fill::Jump),
+        (Phase::FirstCopy, Fill::ServedHole),
+        (Phase::FirstCopy, Fill::EmptyRecords),
+        (Phase::FirstCopy, Fill::RecordsWithoutKey),
+        (Phase::FirstCopy, Fill::ControlRecord),
+        (Phase::Outage, Fill::Jump),
+        (Phase::Outage, Fill::ServedHole),
+        (Phase::Outage, Fill::EmptyRecords),
+        (Phase::Outage, Fill::ControlRecord),
+    ];
+    assert_all_pass(Kind::OldSources, 32, &ways);
+}
+
+#[test]
+fn a_seed_repeats_exactly() {
+    for (kind, seed) in [
+        (Kind::WaysBack, 0),
+        (Kind::WaysBack, 1),
+        (Kind::WaysBack, 2),
+        (Kind::Switches, 0),
+        (Kind::Switches, 1),
+        (Kind::OldSources, 0),
+        (Kind::OldSources, 1),
+    ] {
+        let (first, second) = (journey(kind, seed).0, journey(kind, seed).0);
+        let mut lines = first.lines().zip(second.lines());
+        assert_eq!(
+            lines.find(|(first, second)| first != second),
+            None,
+            "seed {seed} of {kind:?}"
+        );
+        assert_eq!(first.len(), second.len(), "seed {seed} of {kind:?}");
+    }
+}

@@ -1,0 +1,343 @@
+//! The facts that must hold between a source and its copy. Reads the clusters directly, not through truemirror.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use truemirror_domain::types::{BatchHeader, Codec, TopicPartition};
+use truemirror_wire::records::Record;
+
+use super::applications::{Applications, GROUPS, Numbers, number, numbers};
+use super::kafka::Kafka;
+use super::kafka::log::Log;
+
+/// A source and its copy.
+pub(super) struct Pair<'a> {
+    pub(super) source: Kafka,
+    pub(super) copy: Kafka,
+    pub(super) applications: &'a Applications,
+}
+
+impl Pair<'_> {
+    /// The needed records that the source has and the copy lacks.
+    pub(super) fn missing(&self) -> Numbers {
+        let records = |cluster: &Kafka| -> Numbers {
+            let mut state = cluster.state();
+            let partitions = self.applications.partitions().into_iter();
+            let logs = partitions.filter_map(|one| {
+                Some(numbers(
+                    &state.partition(&one.topic, one.partition).ok()?.log,
+                ))
+            });
+            logs.flatten().collect()
+        };
+        &(&records(&self.source) - &records(&self.copy)) & &self.applications.needed()
+    }
+
+    /// The last stable offsets of the source.
+    pub(super) fn source_ends(&self) -> Vec<(TopicPartition, i64)> {
+        let logs = self.source_logs().into_iter();
+        logs.map(|(one, log)| (one, log.end)).collect()
+    }
+
+    /// The decided offsets of each log of the source.
+    pub(super) fn source_logs(&self) -> Vec<(TopicPartition, Range<i64>)> {
+        let mut source = self.source.state();
+        let logs = self
+            .applications
+            .partitions()
+            .into_iter()
+            .filter_map(|one| {
+                let log = &source.partition(&one.topic, one.partition).ok()?.log;
+                Some((one, log.start()..log.last_stable()))
+            });
+        logs.collect()
+    }
+
+    /// The topics in which a change of the source's `logs` can have ended a difference. A later record of a key makes a record on one side
+    /// a matter of compaction, and an aborted record equals a control record of the copy. The middle of a chain follows the log start of
+    /// its own source late, so it can remove the records that differ.
+    pub(super) fn may_have_converged(
+        &self,
+        logs: &[(TopicPartition, Range<i64>)],
+    ) -> BTreeSet<Arc<str>> {
+        let mut source = self.source.state();
+        let mut topics = BTreeSet::new();
+        for (one, Range { start, end }) in logs {
+            let Ok(found) = source.partition(&one.topic, one.partition) else {
+                continue;
+            };
+            let configs = &self.applications.topics()[&one.topic].configs;
+            let is_hidden = found
+                .log
+                .committed()
+                .iter()
+                .all(|record| record.offset != *end);
+            if found.log.start() > *start
+                || found.log.end() > *end
+                    && (is_hidden || configs["cleanup.policy"].contains("compact"))
+            {
+                topics.insert(Arc::clone(&one.topic));
+            }
+        }
+        topics
+    }
+
+    /// True if the source has offsets that its stopped copy did not get, with or without records. If the copy does not end with a record, its
+    /// last offset may be the control record of the stop.
+    pub(super) fn lacks_offsets(&self) -> bool {
+        let ends = self.source_ends();
+        let mut copy = self.copy.state();
+        ends.iter().any(|(one, end)| {
+            let found = copy.partition(&one.topic, one.partition);
+            let copied = found.map_or(0, |found| {
+                let (last, log_end) = (found.log.committed().pop(), found.log.end());
+                log_end - i64::from(last.is_none_or(|last| last.offset + 1 < log_end))
+            });
+            *end > copied.max(0)
+        })
+    }
+
+    pub(super) fn has_reached(&self, ends: &[(TopicPartition, i64)]) -> Result<(), String> {
+        let mut copy = self.copy.state();
+        let mut is_behind = |(one, end): &&(TopicPartition, i64)| {
+            !copy
+                .partition(&one.topic, one.partition)
+                .is_ok_and(|found| found.log.end() >= *end)
+        };
+        match ends.iter().find(&mut is_behind) {
+            Some((partition, end)) => Err(format!(
+                "the copy stands still: {partition} does not reach offset {end}"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// The copy has every offset of the source. Unless its stop `is_clean`, control records may follow them.
+    pub(super) fn has_equal_ends(&self, is_clean: bool) -> Result<(), String> {
+        for partition in self.applications.partitions() {
+            let [source, copy] = [&self.source, &self.copy].map(|cluster| {
+                let mut state = cluster.state();
+                let found = state.partition(&partition.topic, partition.partition);
+                found.ok().map(|found| found.log.end())
+            });
+            if copy < source || (is_clean && copy != source) {
+                return Err(format!(
+                    "the ends differ: {partition} ends at {copy:?}, and at the source at {source:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The copy has the source's records at the source's offsets, and no others.
+    pub(super) fn has_equal_records(&self) -> Result<(), String> {
+        if self.copy.state().has_guest_replica() {
+            return Err("a partition has a replica on truemirror".to_owned());
+        }
+        let (mut source, mut copy) = (self.source.state(), self.copy.state());
+        for partition in self.applications.partitions() {
+            let (topic, index) = (&partition.topic, partition.partition);
+            let (Ok(source), Ok(copy)) =
+                (source.partition(topic, index), copy.partition(topic, index))
+            else {
+                return Err(format!("a partition is missing: {partition}"));
+            };
+            let is_compacted =
+                self.applications.topics()[topic].configs["cleanup.policy"].contains("compact");
+            equal(&source.log, &copy.log, is_compacted)
+                .and_then(|()| finds_times(&copy.log))
+                .map_err(|fault| format!("the copy differs: {partition} {fault}"))?;
+        }
+        drop((source, copy));
+        match self.missing() {
+            missing if missing.is_empty() => Ok(()),
+            missing => Err(format!("the copy lacks records: {missing:?}")),
+        }
+    }
+
+    /// The copy has the source's records up to its own last record. It may lack the later ones.
+    pub(super) fn has_first_records(&self) -> Result<(), String> {
+        let needed = self.applications.needed();
+        let (mut source, mut copy) = (self.source.state(), self.copy.state());
+        for partition in self.applications.partitions() {
+            let (topic, index) = (&partition.topic, partition.partition);
+            let (Ok(source), Ok(copy)) =
+                (source.partition(topic, index), copy.partition(topic, index))
+            else {
+                continue;
+            };
+            let (originals, mut copied) = (source.log.committed(), copy.log.committed());
+            copied.retain(|one| number(one).is_some() && one.offset >= source.log.start());
+            let is_compacted =
+                self.applications.topics()[topic].configs["cleanup.policy"].contains("compact");
+            let is_right = |one: &Record| {
+                let original = originals.iter().find(|other| other.offset == one.offset);
+                original.map_or(is_compacted, |original| original == one)
+            };
+            let last = copied.last().map_or(-1, |last| last.offset);
+            let is_skipped = |one: &&Record| {
+                one.offset < last
+                    && number(one).is_some_and(|number| needed.contains(&number))
+                    && !copied.contains(one)
+            };
+            let wrong = copied.iter().find(|one| !is_right(one));
+            if let Some(record) = wrong.or_else(|| originals.iter().find(is_skipped)) {
+                return Err(format!("the copy differs: {partition} at {record:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Each offset that a group has at the source has arrived.
+    pub(super) fn has_equal_offsets(&self) -> Result<(), String> {
+        let (mut source, mut copy) = (self.source.state(), self.copy.state());
+        for group in GROUPS {
+            for (partition, commit) in &source.group(group).offsets.clone() {
+                let found = copy.partition(&partition.topic, partition.partition);
+                let (start, expired) =
+                    found.map_or((0, 0), |found| (found.log.start(), found.log.expired_end));
+                let arrived = copy
+                    .group(group)
+                    .offsets
+                    .get(partition)
+                    .map(|one| one.offset);
+                let is_right = |offset: i64| {
+                    offset == commit.offset
+                        || offset.max(expired.min(start)) == commit.offset.max(start)
+                };
+                if arrived.is_some_and(is_right) {
+                    continue;
+                }
+                // Two unrelated logs count as equal if the source's cleaner has removed all their common offsets. A first copy lowers no
+                // commit of another client, and the group passes no record of the source.
+                let configs = &self.applications.topics()[&partition.topic].configs;
+                let found = source.partition(&partition.topic, partition.partition);
+                let first = found
+                    .ok()
+                    .and_then(|found| Some(found.log.committed().first()?.offset));
+                let is_ahead_in_hole = configs["cleanup.policy"].contains("compact")
+                    && arrived > Some(commit.offset)
+                    && arrived <= first;
+                if !is_ahead_in_hole {
+                    return Err(format!(
+                        "an offset does not arrive: {group} has {} in {partition}, and {arrived:?} at the copy",
+                        commit.offset
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// No group of the source would go to the end of a stopped copy and pass unread records. If the operator `is_warned`, a group may lack
+    /// all commits of a topic.
+    pub(super) fn has_valid_commits(&self, is_warned: bool) -> Result<(), String> {
+        let (mut source, mut copy) = (self.source.state(), self.copy.state());
+        for (index, group) in GROUPS.into_iter().enumerate() {
+            let commits = copy.group(group).offsets.clone();
+            for partition in source.group(group).offsets.keys() {
+                let Ok(found) = copy.partition(&partition.topic, partition.partition) else {
+                    continue;
+                };
+                let (log, commit) = (&found.log, commits.get(partition).map(|one| one.offset));
+                let is_valid = match commit {
+                    // The retention of the stopped topic can overtake a group, as at the source.
+                    Some(offset) => offset.max(log.expired_end) >= log.start(),
+                    None => is_warned && commits.keys().all(|other| other.topic != partition.topic),
+                };
+                if !is_valid && let Some(record) = self.applications.first_unread(index, log) {
+                    return Err(format!(
+                        "a group skips to the end: {group} has {commit:?} in {partition}, which starts at {}, and has not read offset {}",
+                        log.start(),
+                        record.offset
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Each topic of the copy has the configs of its first owner.
+    pub(super) fn has_first_configs(&self) -> Result<(), String> {
+        let copy = self.copy.state();
+        let topics = self.applications.topics().iter();
+        for (name, topic) in topics.filter(|(name, _)| copy.topics.contains_key(*name)) {
+            // truemirror does not copy the settings of tiered storage.
+            for (key, value) in topic
+                .configs
+                .iter()
+                .filter(|(key, _)| !key.starts_with("remote."))
+            {
+                let found = copy.config(name, key);
+                if found != value {
+                    return Err(format!(
+                        "a stopped topic has other configs: {name} has {key}={found}, not {value}"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn equal(source: &Log, copy: &Log, is_compacted: bool) -> Result<(), String> {
+    if copy.start() < source.start() {
+        return Err(format!(
+            "starts at {}, and at the source at {}",
+            copy.start(),
+            source.start()
+        ));
+    }
+    let shown = |log: &Log| {
+        let mut records = log.committed();
+        records.retain(|record| record.offset >= copy.start());
+        // Each side cleans at its own times: only the last record of a key must be equal.
+        if is_compacted {
+            let last: BTreeMap<_, _> = records
+                .into_iter()
+                .map(|one| (one.key.clone(), one))
+                .collect();
+            records = last.into_values().collect();
+        }
+        records
+    };
+    let (source, copy) = (shown(source), shown(copy));
+    let brief = |records: &[Record]| {
+        records
+            .iter()
+            .map(|one| (one.offset, number(one)))
+            .collect::<Vec<_>>()
+    };
+    match source == copy {
+        true => Ok(()),
+        false => Err(format!(
+            "has {:?}, and at the source {:?}",
+            brief(&copy),
+            brief(&source)
+        )),
+    }
+}
+
+/// An application that looks up the time of a record does not pass this record.
+fn finds_times(copy: &Log) -> Result<(), String> {
+    for Record {
+        offset, timestamp, ..
+    } in copy.committed()
+    {
+        // Brokers give control records the time of the copy, and their cleaners leave the time in an empty batch. `verify` names a
+        // look-up that fails for this reason.
+        let is_of_broker = copy
+            .batch_at(timestamp)
+            .is_some_and(|first| first.has(BatchHeader::CONTROL) || first.record_count == 0);
+        // Producers can give a removed record a later time than the next records have.
+        let is_of_producer = copy.batch_at(timestamp).is_some_and(|first| {
+            first.base_offset < copy.start() && first.codec() != Ok(Codec::Zstd)
+        });
+        let found = copy.record_at(timestamp).map(|record| record.offset);
+        if !is_of_broker && !is_of_producer && found.is_none_or(|found| found > offset) {
+            return Err(format!("gives {found:?} for the time of offset {offset}"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,570 @@
+//! The operator of a journey: follows `docs/runbook.md` through failovers and ways back, and checks the promises after each step.
+
+pub(super) mod old_sources;
+mod switches;
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+use tracing::info;
+use truemirror_cli::operate::OperateError;
+
+use super::announcements::Announcements;
+use super::applications::Numbers;
+use super::chance::{below, chance, millis_below, one_of};
+use super::deployment::{Deployment, Outcome};
+use super::kafka::Kafka;
+use super::promises::Pair;
+use super::world::{Events, World, abort_open_transactions};
+
+/// The longest time that a step may take while processes are killed, and again without kills.
+const STEP_LIMIT: Duration = Duration::from_secs(90);
+
+const POLL: Duration = Duration::from_millis(700);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Failover {
+    /// By the runbook: the operator waits for the last records and offsets.
+    Planned,
+    /// The source lives, and the operator does not wait.
+    Hasty,
+    /// The source lives, and the mirror is paused.
+    Paused,
+    /// The source is down.
+    Unplanned,
+}
+
+type Mirror = RefCell<Deployment>;
+
+/// The reason in a row of `describe --json`.
+fn reason(row: &Value) -> &str {
+    row["errorMessage"].as_str().unwrap_or_default()
+}
+
+pub(super) struct Operator<'w> {
+    world: &'w World,
+    /// The index of the cluster with the applications.
+    active: usize,
+    /// Since the last way back, a cluster may have got records that the active cluster lacks.
+    may_differ: bool,
+}
+
+impl<'w> Operator<'w> {
+    fn new(world: &'w World) -> Self {
+        Self {
+            world,
+            active: 0,
+            may_differ: false,
+        }
+    }
+
+    pub(super) async fn travel(world: &'w World) {
+        let mut operator = Self::new(world);
+        operator.begin();
+        operator.start_mirrors().await;
+        for _ in 0..2 + below(2) {
+            operator.watch_mirrors().await;
+            operator.fail_over().await;
+            operator.start_mirrors().await;
+        }
+        operator.await_equal_copies().await;
+    }
+
+    fn begin(&self) {
+        let mut applications = self.world.applications.borrow_mut();
+        (0..=below(2)).for_each(|_| applications.add_topic());
+        applications.start_at(&self.world.clusters[0]);
+        drop(applications);
+        (0..below(30)).for_each(|_| self.world.let_applications_work(Events::All));
+    }
+
+    /// The mirrors from the active cluster to the end of the chain.
+    fn chain(&self) -> Vec<&'w Mirror> {
+        let mirrors = &self.world.mirrors;
+        let ring = mirrors.iter().cycle().skip(self.active);
+        ring.take(mirrors.len() - 1).collect()
+    }
+
+    fn check<T>(&self, mirror: &Mirror, check: impl FnOnce(&Pair<'_>) -> T) -> T {
+        let mirror = mirror.borrow();
+        check(&Pair {
+            source: mirror.source.clone(),
+            copy: mirror.destination.clone(),
+            applications: &self.world.applications.borrow(),
+        })
+    }
+
+    /// Repeats a check until it passes. Kills can keep a step from ending, so they stop after a while.
+    async fn until<T>(&self, mut check: impl AsyncFnMut() -> Result<T, String>) -> T {
+        let (begun, events) = (Instant::now(), self.world.events.get());
+        loop {
+            match check().await {
+                Ok(found) => {
+                    self.world.events.set(events);
+                    return found;
+                }
+                Err(fault) if begun.elapsed() > STEP_LIMIT * 2 => panic!("{fault}"),
+                Err(_) if begun.elapsed() > STEP_LIMIT => self.world.events.set(Events::None),
+                Err(_) => {}
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Repeats a command until it ends with one of the expected outcomes.
+    async fn command(
+        &self,
+        mirror: &Mirror,
+        words: &str,
+        is_expected: impl Fn(&Outcome) -> bool,
+    ) -> Outcome {
+        self.until(async || {
+            let running = mirror.borrow().command(words);
+            let outcome = running.await;
+            match is_expected(&outcome) {
+                true => Ok(outcome),
+                false => Err(format!("a command fails: {words}: {outcome:?}")),
+            }
+        })
+        .await
+    }
+
+    /// The partitions in `describe --json`.
+    async fn describe(&self, mirror: &Mirror) -> Vec<Value> {
+        let outcome = self
+            .command(mirror, "describe --json", Outcome::is_done)
+            .await;
+        serde_json::from_str(&outcome.output).unwrap()
+    }
+
+    fn assert_nothing_is_lost(&self) {
+        let lost = &self.world.applications.borrow().needed() - &self.world.records();
+        assert!(
+            lost.is_empty(),
+            "acknowledged records are in no topic: {lost:?}"
+        );
+    }
+
+    /// Starts the chain of mirrors behind the active cluster: for the first time, or as the way back.
+    async fn start_mirrors(&mut self) {
+        for mirror in self.chain() {
+            let destination = mirror.borrow().destination.clone();
+            destination.state().destroyed.clear();
+            let has_obstacle = self.may_differ && chance(10) && self.put_obstacle(mirror);
+            // Retention and compaction between a plan and its run would outdate the plan.
+            let is_quiet = chance(50);
+            self.world
+                .events
+                .set(if is_quiet { Events::Kills } else { Events::All });
+            info!(
+                mirror = mirror.borrow().name,
+                is_quiet, "the operator starts a mirror"
+            );
+            let policy = mirror.borrow().settings().on_divergence;
+            let planned_logs = self.check(mirror, |pair| pair.source_logs());
+            let planning = mirror.borrow().plan();
+            let mut announced = Announcements::of_plan(&planning.await);
+            mirror.borrow_mut().is_installed = true;
+            self.await_mirroring(mirror, &mut announced).await;
+            let destroyed = destination.state().destroyed.clone();
+            assert!(
+                self.may_differ || destroyed.is_empty(),
+                "a way back without a difference destroys records: {destroyed:?}"
+            );
+            // An upload of an earlier round is an obstacle too. The operator has then changed the policy for which the plan was made.
+            let has_obstacle = has_obstacle || mirror.borrow().settings().on_divergence != policy;
+            let outdated = self.check(mirror, |pair| pair.may_have_converged(&planned_logs));
+            assert!(
+                !is_quiet || has_obstacle || announced.are(&destroyed, &outdated),
+                "the plan is wrong: it has {announced:?}, and the run {destroyed:?}"
+            );
+            self.assert_nothing_is_lost();
+            destination.state().create_denied.clear();
+            // The next mirror of the chain must not find a source that is still catching up.
+            let behind = self.check(mirror, |pair| pair.source_ends());
+            self.until(async || self.check(mirror, |pair| pair.has_reached(&behind)))
+                .await;
+        }
+        self.may_differ = false;
+        self.world.events.set(Events::All);
+    }
+
+    /// Keeps the policy of a mirror from working at its destination. True if there is such an obstacle.
+    fn put_obstacle(&self, mirror: &Mirror) -> bool {
+        let mirror = mirror.borrow();
+        if mirror.settings().on_divergence == "truncate" {
+            return self.world.upload(&mirror.destination);
+        }
+        let mut state = mirror.destination.state();
+        state.create_denied = state.topics.keys().cloned().collect();
+        info!(
+            cluster = state.name,
+            "truemirror loses the right to create the topics"
+        );
+        true
+    }
+
+    async fn remove_obstacles(&self, mirror: &Mirror, rows: &[Value]) {
+        for row in rows {
+            self.remove_obstacle(mirror, reason(row)).await;
+        }
+    }
+
+    /// Follows the remedy in the reason of a refused deletion or truncation.
+    async fn remove_obstacle(&self, mirror: &Mirror, reason: &str) {
+        if reason.contains("lacks Create") {
+            let destination = mirror.borrow().destination.clone();
+            let mut state = destination.state();
+            let is_whole = state
+                .create_denied
+                .iter()
+                .all(|name| state.topics.contains_key(name));
+            assert!(
+                is_whole,
+                "a topic is deleted without the right to create it"
+            );
+            state.create_denied.clear();
+            return;
+        }
+        if !reason.contains("cannot be cut") {
+            return;
+        }
+        assert!(
+            reason.contains("recreate"),
+            "the reason has no remedy: {reason}"
+        );
+        mirror
+            .borrow_mut()
+            .configure(|settings| settings.on_divergence = "recreate");
+        sleep(POLL * 4).await;
+        let recovering = mirror.borrow().command("recover --all");
+        recovering.await;
+    }
+
+    /// Waits until each partition of the applications is MIRRORING. Starts the topics that an earlier failover has stopped,
+    /// unless the mirror has a pair.
+    async fn await_mirroring(&self, mirror: &Mirror, announced: &mut Announcements) {
+        let wanted = self.world.applications.borrow().partitions();
+        self.until(async || {
+            let rows = self.describe(mirror).await;
+            let is_stopped = |row: &Value| {
+                row["desiredState"] == "STOPPED" || reason(row).contains("has stopped this topic")
+            };
+            let has_pair = mirror.borrow().settings().has_pair;
+            let needs_start = match has_pair {
+                true => self.may_differ && self.has_undecided_topic(mirror).await,
+                false => rows.iter().any(is_stopped),
+            };
+            if needs_start {
+                let previewing = mirror.borrow().command("start --all --dry-run");
+                let preview = previewing.await;
+                if preview.result.is_ok() {
+                    announced.add_dry_run(&preview.output);
+                    let starting = mirror.borrow().command("start --all --yes");
+                    starting.await;
+                }
+            }
+            self.remove_obstacles(mirror, &rows).await;
+            for partition in &wanted {
+                let is_it = |row: &&Value| {
+                    row["topic"] == *partition.topic && row["partition"] == partition.partition
+                };
+                match rows.iter().find(is_it) {
+                    Some(row) if row["state"] == "MIRRORING" && !is_stopped(row) => {}
+                    Some(row) => {
+                        return Err(format!(
+                            "a step ends {}: {}: {partition}",
+                            row["state"], row["errorMessage"]
+                        ));
+                    }
+                    None => return Err(format!("a partition is not mirrored: {partition}")),
+                }
+            }
+            Ok(())
+        })
+        .await;
+    }
+
+    /// After an unplanned failover, the applications create a topic again that was too new for the mirror. No record of the pair says
+    /// which of the two topics is the original.
+    async fn has_undecided_topic(&self, mirror: &Mirror) -> bool {
+        let outcome = self.command(mirror, "describe", Outcome::is_done).await;
+        outcome.output.contains("no record says whose turn it is")
+    }
+
+    /// The time between two failovers.
+    async fn watch_mirrors(&mut self) {
+        sleep(millis_below(5_000)).await;
+        let settings = self.chain()[0].borrow().settings();
+        // The end of a chain does not follow a topic that its source has recreated.
+        let may_recreate = self.chain().len() == 1;
+        let is_repaired = match settings.on_divergence {
+            "truncate" => may_recreate || !self.world.has_uploads(),
+            policy => policy == "recreate" && may_recreate,
+        };
+        if is_repaired && settings.rescue && chance(20) {
+            self.world.applications.borrow_mut().end_transactions();
+            self.world.lose_tail(&self.world.clusters[self.active]);
+            self.may_differ = true;
+            sleep(millis_below(5_000)).await;
+            if chance(70) {
+                self.await_equal_copies().await;
+            }
+        } else if chance(5) {
+            let mirror = self.chain()[0];
+            for include in ["t-*", "t.*"] {
+                mirror
+                    .borrow_mut()
+                    .configure(|settings| settings.include = include);
+                sleep(millis_below(6_000)).await;
+            }
+            let rows = self.describe(mirror).await;
+            assert!(
+                rows.iter().all(|row| row["desiredState"] != "STOPPED"),
+                "a typing error stops a topic"
+            );
+            self.await_equal_copies().await;
+        } else if chance(25) {
+            self.await_equal_copies().await;
+        }
+    }
+
+    /// The applications wait until all copies have their records and offsets.
+    async fn await_equal_copies(&self) {
+        info!("the operator waits for equal copies");
+        self.world.applications.borrow_mut().end_transactions();
+        let events = self.world.events.replace(Events::None);
+        for mirror in self.chain() {
+            self.until(async || {
+                let equal = self.check(mirror, |pair| pair.has_equal_records());
+                // Tiered storage refuses a truncation, and the reason names the remedy.
+                if equal.is_err() && self.world.has_uploads() {
+                    self.remove_obstacles(mirror, &self.describe(mirror).await)
+                        .await;
+                }
+                equal
+            })
+            .await;
+            self.await_mirroring(mirror, &mut Announcements::default())
+                .await;
+            self.until(async || self.check(mirror, |pair| pair.has_equal_offsets()))
+                .await;
+        }
+        self.assert_nothing_is_lost();
+        self.world.events.set(events);
+    }
+
+    /// Moves the applications to the end of the chain. Ends when all clusters work and all mirrors are stopped.
+    async fn fail_over(&mut self) {
+        let chain = self.chain();
+        let failover = match chain[0].borrow().settings().on_divergence {
+            "fail" => one_of(&[Failover::Planned, Failover::Hasty]),
+            _ => one_of(&[
+                Failover::Planned,
+                Failover::Hasty,
+                Failover::Paused,
+                Failover::Unplanned,
+                Failover::Unplanned,
+            ]),
+        };
+        info!(?failover, "the operator fails over");
+        let (last, others) = chain.split_last().unwrap();
+        match failover {
+            Failover::Planned => self.await_equal_copies().await,
+            Failover::Hasty | Failover::Unplanned => {}
+            Failover::Paused => {
+                self.command(last, "pause --all", Outcome::is_done).await;
+                sleep(millis_below(3_000)).await;
+            }
+        }
+        let is_exact =
+            failover == Failover::Planned || (failover == Failover::Hasty && !self.may_differ);
+        if failover != Failover::Planned {
+            (0..below(8)).for_each(|_| self.world.let_applications_work(Events::All));
+        }
+        let crashes =
+            failover == Failover::Unplanned || (failover == Failover::Paused && chance(50));
+        self.world.applications.borrow_mut().stop(crashes);
+        self.may_differ |= self.world.applications.borrow().has_open_transaction();
+        // The retention of a stopped cluster in the middle can remove records that the end of the chain lacks.
+        self.may_differ |= !others.is_empty() && self.world.has_retention();
+        if failover == Failover::Unplanned {
+            self.lose_sources(&chain).await;
+            self.stop(last, false).await;
+            self.give_up_unsaved(chain[0], last);
+        } else {
+            for mirror in &chain {
+                self.stop(mirror, is_exact).await;
+                // The offsets stay taken at the source, also if their records are aborted or have expired.
+                self.may_differ |= !is_exact && self.check(mirror, |pair| pair.lacks_offsets());
+            }
+        }
+        self.active = (self.active + chain.len()) % self.world.clusters.len();
+        self.world
+            .applications
+            .borrow_mut()
+            .start_at(&self.world.clusters[self.active]);
+        sleep(millis_below(4_000)).await;
+        if failover == Failover::Unplanned {
+            self.return_sources(&chain).await;
+            for mirror in others {
+                if mirror.borrow().is_installed {
+                    self.stop(mirror, false).await;
+                }
+            }
+            self.may_differ = true;
+        }
+        chain[0].borrow().source.change(abort_open_transactions);
+        for mirror in chain {
+            if mirror.borrow().is_installed && chance(30) {
+                self.remove(mirror).await;
+            }
+        }
+        sleep(millis_below(3_000)).await;
+    }
+
+    /// With `rescue = false`, the way back removes all records that the end of the chain lacks. The stop of the last mirror has
+    /// reported an unknown loss, and that includes the records that never reached the middle of the chain.
+    fn give_up_unsaved(&self, first: &Mirror, last: &Mirror) {
+        if last.borrow().settings().rescue {
+            return;
+        }
+        let mut applications = self.world.applications.borrow_mut();
+        let ends = Pair {
+            source: first.borrow().source.clone(),
+            copy: last.borrow().destination.clone(),
+            applications: &applications,
+        };
+        let lost = ends.missing();
+        applications.expire(lost);
+    }
+
+    /// The mirror whose processes run beside the brokers of a cluster.
+    fn beside(&self, cluster: &Kafka) -> &'w Mirror {
+        let mut mirrors = self.world.mirrors.iter();
+        mirrors
+            .find(|mirror| mirror.borrow().destination.address() == cluster.address())
+            .unwrap()
+    }
+
+    async fn lose_sources(&self, chain: &[&Mirror]) {
+        for mirror in chain {
+            let source = mirror.borrow().source.clone();
+            let is_silent = chance(40);
+            info!(
+                cluster = source.state().name,
+                is_silent, "a cluster goes down"
+            );
+            if is_silent {
+                source.state().is_silent = true;
+            } else {
+                source.kill().await;
+            }
+        }
+        sleep(millis_below(3_000)).await;
+    }
+
+    async fn return_sources(&self, chain: &[&Mirror]) {
+        for mirror in chain {
+            let source = mirror.borrow().source.clone();
+            source.kill().await;
+            let beside = self.beside(&source);
+            beside.borrow_mut().kill_all();
+            source.change(abort_open_transactions);
+            let has_pair = beside.borrow().settings().has_pair;
+            match below(10) {
+                0 if self.world.neighbour.is_none() && !has_pair => {
+                    beside.borrow_mut().is_installed = false;
+                    self.world.wipe(&source);
+                }
+                1 | 2 => self.world.lose_tail(&source),
+                _ => {}
+            }
+            info!(cluster = source.state().name, "a cluster returns");
+            source.start();
+        }
+    }
+
+    /// Stops a mirror. The forecast and the log must count each record that the copy lacks then.
+    async fn stop(&mut self, mirror: &Mirror, is_exact: bool) {
+        let has_verdict = |outcome: &Outcome| {
+            matches!(
+                outcome.result,
+                Ok(true) | Err(OperateError::AboveLimit(_) | OperateError::NoTopic { .. })
+            )
+        };
+        let forecast = self
+            .command(mirror, "stop --all --dry-run --max-loss 0", has_verdict)
+            .await;
+        let logged = self.world.story.len();
+        self.command(mirror, "stop --all --yes", Outcome::is_done)
+            .await;
+        self.until(async || {
+            let rows = self.describe(mirror).await;
+            match rows.iter().find(|row| row["state"] != "STOPPED") {
+                Some(row) => Err(format!(
+                    "a stop ends {}: {}: {}-{}",
+                    row["state"], row["errorMessage"], row["topic"], row["partition"]
+                )),
+                None => self.check(mirror, |pair| pair.has_first_configs()),
+            }
+        })
+        .await;
+        let lost: Numbers = self.check(mirror, |pair| pair.missing());
+        let log = self.world.story.since(logged);
+        let is_warned = log
+            .lines()
+            .any(|line| line.contains("WARN") && line.contains("auto.offset.reset"));
+        self.check(mirror, |pair| pair.has_valid_commits(is_warned))
+            .unwrap_or_else(|fault| panic!("after a stop {fault}"));
+        if is_exact {
+            self.check(mirror, |pair| pair.has_equal_offsets())
+                .unwrap_or_else(|fault| panic!("after a stop {fault}"));
+        }
+        if lost.is_empty() {
+            return;
+        }
+        assert!(
+            !forecast.is_done(),
+            "the forecast is 0, and the stop loses records: {lost:?}"
+        );
+        assert!(
+            !is_exact,
+            "a stop with a living source loses records: {lost:?}"
+        );
+        assert!(
+            log.lines()
+                .any(|line| line.contains("WARN") && line.contains("missing_offsets")),
+            "a stop loses records without a WARN: {lost:?}"
+        );
+        self.may_differ = true;
+        if !mirror.borrow().settings().rescue {
+            self.world.applications.borrow_mut().expire(lost);
+        }
+    }
+
+    /// Forgets a stopped mirror and ends its processes.
+    async fn remove(&self, mirror: &Mirror) {
+        // A process that starts again would begin the mirror anew.
+        let events = self.world.events.replace(Events::None);
+        let is_gone = |outcome: &Outcome| {
+            outcome.is_done() || format!("{outcome:?}").contains("UNKNOWN_CLUSTER_MIRROR")
+        };
+        self.command(mirror, "delete", is_gone).await;
+        sleep(POLL * 4).await;
+        let mut mirror = mirror.borrow_mut();
+        mirror.is_installed = false;
+        mirror.kill_all();
+        self.world.events.set(events);
+    }
+}
+
+/// A cluster returns as it was. The processes beside it have lived on.
+async fn restart(cluster: &Kafka) {
+    cluster.kill().await;
+    cluster.change(abort_open_transactions);
+    info!(cluster = cluster.state().name, "a cluster returns");
+    cluster.start();
+}

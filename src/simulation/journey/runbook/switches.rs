@@ -1,0 +1,446 @@
+//! The operator of a pair: moves the applications with `switch`, or with `stop` when their cluster is down, and checks the promises after
+//! each move. The other mirror must take its turn by itself.
+
+use std::time::Duration;
+
+use futures::future::join;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+use tracing::info;
+use truemirror_domain::types::TopicPartition;
+
+use super::{Mirror, Operator, restart};
+use crate::journey::announcements::Announcements;
+use crate::journey::applications::FORGOTTEN;
+use crate::journey::chance::{below, chance, millis_below, one_of};
+use crate::journey::deployment::Outcome;
+use crate::journey::kafka::{APPLICATIONS, Kafka, State, TRUEMIRROR};
+use crate::journey::world::{Events, World};
+
+/// The pause of a producer that keeps a source from being quiet.
+const STEADY: Duration = Duration::from_millis(400);
+
+/// The thing that dies in the middle of a switch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Victim {
+    Command,
+    Process,
+    /// It returns at once, or after the end of the command.
+    Source,
+}
+
+/// True if the switch was refused or given up. After other failures of the command it may still run.
+fn has_given_up(outcome: &Outcome) -> bool {
+    outcome
+        .errors
+        .contains("the clients of mirrored topics stay at the source")
+}
+
+impl<'w> Operator<'w> {
+    pub(crate) async fn switch_back_and_forth(world: &'w World) {
+        let mut operator = Self::new(world);
+        operator.begin();
+        world.clusters[0].state().has_applications = true;
+        operator.standby().borrow_mut().is_installed = chance(50);
+        Box::pin(operator.start_mirrors()).await;
+        operator.standby().borrow_mut().is_installed = true;
+        for _ in 0..2 + below(2) {
+            Box::pin(operator.watch_pair()).await;
+            let repairs = operator.copying().borrow().settings().on_divergence != "fail";
+            if repairs && chance(25) {
+                Box::pin(operator.lose_active_cluster()).await;
+                continue;
+            }
+            if chance(15) {
+                Box::pin(operator.switch_in_vain()).await;
+            }
+            Box::pin(operator.switch()).await;
+        }
+        Box::pin(operator.await_equal_copies()).await;
+        Box::pin(operator.check_standby()).await;
+        if chance(50) {
+            Box::pin(operator.forget_producer()).await;
+        }
+    }
+
+    /// The mirror whose turn it is.
+    fn copying(&self) -> &'w Mirror {
+        &self.world.mirrors[self.active]
+    }
+
+    /// The mirror whose turn it is not.
+    fn standby(&self) -> &'w Mirror {
+        &self.world.mirrors[1 - self.active]
+    }
+
+    /// The source and the destination of the mirror whose turn it is.
+    fn clusters(&self) -> (&'w Kafka, &'w Kafka) {
+        let clusters = &self.world.clusters;
+        (&clusters[self.active], &clusters[1 - self.active])
+    }
+
+    /// For each topic of the applications: an ACL denies Write to this principal.
+    fn denials(&self, cluster: &Kafka, principal: &str) -> Vec<bool> {
+        let (applications, state) = (self.world.applications.borrow(), cluster.state());
+        let topics = applications.topics().keys();
+        topics
+            .map(|topic| state.denies_write(topic, principal))
+            .collect()
+    }
+
+    /// The time between two moves.
+    async fn watch_pair(&self) {
+        sleep(millis_below(5_000)).await;
+        if chance(25) {
+            self.await_equal_copies().await;
+            self.check_standby().await;
+        }
+    }
+
+    /// The mirror whose turn it is not leaves the active cluster alone, and has raised no alarm.
+    async fn check_standby(&self) {
+        let (standby, active) = (self.standby(), self.clusters().0);
+        for row in self.describe(standby).await {
+            assert!(
+                row["state"] != "FAILED" && row["state"] != "MIRRORING",
+                "a mirror does not wait for its turn: {row}"
+            );
+            assert!(
+                row["writesAfterStop"].is_null(),
+                "an alarm has no forgotten producer: {row}"
+            );
+        }
+        let story = self.world.story.since(0);
+        let alarm = story.lines().find(|line| {
+            line.contains("WARN")
+                && line.contains("after the stop")
+                && (line.contains("the source got") || line.contains("the source has got"))
+        });
+        assert_eq!(alarm, None, "an alarm has no forgotten producer");
+        self.check(standby, |pair| pair.has_first_configs())
+            .unwrap_or_else(|fault| panic!("at the active cluster {fault}"));
+        let sentence = format!("The active cluster is {}", active.address());
+        let names_it = |outcome: &Outcome| outcome.output.contains(&sentence);
+        self.command(self.copying(), "describe", names_it).await;
+    }
+
+    /// The applications work for a moment. The mirror may not know their newest topics and partitions yet.
+    fn surprise_mirror(&self) {
+        (0..below(8)).for_each(|_| self.world.let_applications_work(Events::All));
+        let mut applications = self.world.applications.borrow_mut();
+        match below(10) {
+            0 => applications.add_topic(),
+            1 => applications.add_partition(),
+            _ => {}
+        }
+    }
+
+    /// Starts the applications at the other cluster.
+    fn move_applications(&mut self) {
+        let (old, new) = self.clusters();
+        assert!(
+            !self.denials(new, APPLICATIONS).contains(&true),
+            "a stopped topic is not writable"
+        );
+        old.state().has_applications = false;
+        new.state().has_applications = true;
+        self.active = 1 - self.active;
+        self.world.applications.borrow_mut().start_at(new);
+    }
+
+    /// Waits until the mirror has taken its turn, and has caught up.
+    async fn await_turn(&mut self) {
+        let mirror = self.copying();
+        self.await_mirroring(mirror, &mut Announcements::default())
+            .await;
+        let behind = self.check(mirror, |pair| pair.source_ends());
+        self.until(async || self.check(mirror, |pair| pair.has_reached(&behind)))
+            .await;
+        self.assert_nothing_is_lost();
+        self.may_differ = false;
+    }
+
+    /// An unplanned failover. The old source returns with its tail, and `on_divergence` decides about it.
+    async fn lose_active_cluster(&mut self) {
+        info!("the operator fails over without the source");
+        let mirror = self.copying();
+        self.surprise_mirror();
+        self.world.applications.borrow_mut().stop(true);
+        self.lose_sources(&[mirror]).await;
+        self.stop(mirror, false).await;
+        self.give_up_unsaved(mirror, mirror);
+        self.move_applications();
+        self.may_differ = true;
+        sleep(millis_below(4_000)).await;
+        // The operator can read the plan before the processes beside the old source start again.
+        let reads_plan = chance(50);
+        self.copying().borrow_mut().is_installed = !reads_plan;
+        self.return_sources(&[mirror]).await;
+        if reads_plan {
+            Box::pin(self.start_mirrors()).await;
+        } else {
+            Box::pin(self.await_turn()).await;
+        }
+    }
+
+    /// A producer writes until the applications stop, at most for `time`.
+    async fn write_steadily(&self, time: Duration) {
+        let (begun, applications) = (Instant::now(), &self.world.applications);
+        while begun.elapsed() < time && applications.borrow().is_running() {
+            applications.borrow_mut().write_to_first_partition();
+            sleep(STEADY).await;
+        }
+    }
+
+    /// A switch without a fence, while a producer goes on.
+    async fn switch_in_vain(&self) {
+        info!("the operator switches, and a producer goes on");
+        let has_ended = |outcome: &Outcome| outcome.is_done() || has_given_up(outcome);
+        let words = "switch --all --yes --timeout 5s";
+        tokio::select! {
+            () = self.write_steadily(Duration::MAX) => {}
+            outcome = self.command(self.copying(), words, has_ended) => {
+                assert!(!outcome.is_done(), "a switch leaves a busy producer behind");
+            }
+        }
+        self.await_former_state().await;
+    }
+
+    /// After a switch that has given up, the source is writable and the mirror is MIRRORING.
+    async fn await_former_state(&self) {
+        let source = self.clusters().0;
+        self.until(
+            async || match self.denials(source, APPLICATIONS).contains(&true) {
+                true => Err("a switch has given up, and its fence stays".to_owned()),
+                false => Ok(()),
+            },
+        )
+        .await;
+        self.await_mirroring(self.copying(), &mut Announcements::default())
+            .await;
+    }
+
+    /// Waits until the ACL for all users is gone, or a WARN behind `logged` has the command that removes it.
+    async fn await_remedy_for_fence(&self, cluster: &Kafka, logged: usize) {
+        self.until(async || {
+            let story = self.world.story.since(logged);
+            let is_remedy = |line: &str| line.contains("WARN") && line.contains("--remove");
+            let stays = self.denials(cluster, TRUEMIRROR).contains(&true);
+            match stays && !story.lines().any(is_remedy) {
+                true => Err("a fence stays without a WARN and its remedy".to_owned()),
+                false => Ok(()),
+            }
+        })
+        .await;
+    }
+
+    /// A planned failover. The operator repeats the same command until it ends with 0.
+    async fn switch(&mut self) {
+        let (world, (source, destination)) = (self.world, self.clusters());
+        let fences = source.state().has_authorizer && chance(70);
+        let victim =
+            chance(50).then(|| one_of(&[Victim::Command, Victim::Process, Victim::Source]));
+        info!(fences, ?victim, "the operator switches");
+        for cluster in &world.clusters {
+            cluster.state().destroyed.clear();
+        }
+        self.surprise_mirror();
+        // A topic that appears behind the last listing of a switch stays with the mirror.
+        world.may_grow.set(false);
+        let logged = world.story.len();
+        let producing = async {
+            if !fences {
+                self.write_steadily(millis_below(3_000)).await;
+                self.stop_applications();
+            }
+        };
+        join(Box::pin(self.repeat_switch(fences, victim)), producing).await;
+        self.stop_applications();
+        self.check_switched();
+        self.await_remedy_for_fence(source, logged).await;
+        let fenced = self.denials(source, APPLICATIONS);
+        assert!(
+            fenced.iter().all(|is_denied| *is_denied == fences),
+            "after a switch with fences={fences}, the source denies writes: {fenced:?}"
+        );
+        self.move_applications();
+        Box::pin(self.await_turn()).await;
+        assert_eq!(
+            self.denials(source, APPLICATIONS),
+            fenced,
+            "the way back does not keep the fence"
+        );
+        for cluster in [source, destination] {
+            let destroyed = cluster.state().destroyed.clone();
+            assert!(
+                destroyed.is_empty(),
+                "a switch destroys records: {destroyed:?}"
+            );
+        }
+        world.may_grow.set(true);
+    }
+
+    fn stop_applications(&self) {
+        let mut applications = self.world.applications.borrow_mut();
+        if applications.is_running() {
+            applications.stop(false);
+        }
+    }
+
+    async fn repeat_switch(&self, fences: bool, victim: Option<Victim>) {
+        let flag = if fences { " --fence" } else { "" };
+        let words = format!("switch --all --yes --timeout 20s{flag}");
+        let mut outcome = Box::pin(self.switch_and_kill(&words, victim)).await;
+        let mut failures = 0;
+        self.until(async || {
+            let ended = match outcome.take() {
+                Some(ended) => ended,
+                None => {
+                    let running = self.copying().borrow().command(&words);
+                    running.await
+                }
+            };
+            if ended.is_done() {
+                return Ok(());
+            }
+            if has_given_up(&ended) {
+                Box::pin(self.await_former_state()).await;
+            }
+            // A long transaction can refuse a switch again and again.
+            failures += 1;
+            if failures == 3 {
+                self.stop_applications();
+            }
+            Err(format!("a switch fails: {ended:?}"))
+        })
+        .await;
+    }
+
+    /// Runs the command once. `None` if it is killed.
+    async fn switch_and_kill(&self, words: &str, victim: Option<Victim>) -> Option<Outcome> {
+        let (mirror, (source, destination)) = (self.copying(), self.clusters());
+        let logged = self.world.story.len();
+        let mut running = Box::pin(mirror.borrow().command(words));
+        let Some(victim) = victim else {
+            return Some(running.await);
+        };
+        // Each step writes the state topic, so this hits the short steps too.
+        let last = destination.state().changes + one_of(&[1, 2, 3, 4, 6, 8, 10, 12, 16, 20]);
+        let moment = async {
+            let is_reached = |state: &mut State| (state.changes >= last).then_some(());
+            destination
+                .wait_for(Duration::from_secs(8), is_reached)
+                .await;
+            sleep(millis_below(one_of(&[1, 10, 300]))).await;
+        };
+        tokio::select! {
+            outcome = &mut running => return Some(outcome),
+            () = moment => {}
+        }
+        match victim {
+            Victim::Command => {
+                info!("the command is killed");
+                drop(running);
+                sleep(millis_below(one_of(&[100, 5_000]))).await;
+                None
+            }
+            Victim::Process => {
+                mirror.borrow_mut().kill(millis_below(4_000));
+                Some(running.await)
+            }
+            Victim::Source => {
+                self.world.applications.borrow_mut().stop(true);
+                let (mirrors, is_brief) = ([mirror], chance(40));
+                let outage = async {
+                    self.lose_sources(&mirrors).await;
+                    if is_brief {
+                        restart(source).await;
+                    }
+                };
+                let (outcome, ()) = join(running, outage).await;
+                if !is_brief {
+                    if has_given_up(&outcome) {
+                        self.await_remedy_for_fence(source, logged).await;
+                    }
+                    restart(source).await;
+                }
+                Some(outcome)
+            }
+        }
+    }
+
+    /// The promises of the exit code 0.
+    fn check_switched(&self) {
+        // A request of a killed process or of a broken connection can be under way. The stop then writes a control record.
+        let story = self.world.story.since(0);
+        let is_clean = self.clusters().0.state().failing == 0.0
+            && !story.contains("a process is killed")
+            && !story.contains("a cluster goes down");
+        self.check(self.copying(), |pair| {
+            let lost = pair.missing();
+            assert!(lost.is_empty(), "a switch loses records: {lost:?}");
+            pair.has_equal_ends(is_clean)?;
+            pair.has_equal_offsets()?;
+            pair.has_first_configs()
+        })
+        .unwrap_or_else(|fault| panic!("after a switch {fault}"));
+    }
+
+    /// A producer writes to the old cluster, where the way back has nothing to append. `describe` must name it.
+    async fn forget_producer(&self) {
+        let (world, old, stopped) = (self.world, self.clusters().1, self.standby());
+        let partition = TopicPartition::new("t0", 0);
+        if old.state().denies_write(&partition.topic, APPLICATIONS) {
+            return;
+        }
+        world.events.set(Events::None);
+        world.applications.borrow_mut().end_transactions();
+        // Killed processes start again.
+        sleep(Duration::from_secs(5)).await;
+        Box::pin(self.await_equal_copies()).await;
+        let is_transactional = chance(50);
+        info!(is_transactional, "a producer is forgotten");
+        let write = || {
+            let mut applications = world.applications.borrow_mut();
+            applications.write_as_forgotten(old, &partition, is_transactional)
+        };
+        let first = write();
+        let has_alarm = |row: &Value| !row["writesAfterStop"].is_null();
+        self.until(async || {
+            let rows = self.describe(stopped).await;
+            let alarmed = rows.iter().find(|row| has_alarm(row));
+            if let Some(row) = alarmed {
+                let producer = &row["writesAfterStop"]["producers"][0];
+                assert!(
+                    row["topic"] == "t0" && producer["producerId"] == FORGOTTEN.0,
+                    "an alarm names the wrong topic or producer: {row}"
+                );
+                if producer["transactionalId"].is_string() == is_transactional {
+                    return Ok(());
+                }
+            }
+            // Records before the first look of the watch raise no alarm.
+            write();
+            Err(format!("a forgotten producer is not named: {alarmed:?}"))
+        })
+        .await;
+        let settings = self.copying().borrow().settings();
+        if settings.on_divergence == "fail" {
+            return;
+        }
+        // The way back notices the other writer at its next append.
+        world.applications.borrow_mut().write_to_first_partition();
+        Box::pin(self.await_equal_copies()).await;
+        assert!(
+            !settings.rescue || first.is_none_or(|first| world.records().contains(&first)),
+            "the record of a forgotten producer is in no topic: {first:?}"
+        );
+        self.until(
+            async || match self.describe(stopped).await.iter().any(has_alarm) {
+                true => Err("an alarm outlasts its records".to_owned()),
+                false => Ok(()),
+            },
+        )
+        .await;
+    }
+}

@@ -1,0 +1,493 @@
+//! The clusters of a journey with their mirrors and applications, and the events that happen to them at any moment. Must not know the
+//! runbook.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::info;
+use truemirror_domain::state_topic::route::of_mirror;
+use truemirror_domain::types::{ProducerEpoch, TopicPartition};
+use truemirror_wire::records::Record;
+
+use super::applications::{Applications, Numbers, number, numbers};
+use super::chance::{below, chance, millis_below, offset_between, one_of};
+use super::deployment::{Deployment, STATE_PARTITIONS, Settings};
+use super::kafka::log::Log;
+use super::kafka::{Cleaner, Configs, Kafka, State};
+use super::story::Story;
+
+/// The events that may happen now, beside the work of the applications.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Events {
+    /// None, and the applications wait too.
+    None,
+    /// Kills of truemirror. The logs change only at their ends.
+    Kills,
+    /// Also retention, compaction, new topics and partitions, and resets of groups.
+    All,
+}
+
+#[derive(Debug)]
+pub(super) struct World {
+    pub(super) clusters: Vec<Kafka>,
+    /// A ring: each mirror copies the cluster with its index to the next cluster.
+    pub(super) mirrors: Vec<RefCell<Deployment>>,
+    /// Another team's mirror into the second cluster, with the same group and state topic.
+    pub(super) neighbour: Option<RefCell<Deployment>>,
+    pub(super) applications: RefCell<Applications>,
+    pub(super) events: Cell<Events>,
+    /// The applications may add topics and partitions.
+    pub(super) may_grow: Cell<bool>,
+    pub(super) story: Story,
+    /// Of 100 events.
+    kills: usize,
+    removals: usize,
+    /// Records that a source has lost while a copy had them, with their places.
+    dropped: RefCell<Vec<(TopicPartition, i64, u64)>>,
+}
+
+impl World {
+    /// With `has_pair` there are two clusters, and their mirrors are a pair.
+    pub(super) fn new(story: Story, has_pair: bool) -> Self {
+        let names = &["a", "b", "c"][..if !has_pair && chance(20) { 3 } else { 2 }];
+        let clusters: Vec<Kafka> = (9_092..)
+            .zip(names)
+            .map(|(port, name)| Kafka::new(name, port))
+            .collect();
+        let (clock_behind_ms, failing) = (
+            if chance(5) { 7_200_000 } else { 0 },
+            if chance(20) { 0.01 } else { 0.0 },
+        );
+        let has_authorizer = has_pair && chance(85);
+        for cluster in &clusters {
+            let mut state = cluster.state();
+            if has_authorizer {
+                state.add_authorizer();
+            }
+            (state.clock_behind_ms, state.failing) = (clock_behind_ms, failing);
+            if chance(20) {
+                state
+                    .defaults
+                    .insert("retention.ms".into(), "86400000".into());
+            }
+        }
+        let mut settings = Settings {
+            include: "t.*",
+            on_divergence: one_of(&[
+                "fail", "recreate", "recreate", "truncate", "truncate", "truncate",
+            ]),
+            rescue: chance(90),
+            has_pair,
+        };
+        let ring = clusters.iter().zip(clusters.iter().cycle().skip(1));
+        let mirrors = ring
+            .zip((7_000..).step_by(10))
+            .map(|((source, destination), port)| {
+                RefCell::new(Deployment::new(source, destination, settings, port))
+            });
+        let neighbour = (!has_pair && chance(5)).then(|| {
+            clusters[0].state().create_topic("u0", 2, Configs::new());
+            let settings = Settings {
+                include: "u.*",
+                ..settings
+            };
+            let mut neighbour = Deployment::new(&clusters[0], &clusters[1], settings, 7_100);
+            // Mirrors of two deployments cannot share a state partition.
+            let mut names = (0..).map(|number| format!("team-{number}"));
+            let is_apart = |name: &String| {
+                of_mirror(name, STATE_PARTITIONS) != of_mirror(&neighbour.name, STATE_PARTITIONS)
+            };
+            (neighbour.name, neighbour.is_installed) = (names.find(is_apart).unwrap(), true);
+            RefCell::new(neighbour)
+        });
+        let world = Self {
+            neighbour,
+            mirrors: mirrors.collect(),
+            applications: RefCell::new(Applications::new(clusters[0].clone())),
+            clusters,
+            // No topic exists before the operator begins.
+            events: Cell::new(Events::None),
+            may_grow: Cell::new(true),
+            story,
+            kills: one_of(&[0, 1, 3]),
+            removals: one_of(&[0, 4, 12]),
+            dropped: RefCell::default(),
+        };
+        // A mirror reads the history of its two clusters only. If records have passed a third cluster, and retention has made the logs begin
+        // at different offsets, nothing proves that the logs belong together. The runbook asks for a policy that repairs such a topic.
+        if names.len() > 2 && world.has_retention() && settings.on_divergence == "fail" {
+            settings.on_divergence = "recreate";
+            for mirror in &world.mirrors {
+                mirror.borrow_mut().configure(|own| *own = settings);
+            }
+        }
+        info!(
+            clusters = names.len(),
+            ?settings,
+            clock_behind_ms,
+            failing,
+            world.kills,
+            world.removals,
+            "the journey begins"
+        );
+        world
+    }
+
+    /// Two clusters whose mirrors fill with `method`. The second cluster has this `cleaner`.
+    pub(super) fn with_fills(story: Story, method: &'static str, cleaner: Cleaner) -> Self {
+        let clusters = vec![Kafka::new("a", 9_092), Kafka::new("b", 9_093)];
+        let failing = if chance(20) { 0.01 } else { 0.0 };
+        for (cluster, cleaner) in clusters.iter().zip([Cleaner::On, cleaner]) {
+            let mut state = cluster.state();
+            state.add_cleaner(cleaner);
+            state.failing = failing;
+        }
+        let settings = Settings {
+            include: "t.*",
+            on_divergence: "fail",
+            rescue: true,
+            has_pair: false,
+        };
+        let mirrors = [(0, 1, 7_000), (1, 0, 7_010)].map(|(from, to, port)| {
+            let mut mirror = Deployment::new(&clusters[from], &clusters[to], settings, port);
+            mirror.fill_method = Some(method);
+            RefCell::new(mirror)
+        });
+        let (kills, removals) = (one_of(&[0, 1, 3]), one_of(&[0, 0, 4]));
+        info!(
+            method,
+            ?cleaner,
+            failing,
+            kills,
+            removals,
+            "the journey begins"
+        );
+        Self {
+            neighbour: None,
+            mirrors: mirrors.into(),
+            applications: RefCell::new(Applications::new(clusters[0].clone())),
+            clusters,
+            events: Cell::new(Events::None),
+            may_grow: Cell::new(true),
+            story,
+            kills,
+            removals,
+            dropped: RefCell::default(),
+        }
+    }
+
+    pub(super) fn has_retention(&self) -> bool {
+        self.removals > 0
+    }
+
+    /// True if a topic of any cluster has tiered storage.
+    pub(super) fn has_uploads(&self) -> bool {
+        self.clusters.iter().any(|cluster| {
+            let state = cluster.state();
+            let mut topics = state.topics.values();
+            topics.any(|topic| topic.configs.contains_key("remote.storage.enable"))
+        })
+    }
+
+    /// Lets events happen, without end.
+    pub(super) async fn go_on(&self) {
+        loop {
+            for mirror in self.mirrors.iter().chain(&self.neighbour) {
+                mirror.borrow_mut().supervise();
+            }
+            sleep(millis_below(300)).await;
+            for cluster in &self.clusters {
+                let topic = cluster.state().copied_into_use.clone();
+                assert_eq!(topic, None, "a mirror copies into the active cluster");
+            }
+            let events = self.events.get();
+            if events >= Events::Kills && chance(self.kills) {
+                self.kill_in_the_middle().await;
+            } else if events == Events::All && chance(self.removals) {
+                self.remove_records();
+            } else if events >= Events::Kills {
+                self.let_applications_work(events);
+            }
+        }
+    }
+
+    /// Lets the cleaners work on the logs whose configs ask for it, without end.
+    pub(super) async fn clean_logs(&self) {
+        loop {
+            sleep(millis_below(3_000)).await;
+            let partitions = self.applications.borrow().partitions();
+            for cluster in &self.clusters {
+                for partition in &partitions {
+                    if cluster.state().is_to_be_cleaned(partition) {
+                        info!(cluster = cluster.state().name, %partition, "the cleaner works");
+                        let young = cluster.state().young(&partition.topic);
+                        self.shrink(cluster, partition, |log| log.clean(young));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Retention or the cleaner changes a log. The records that go are nobody's fault, unless the topic guarantees them.
+    pub(super) fn shrink(
+        &self,
+        cluster: &Kafka,
+        partition: &TopicPartition,
+        shrink: impl FnOnce(&mut Log),
+    ) {
+        let removed = cluster.change(|state| {
+            let now_ms = state.now_ms();
+            let found = state.partition(&partition.topic, partition.partition);
+            let log = &mut found.unwrap().log;
+            let (before, records) = (numbers(log), log.committed());
+            shrink(log);
+            self.applications
+                .borrow()
+                .assert_cleanable(partition, &records, log, now_ms);
+            &before - &numbers(log)
+        });
+        self.applications.borrow_mut().expire(removed);
+    }
+
+    pub(super) fn let_applications_work(&self, events: Events) {
+        let mut applications = self.applications.borrow_mut();
+        let may_grow =
+            events == Events::All && self.may_grow.get() && applications.partitions().len() < 6;
+        match below(100) {
+            _ if !applications.is_running() => {}
+            0 if may_grow => applications.add_topic(),
+            1 if may_grow => applications.add_partition(),
+            2..6 => applications.reset_group(),
+            6..35 => applications.consume(),
+            _ => applications.write(),
+        }
+    }
+
+    /// Kills a process between the effect of a request and its response, or after a second without such a request.
+    async fn kill_in_the_middle(&self) {
+        let mirror = &self.mirrors[below(self.mirrors.len())];
+        let destination = mirror.borrow().destination.clone();
+        let last = destination.state().changes + one_of(&[1, 2, 4, 8, 16]);
+        let is_reached = |state: &mut State| (state.changes >= last).then_some(());
+        destination
+            .wait_for(Duration::from_secs(1), is_reached)
+            .await;
+        if self.events.get() >= Events::Kills {
+            mirror
+                .borrow_mut()
+                .kill(millis_below(one_of(&[200, 4_000])));
+        }
+    }
+
+    /// Retention, the cleaner or the applications remove records of any cluster, as far as the configs in force allow it.
+    fn remove_records(&self) {
+        let partition = one_of(&self.applications.borrow().partitions());
+        let copies: Vec<Vec<Record>> = (self.clusters.iter())
+            .filter_map(|cluster| {
+                let mut state = cluster.state();
+                let found = state.partition(&partition.topic, partition.partition);
+                Some(found.ok()?.log.committed())
+            })
+            .collect();
+        let cluster = one_of(&self.clusters);
+        let read = chance(40)
+            .then(|| {
+                self.applications
+                    .borrow_mut()
+                    .read_to_delete(&cluster, &partition)
+            })
+            .flatten();
+        let removed = cluster.change(|state| {
+            let (name, topic) = (state.name, &*partition.topic);
+            state.partition(topic, partition.partition).ok()?;
+            let policy = state.config(topic, "cleanup.policy");
+            let deletes = policy.contains("delete") && (read.is_some() || state.config(topic, "retention.ms") != "-1");
+            let (young, now_ms) = (state.young(topic), state.now_ms());
+            let compacts = policy.contains("compact") && (!deletes || chance(70));
+            if compacts && !state.may_compact(topic, partition.partition) {
+                return None;
+            }
+            let log = &mut state.partition(topic, partition.partition).ok()?.log;
+            let mut before = numbers(log);
+            let stable = log.last_stable();
+            let end = one_of(&[stable, offset_between(log.start(), stable)]);
+            if compacts {
+                let (end, records) = (end.min(log.end_before(young)), log.committed());
+                info!(cluster = name, %partition, end, "the cleaner works");
+                log.compact(end);
+                self.applications.borrow().assert_cleanable(&partition, &records, log, now_ms);
+                for copy in &copies {
+                    before.extend(seemingly_cleaned(copy, log, end));
+                }
+            } else if deletes {
+                let end = read.map_or(end, |read| read.min(stable));
+                info!(cluster = name, %partition, end, by_applications = read.is_some(), "records are deleted");
+                log.expire(end);
+            }
+            let dropped = self.dropped.borrow();
+            let dropped = dropped
+                .iter()
+                .filter(|(at, offset, _)| *at == partition && *offset < log.start());
+            Some(&(&before - &numbers(log)) | &dropped.map(|(.., number)| *number).collect())
+        });
+        self.applications
+            .borrow_mut()
+            .expire(removed.into_iter().flatten());
+    }
+
+    /// The committed records of all topics of all clusters.
+    pub(super) fn records(&self) -> Numbers {
+        let of_cluster = |cluster: &Kafka| {
+            let state = cluster.state();
+            let topics = state
+                .topics
+                .iter()
+                .filter(|(name, _)| !name.starts_with("__"));
+            let partitions = topics.flat_map(|(_, topic)| &topic.partitions);
+            partitions
+                .flat_map(|partition| numbers(&partition.log))
+                .collect::<Vec<_>>()
+        };
+        self.clusters.iter().flat_map(of_cluster).collect()
+    }
+
+    /// A cluster moves the records of a topic to tiered storage. True if the topic allows it.
+    pub(super) fn upload(&self, cluster: &Kafka) -> bool {
+        let name = one_of(&self.applications.borrow().partitions()).topic;
+        let mut state = cluster.state();
+        if !state.topics.contains_key(&name) || state.config(&name, "cleanup.policy") != "delete" {
+            return false;
+        }
+        info!(cluster = state.name, topic = %name, "a topic is uploaded");
+        let topic = state.topics.get_mut(&name).unwrap();
+        topic
+            .configs
+            .insert("remote.storage.enable".into(), "true".into());
+        for partition in &mut topic.partitions {
+            partition.log.uploaded_end = partition.log.last_stable();
+        }
+        true
+    }
+
+    /// Damages a cluster. Records of which it had the only copy are nobody's fault.
+    fn damage(&self, cluster: &Kafka, damage: impl FnOnce(&mut State)) {
+        let before = self.records();
+        cluster.change(damage);
+        self.applications
+            .borrow_mut()
+            .expire(&before - &self.records());
+    }
+
+    /// A partition loses the end of its log, or all of it. Its groups notice that by the leader epoch, and go back.
+    pub(super) fn lose_tail(&self, cluster: &Kafka) {
+        let partition = one_of(&self.applications.borrow().partitions());
+        let others = self
+            .clusters
+            .iter()
+            .filter(|other| other.address() != cluster.address());
+        let ends = others.map(|other| {
+            let mut state = other.state();
+            let found = state.partition(&partition.topic, partition.partition);
+            found.map_or(0, |found| found.log.end())
+        });
+        let copied_end = ends.min().unwrap_or(0);
+        self.damage(cluster, |state| {
+            let name = state.name;
+            let Ok(found) = state.partition(&partition.topic, partition.partition) else {
+                return;
+            };
+            found.log.uploaded_end = 0;
+            let before = found.log.committed();
+            let (start, end) = (found.log.start(), found.log.end());
+            found.lose_tail(one_of(&[
+                start,
+                offset_between(start, end),
+                (end - 3).max(start),
+            ]));
+            // A limit in docs/design.md: a fetch does not show that a copied transaction has lost its commit marker behind the end of the
+            // copy. So the records of this transaction go too.
+            while copied_end <= found.log.end()
+                && let Some(offset) = first_undone(&before, &found.log)
+            {
+                found.lose_tail(offset);
+            }
+            let end = found.log.end();
+            info!(cluster = name, %partition, end, "a log loses its tail");
+            abort_open_transactions(state);
+            let left = numbers(
+                &state
+                    .partition(&partition.topic, partition.partition)
+                    .unwrap()
+                    .log,
+            );
+            let numbered = before
+                .iter()
+                .filter_map(|record| Some((partition.clone(), record.offset, number(record)?)));
+            self.dropped
+                .borrow_mut()
+                .extend(numbered.filter(|(.., number)| !left.contains(number)));
+            for group in state.groups.values_mut() {
+                if let Some(commit) = group.offsets.get_mut(&partition) {
+                    commit.offset = commit.offset.min(end);
+                }
+            }
+        });
+    }
+
+    /// A cluster loses all topics and groups, and keeps its id.
+    pub(super) fn wipe(&self, cluster: &Kafka) {
+        self.damage(cluster, |state| {
+            info!(cluster = state.name, "a cluster loses all of its data");
+            state.topics.clear();
+            state.groups.clear();
+        });
+    }
+}
+
+/// The records that only `copy` has, if all of them lie in holes of a `log` that was cleaned up to `end`. No comparison can tell them from
+/// records that the cleaner has removed.
+fn seemingly_cleaned(copy: &[Record], log: &Log, end: i64) -> Numbers {
+    let kept = log.committed();
+    let kept: BTreeMap<_, _> = kept.iter().map(|one| (one.offset, number(one))).collect();
+    let own = copy
+        .iter()
+        .filter(|one| one.offset >= log.start() && kept.get(&one.offset) != Some(&number(one)));
+    let is_in_hole = |one: &Record| one.offset < end && !kept.contains_key(&one.offset);
+    match own.clone().all(is_in_hole) {
+        true => own.filter_map(number).collect(),
+        false => Numbers::new(),
+    }
+}
+
+/// The offset of the first record that was committed `before`, and whose transaction is open again in `log`.
+fn first_undone(before: &[Record], log: &Log) -> Option<i64> {
+    let kept = numbers(log);
+    let mut left = before
+        .iter()
+        .filter(|one| (log.start()..log.end()).contains(&one.offset));
+    let undone = left.find(|one| number(one).is_some_and(|number| !kept.contains(&number)));
+    undone.map(|one| one.offset)
+}
+
+/// The transaction coordinator aborts the transactions of producers that are gone.
+pub(super) fn abort_open_transactions(state: &mut State) {
+    let now = state.now_ms();
+    for partition in state
+        .topics
+        .values_mut()
+        .flat_map(|topic| &mut topic.partitions)
+    {
+        let producers = partition.log.producers().iter();
+        let open: Vec<_> = producers
+            .filter_map(|(id, known)| known.open_from.map(|_| *id))
+            .collect();
+        for producer in open {
+            partition
+                .log
+                .end_transaction((producer, ProducerEpoch(0)), false, now)
+                .unwrap();
+        }
+    }
+}

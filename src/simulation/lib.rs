@@ -1,0 +1,11 @@
+//! Seeded simulations of the real code against Kafka in memory. Must not be part of the program.
+
+#![cfg(test)]
+
+mod journey;
+mod schedules;
+mod seeds;
+
+/// The simulations spend a sixth of their time in the system's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,0 +1,97 @@
+//! Schedules in which each gap counts as slow, so it is filled like a prefix. Must not check the results.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use rand::Rng;
+use tokio::time::{Instant, sleep};
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::shard::TopicChange;
+use truemirror_kafka::cluster::Side;
+
+use super::{World, warnings};
+use crate::seeds;
+
+/// Schedules of an ordinary run; `TRUEMIRROR_SCHEDULES` says another number.
+const SCHEDULES: u64 = 300;
+
+/// The longest wait for the start of a fill.
+const BEGIN: Duration = Duration::from_secs(5);
+
+/// Returns the number of elections in the middle of a fill.
+async fn schedule(world: &mut World) -> u32 {
+    world.heal().await;
+    world.exceptions.mirrored_from = Some(world.destination.state().log.end());
+    let mut elections = 0;
+    for _ in 0..world.rng.random_range(1..4) {
+        // A new gap is joined with a recorded gap, which would hide its loss.
+        world.recover().await;
+        world.leave_gap().await;
+        for _ in 0..world.rng.random_range(0..6) {
+            elections += u32::from(world.disturb_fill().await);
+        }
+        if world.chance(20) {
+            world.give_up_the_rest();
+            world.end(TopicChange::Stop).await;
+            break;
+        }
+        world.heal().await;
+    }
+    elections
+}
+
+impl World {
+    /// Retention overtakes the copy. Ends when the fill begins.
+    async fn leave_gap(&mut self) {
+        if self.chance(50) {
+            self.note("the destination's followers are slow");
+            self.destination.change(|state| state.faults.slow = 100);
+        }
+        self.overtake(Self::write_plain).await;
+        if self.chance(50) {
+            self.write_plain();
+        }
+        let begun = Instant::now();
+        while self.recorded().fill_stage == FillStage::None && begun.elapsed() < BEGIN {
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// True for an election in the middle of the fill.
+    async fn disturb_fill(&mut self) -> bool {
+        let longest = if self.chance(30) { 2_000 } else { 100 };
+        self.pause(longest).await;
+        self.no_empty_record_is_shown();
+        let destination = self.destination.clone();
+        match self.rng.random_range(0..8) {
+            0..3 => {
+                self.note("another broker leads at the destination");
+                destination.elect();
+                return self.recorded().fill_stage == FillStage::Prefix;
+            }
+            3 => self.disturb(&destination, Side::Destination),
+            4 => self.overtake(Self::write_plain).await,
+            5 => self.slow_down_states(true),
+            _ => self.disturb_process().await,
+        }
+        false
+    }
+}
+
+#[test]
+fn a_gap_that_is_filled_like_a_prefix_leaves_no_empty_record() {
+    let seeds = seeds::from_env("TRUEMIRROR_SCHEDULES", SCHEDULES);
+    let is_ordinary = seeds.end - seeds.start >= SCHEDULES;
+    let elections = AtomicU32::new(0);
+    seeds::assert_all_pass(seeds, |seed| {
+        let _collecting = warnings::collect();
+        seeds::run(seed, async {
+            let mut world = World::new(seed, Some(Duration::ZERO)).await;
+            elections.fetch_add(schedule(&mut world).await, Ordering::Relaxed);
+        })
+    });
+    assert!(
+        elections.into_inner() > 0 || !is_ordinary,
+        "no election has hit a fill"
+    );
+}

@@ -1,0 +1,481 @@
+//! Mirrors against clusters in memory, over many random schedules: brokers die or freeze, leaders move, responses are lost, late or empty, retention
+//! runs, processes freeze, die and come back, two of them overlap, and an operator pauses, resumes and stops. The copy never differs from
+//! what consumers of the source see, and once nothing disturbs any more, the partition reaches what the operator wants.
+//!
+//! The mirror is the real one, with its client and its decisions; only brokers, the group and the state topic are models. Its clock stands
+//! still while there is work to do, so a schedule of minutes takes milliseconds.
+//!
+//! This file has the events, `schedule` and `gaps` their order, and `promises` the invariants.
+
+mod configs;
+mod gaps;
+mod kafka;
+mod log;
+mod process;
+mod promises;
+mod schedule;
+mod warnings;
+mod witness;
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tokio::time::{Instant, sleep, timeout};
+use truemirror_coordinator::Handle;
+use truemirror_domain::shard::{PartitionWrite, TopicChange};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::{DataLoss, PartitionValue, TopicValue};
+use truemirror_domain::types::ProducerId;
+use truemirror_kafka::cluster::Side;
+use truemirror_metrics::Metrics;
+
+use self::kafka::{BROKERS, Faults, Kafka};
+use self::process::{Process, States, key};
+use self::promises::Exceptions;
+
+struct World {
+    rng: StdRng,
+    source: Kafka,
+    destination: Kafka,
+    states: Arc<States>,
+    operator: Handle,
+    processes: Vec<Process>,
+    /// The process that the group gives the partition.
+    owner: usize,
+    /// `mirror.fill.threshold`, unless it has its default.
+    threshold: Option<Duration>,
+    exceptions: Exceptions,
+    begun: Instant,
+    story: String,
+}
+
+impl World {
+    async fn new(seed: u64, threshold: Option<Duration>) -> Self {
+        warnings::take();
+        let mut rng = StdRng::seed_from_u64(seed);
+        let neighbours = [0, 0, 1, 2][rng.random_range(0..4)];
+        let source = Kafka::new(Side::Source, neighbours, rng.random());
+        let destination = Kafka::new(Side::Destination, neighbours, rng.random());
+        let states = Arc::new(States::default());
+        let mut processes = Vec::new();
+        for _ in 0..2 {
+            let rng = StdRng::seed_from_u64(rng.random());
+            let process = Process::start(&source, &destination, &states, threshold, rng);
+            processes.push(process);
+        }
+        let operator = states
+            .topic
+            .handle(Metrics::new("0").unwrap(), || (Duration::ZERO, true, true));
+        let mirror = key().mirror;
+        let remembered = operator.remember_mirror(Arc::clone(&mirror), "source".into(), false, 1);
+        remembered.await.unwrap();
+        // The partition may have been added to a topic that consumers read.
+        let is_added = rng.random_ratio(1, 4);
+        let topic = TopicValue {
+            first_partitions: Some(i32::from(!is_added)),
+            restored_configs: vec![("retention.ms".into(), None)],
+            source_topic_id: source.topic_id(),
+            destination_topic_id: destination.topic_id(),
+            ..TopicValue::default()
+        };
+        let name = key().partition.topic;
+        operator.remember_topic(mirror, name, topic).await.unwrap();
+        let mut world = Self {
+            rng,
+            source,
+            destination,
+            states,
+            operator,
+            processes,
+            owner: 0,
+            threshold,
+            exceptions: Exceptions::default(),
+            begun: Instant::now(),
+            story: format!("seed {seed}\n"),
+        };
+        for _ in 0..world.rng.random_range(0..8) {
+            world.write();
+        }
+        if world.chance(30) {
+            sleep(Duration::from_millis(100)).await;
+            world.retain();
+        }
+        if !is_added {
+            world.exceptions.prefix_end = world.source.state().log.start;
+        }
+        world.processes[0].assign(true);
+        world
+    }
+
+    fn chance(&mut self, percent: u32) -> bool {
+        self.rng.random_range(0..100) < percent
+    }
+
+    /// Less than `most` milliseconds pass.
+    async fn pause(&mut self, most: u64) {
+        sleep(Duration::from_millis(self.rng.random_range(0..most))).await;
+    }
+
+    fn note(&mut self, words: impl AsRef<str>) {
+        let (at, words) = (self.begun.elapsed().as_millis(), words.as_ref());
+        writeln!(self.story, "{at:>7} ms  {words}").unwrap();
+    }
+
+    /// An application writes to the source, or ends a transaction.
+    fn write(&mut self) {
+        let by = self
+            .chance(40)
+            .then(|| ProducerId(self.rng.random_range(1..4)));
+        let (ends, commits) = (self.chance(50), self.chance(60));
+        let count = self.rng.random_range(1..6);
+        let hole = if self.chance(30) { count / 2 } else { count };
+        let is_shared = self.chance(60);
+        let end = self.source.change(|state| {
+            let epoch = state.epoch;
+            for log in state.neighbours.iter_mut().filter(|_| is_shared) {
+                log.write(epoch, count, |delta| delta != hole, None);
+            }
+            match by {
+                Some(by) if ends && state.log.open.contains_key(&by) => {
+                    state.log.end_transaction(epoch, by, commits);
+                }
+                _ => state.log.write(epoch, count, |delta| delta != hole, by),
+            }
+            state.log.end()
+        });
+        self.note(format!("the source ends at {end}"));
+    }
+
+    /// An application writes outside of transactions, and followers have the records at once.
+    fn write_plain(&mut self) {
+        let count = self.rng.random_range(1..6);
+        let end = self.source.change(|state| {
+            state.log.write(state.epoch, count, |_| true, None);
+            state.log.high_watermark = state.log.end();
+            state.log.end()
+        });
+        self.note(format!("the source ends at {end}"));
+    }
+
+    /// Retention removes records from the source.
+    fn retain(&mut self) {
+        let most = self.rng.random_range(0..=100);
+        self.remove(most);
+    }
+
+    fn remove(&mut self, share: i64) {
+        let start = self.source.change(|state| {
+            let log = &mut state.log;
+            let left = log.last_stable() - log.start;
+            log.start += left * share / 100;
+            log.start
+        });
+        self.note(format!("the source starts at {start}"));
+    }
+
+    /// Retention removes records before they are copied.
+    async fn overtake(&mut self, write: fn(&mut Self)) {
+        let owner = self.owner;
+        self.note(format!("process {owner} is frozen"));
+        self.processes[owner].freeze(true);
+        // A fetch in flight still gets the first records.
+        for _ in 0..3 {
+            write(self);
+            sleep(Duration::from_millis(70)).await;
+        }
+        self.remove(100);
+        self.thaw(owner);
+    }
+
+    fn faults(&mut self) -> Faults {
+        let mut percent = |most| self.rng.random_range(0..=most);
+        Faults {
+            closed: percent(6),
+            lost: percent(6),
+            late: percent(4),
+            empty: percent(30),
+            slow: percent(40),
+            denied: 0,
+            unconfirmed: percent(10),
+            deposed: 0,
+        }
+    }
+
+    /// Something happens to a cluster.
+    fn disturb(&mut self, cluster: &Kafka, side: Side) {
+        match self.rng.random_range(0..6) {
+            0 => {
+                self.note(format!("another broker leads at the {side}"));
+                cluster.elect();
+            }
+            1 => {
+                let broker = BROKERS[self.rng.random_range(0..2)];
+                self.note(format!("broker {broker} of the {side} dies"));
+                cluster.kill(broker);
+            }
+            2 | 3 => {
+                self.note(format!("all brokers of the {side} are back"));
+                cluster.revive();
+            }
+            4 if side == Side::Destination => {
+                let (frozen, is_replaced) = (cluster.state().leader, self.chance(50));
+                self.note(format!(
+                    "broker {frozen:?} of the {side} is frozen; another broker leads: {is_replaced}"
+                ));
+                cluster.change(|state| state.frozen = frozen);
+                if is_replaced {
+                    cluster.elect();
+                }
+            }
+            _ => {
+                let mut faults = self.faults();
+                if side == Side::Destination && self.chance(50) {
+                    faults.deposed = self.rng.random_range(0..30);
+                }
+                self.note(format!("{side}: {faults:?}"));
+                cluster.change(|state| state.faults = faults);
+            }
+        }
+    }
+
+    /// Something happens to a process.
+    async fn disturb_process(&mut self) {
+        let at = self.rng.random_range(0..2);
+        match self.rng.random_range(0..7) {
+            0 => self.restart(at),
+            1 => {
+                self.note(format!("process {at} is frozen"));
+                self.processes[at].freeze(true);
+            }
+            2 => self.thaw(at),
+            3 => {
+                self.note("the group changes its mind");
+                let pause = Duration::from_millis(self.rng.random_range(0..60));
+                self.processes[self.owner].revoke_and_return(pause).await;
+            }
+            4 => self.lose_lease(),
+            _ => self.hand_over().await,
+        }
+    }
+
+    fn restart(&mut self, at: usize) {
+        self.note(format!("process {at} is killed and started again"));
+        let rng = StdRng::seed_from_u64(self.rng.random());
+        let (source, destination) = (&self.source, &self.destination);
+        let new = Process::start(source, destination, &self.states, self.threshold, rng);
+        self.only_owners_wrote();
+        drop(std::mem::replace(&mut self.processes[at], new));
+        self.processes[at].assign(at == self.owner);
+    }
+
+    fn lose_lease(&mut self) {
+        self.note("the owner's heartbeats get no answer");
+        self.processes[self.owner].lose_lease();
+    }
+
+    fn slow_down_states(&mut self, is_slow: bool) {
+        self.note(format!("the state topic is troubled: {is_slow}"));
+        self.states.is_slow.store(is_slow, Ordering::Relaxed);
+    }
+
+    /// The destination refuses batches for a while, so the partition fails and is tried again.
+    async fn deny(&mut self) {
+        self.note("the destination refuses batches");
+        self.destination.change(|state| state.faults.denied = 100);
+        self.write();
+        self.pause(1_000).await;
+        self.destination.change(|state| state.faults.denied = 0);
+    }
+
+    fn thaw(&mut self, at: usize) {
+        if self.processes[at].freeze(false) {
+            self.note(format!("process {at} goes on"));
+        }
+        self.processes[at].assign(at == self.owner);
+    }
+
+    /// The group gives the partition to the other process: once the owner has released it, or when the owner's session has ended.
+    async fn hand_over(&mut self) {
+        let (from, to) = (self.owner, 1 - self.owner);
+        if self.processes[to].is_frozen() {
+            return;
+        }
+        let released = self.processes[from].release().await;
+        self.note(format!(
+            "process {from} has released the partition: {released}"
+        ));
+        self.rebalance(to);
+    }
+
+    /// The next generation of the group has this owner.
+    fn rebalance(&mut self, owner: usize) {
+        self.states.topic.rebalance();
+        self.owner = owner;
+        self.processes[owner].assign(true);
+    }
+
+    /// The destination's leader is deposed again and again while small transactions are copied.
+    async fn depose(&mut self) {
+        self.note("the destination's leader is deposed and returns");
+        self.destination.change(|state| state.faults.deposed = 40);
+        for _ in 0..6 {
+            self.source.change(|state| {
+                let by = ProducerId(9);
+                state.log.write(state.epoch, 1, |_| true, Some(by));
+                state.log.end_transaction(state.epoch, by, true);
+            });
+            self.pause(1_500).await;
+        }
+        self.destination.change(|state| state.faults.deposed = 0);
+    }
+
+    /// The owner is frozen for longer than its session. The other process copies and removes records meanwhile. The former owner wakes
+    /// up, and needs some time to join again.
+    async fn freeze_beyond_session(&mut self) {
+        let (from, to) = (self.owner, 1 - self.owner);
+        self.note(format!("process {from} is frozen beyond its session"));
+        self.processes[from].freeze(true);
+        self.processes[from].expire();
+        sleep(Duration::from_secs(10)).await;
+        self.rebalance(to);
+        self.thaw(to);
+        self.write_plain();
+        sleep(Duration::from_secs(10)).await;
+        self.retain();
+        self.pause(40_000).await;
+        self.note(format!("process {from} wakes up"));
+        self.processes[from].freeze(false);
+        self.pause(3_000).await;
+        if self.chance(30) {
+            self.processes[to].release().await;
+            self.rebalance(from);
+        }
+        self.thaw(from);
+    }
+
+    async fn order(&mut self, change: TopicChange) {
+        self.note(format!("the operator says {change:?}"));
+        let (mirror, topic) = (key().mirror, key().partition.topic);
+        let respond = self
+            .operator
+            .change_topics(mirror, vec![topic], change, None, false);
+        for refusal in respond.await.unwrap() {
+            refusal.unwrap();
+        }
+    }
+
+    /// An operator takes note of what the copy lacks, and has what is FAILED tried again.
+    async fn recover(&mut self) {
+        self.note("the operator says recover");
+        let found = self.recorded();
+        self.exceptions.noted_gaps.extend(found.doubts.gap);
+        let failed = found.state == PartitionState::Failed;
+        let write = PartitionWrite {
+            state: failed.then_some(found.previous_state.retried_as()),
+            expected_state_epoch: Some(found.state_epoch),
+            retry_attempt: failed.then_some(0),
+            doubts: Some(DataLoss::default()),
+            ..PartitionWrite::default()
+        };
+        let _refused = self
+            .operator
+            .write(&key().mirror, vec![(key(), write)])
+            .await;
+    }
+
+    /// An operator's `recover` overtakes some of the next writes of the owner. If it clears a gap, the coordinator refuses the write.
+    async fn recover_during_writes(&mut self) {
+        for _ in 0..4 {
+            let request = timeout(Duration::from_secs(2), self.states.request.notified());
+            if request.await.is_err() {
+                return;
+            }
+            if self.chance(50) {
+                self.recover().await;
+            }
+        }
+    }
+
+    /// Retention overtakes the copy again and again while gaps are slow to be recorded.
+    async fn outrun(&mut self) {
+        self.slow_down_states(true);
+        for _ in 0..3 {
+            // An open transaction would hold retention back.
+            self.overtake(Self::write_plain).await;
+            self.pause(800).await;
+        }
+    }
+
+    async fn inject_faults(&mut self, steps: u32, with_source: bool) {
+        for _ in 0..steps {
+            let pause = if self.chance(20) { 6_000 } else { 300 };
+            self.pause(pause).await;
+            match self.rng.random_range(0..10) {
+                0..3 => self.write(),
+                3 if with_source && self.chance(30) => self.overtake(Self::write).await,
+                3 if with_source => self.retain(),
+                4 if with_source => {
+                    let source = self.source.clone();
+                    self.disturb(&source, Side::Source);
+                }
+                5 | 6 => {
+                    let destination = self.destination.clone();
+                    self.disturb(&destination, Side::Destination);
+                }
+                8 if self.chance(20) => self.recover().await,
+                8 if with_source && self.chance(15) => self.freeze_beyond_session().await,
+                8 if with_source && self.chance(15) => self.depose().await,
+                9 if with_source && self.chance(20) => self.deny().await,
+                9 if with_source && self.chance(20) => self.outrun().await,
+                7 if with_source => {
+                    let change = if self.chance(50) {
+                        TopicChange::Pause
+                    } else {
+                        TopicChange::Resume
+                    };
+                    self.order(change).await;
+                }
+                _ => self.disturb_process().await,
+            }
+        }
+    }
+
+    /// Nothing disturbs the destination and the processes any more.
+    fn calm_here(&mut self) {
+        self.slow_down_states(false);
+        self.destination.revive();
+        self.destination
+            .change(|state| state.faults = Faults::default());
+        for at in 0..2 {
+            self.thaw(at);
+        }
+        self.note("nothing disturbs the destination any more");
+    }
+
+    /// Nothing disturbs any more, and every transaction is decided.
+    fn calm(&mut self) {
+        self.source.revive();
+        self.source.change(|state| state.faults = Faults::default());
+        self.source.change(|state| {
+            let (epoch, open) = (state.epoch, state.log.open.clone());
+            for producer in open.into_keys() {
+                state.log.end_transaction(epoch, producer, true);
+            }
+        });
+        self.calm_here();
+    }
+
+    /// Identifies the requests to both clusters, and the last state.
+    fn digest(&self) -> u64 {
+        let state_epoch = self.recorded().state_epoch.unsigned_abs();
+        self.source.digest() ^ self.destination.digest() ^ u64::from(state_epoch)
+    }
+
+    fn recorded(&self) -> PartitionValue {
+        self.operator.model().partition(&key()).unwrap_or_default()
+    }
+}

@@ -1,0 +1,230 @@
+//! One process that runs the mirror, and its place in the group. Must not know the schedule.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use rand::Rng;
+use rand::rngs::StdRng;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use truemirror_config::AddedMirrorKeys;
+use truemirror_coordinator::InMemory;
+use truemirror_coordinator::Upstream;
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::contact::Contact;
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, Side, Topics};
+use truemirror_kafka::membership::{GroupHandle, Membership};
+use truemirror_kafka::network::connect::Connect;
+use truemirror_metrics::Metrics;
+use truemirror_mirror::example::{Channels, parts};
+use truemirror_mirror::run;
+
+use super::kafka::Kafka;
+use super::witness::Witness;
+
+/// The group gives the partition to another member if its owner does not release it for so long.
+const RELEASE: Duration = Duration::from_secs(30);
+
+pub(super) fn key() -> MirrorPartition {
+    MirrorPartition::new(&"m".into(), &"t".into(), 0)
+}
+
+/// The state topic, as processes reach it.
+#[derive(Default)]
+pub(super) struct States {
+    pub(super) topic: InMemory,
+    /// Requests take seconds, and many fail.
+    pub(super) is_slow: AtomicBool,
+    /// A request of a process is on its way.
+    pub(super) request: Notify,
+}
+
+/// Ends when it is dropped, as after a SIGKILL.
+pub(super) struct Process {
+    pub(super) witness: Witness,
+    partitions: Vec<TopicPartition>,
+    states: Arc<States>,
+    group: GroupHandle,
+    membership: watch::Sender<Arc<Membership>>,
+    frozen: watch::Sender<bool>,
+    /// The session has ended, and the process has not joined again.
+    has_expired: AtomicBool,
+    _tasks: JoinSet<()>,
+    _channels: Channels,
+}
+
+impl Process {
+    pub(super) fn start(
+        source: &Kafka,
+        destination: &Kafka,
+        states: &Arc<States>,
+        threshold: Option<Duration>,
+        mut rng: StdRng,
+    ) -> Self {
+        let (membership, group) = GroupHandle::alone(Duration::from_secs(36_000));
+        let metrics = Metrics::new("0").unwrap();
+        let way = Arc::clone(states);
+        let handle = states.topic.handle(metrics.clone(), move || {
+            way.request.notify_waiters();
+            let (longest, failing) = match way.is_slow.load(Ordering::Relaxed) {
+                true => (3_000, 30),
+                false => (30, 3),
+            };
+            let pause = Duration::from_millis(rng.random_range(0..longest));
+            let mut happens = || rng.random_range(0..100) >= failing;
+            (pause, happens(), happens())
+        });
+        let witness = Witness::new(destination);
+        let clusters = (
+            cluster(Side::Source, Arc::new(source.clone())),
+            cluster(Side::Destination, Arc::new(witness.clone())),
+        );
+        let count = 1 + i32::try_from(source.state().neighbours.len()).unwrap();
+        let (mut parts, channels) = parts(clusters, count, handle, group.clone(), metrics);
+        if let Some(threshold) = threshold {
+            parts.config.fill.threshold = threshold;
+        }
+        let (frozen, is_frozen) = watch::channel(false);
+        let mut tasks = JoinSet::new();
+        let contact = Arc::clone(&parts.source_contact);
+        tasks.spawn(refresh_metadata(parts.source.clone(), contact));
+        tasks.spawn(freezable(
+            run(parts, AddedMirrorKeys::default(), Upstream::default()),
+            is_frozen,
+        ));
+        Self {
+            witness,
+            partitions: (0..count)
+                .map(|index| TopicPartition::new("t", index))
+                .collect(),
+            states: Arc::clone(states),
+            group,
+            membership,
+            frozen,
+            has_expired: AtomicBool::new(false),
+            _tasks: tasks,
+            _channels: channels,
+        }
+    }
+
+    fn publish(&self, change: impl FnOnce(&mut Membership)) -> u64 {
+        let mut now = Membership::clone(&self.membership.borrow());
+        now.round += 1;
+        change(&mut now);
+        let round = now.round;
+        self.membership.send_replace(Arc::new(now));
+        round
+    }
+
+    /// The group has heard of the process, and says whether the partition is the process's.
+    pub(super) fn assign(&self, is_its: bool) {
+        if is_its {
+            self.witness.set_owner(true);
+        }
+        let has_expired = self.has_expired.swap(false, Ordering::Relaxed);
+        self.group.set_contact(true);
+        self.publish(|now| {
+            now.generation = self.states.topic.generation();
+            now.gaps += u64::from(has_expired);
+            now.revoking.clear();
+            now.mirror.clear();
+            now.mirror
+                .extend(self.partitions.iter().filter(|_| is_its).cloned());
+        });
+    }
+
+    /// Heartbeats get no answer until the next [`Process::assign`], so the process may not decide.
+    pub(super) fn lose_lease(&self) {
+        self.group.set_contact(false);
+    }
+
+    /// The session ends. The process learns this only from the next [`Process::assign`].
+    pub(super) fn expire(&self) {
+        self.lose_lease();
+        self.has_expired.store(true, Ordering::Relaxed);
+    }
+
+    fn revoke(&self) {
+        let round = self.publish(|now| {
+            now.mirror.clear();
+            now.revoking.extend(self.partitions.iter().cloned());
+        });
+        for partition in &self.partitions {
+            self.group.revoke(partition, round);
+        }
+    }
+
+    /// Asks the owner to release the partition. False if its session has to end first.
+    pub(super) async fn release(&self) -> bool {
+        self.revoke();
+        let begun = Instant::now();
+        while self
+            .partitions
+            .iter()
+            .any(|one| self.group.is_revoking(one))
+        {
+            if begun.elapsed() > RELEASE {
+                self.expire();
+                self.publish(|now| now.revoking.clear());
+                return false;
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+        self.publish(|now| now.revoking.clear());
+        self.witness.set_owner(false);
+        true
+    }
+
+    /// The group takes the partition away and gives it back before it was released.
+    pub(super) async fn revoke_and_return(&self, pause: Duration) {
+        self.revoke();
+        sleep(pause).await;
+        self.assign(true);
+    }
+
+    pub(super) fn is_frozen(&self) -> bool {
+        *self.frozen.borrow()
+    }
+
+    /// Stops the process, or lets it go on. True if that is news.
+    pub(super) fn freeze(&self, is_frozen: bool) -> bool {
+        self.frozen.send_replace(is_frozen) != is_frozen
+    }
+}
+
+fn cluster(side: Side, connector: Arc<dyn Connect>) -> Cluster {
+    let servers = vec!["model:1".to_owned(), "model:2".to_owned()];
+    let options = ClusterOptions::new(side, servers);
+    let cluster = Cluster::with_connector(options, connector).unwrap();
+    cluster.set_topics(["t".into()]);
+    cluster
+}
+
+/// As `sync` does at every refresh.
+async fn refresh_metadata(source: Cluster, contact: Arc<Contact>) {
+    loop {
+        match source.refresh(Topics::Named(vec!["t".into()])).await {
+            Ok(_) => contact.answered(),
+            Err(error) => contact.failed(&error),
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Does not go on while it is frozen.
+async fn freezable(work: impl Future<Output = ()>, mut frozen: watch::Receiver<bool>) {
+    let mut work = std::pin::pin!(work);
+    loop {
+        tokio::select! {
+            biased;
+            Ok(_) = frozen.wait_for(|is_frozen| *is_frozen) => {}
+            () = &mut work => return,
+        }
+        if frozen.wait_for(|is_frozen| !*is_frozen).await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! The invariants of the model. Must not change clusters or processes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_kafka::cluster::Side;
+
+use super::log::Content;
+use super::process::key;
+use super::{World, warnings};
+
+/// Within this time a partition reaches the wanted state, once nothing disturbs.
+const SETTLED: Duration = Duration::from_secs(600);
+
+/// The only reasons for which the copy may differ from the source.
+#[derive(Default)]
+pub(super) struct Exceptions {
+    /// The source's log started here when the mirror began.
+    pub(super) prefix_end: i64,
+    /// The stop came before the first MIRRORING. If the stop is disturbed, the prefix can stay, as `docs/mirroring.md` says.
+    pub(super) may_keep_prefix: bool,
+    /// The copy was MIRRORING when it ended here, so later empty records belong to gaps.
+    pub(super) mirrored_from: Option<i64>,
+    /// Gaps that an operator has seen and cleared.
+    pub(super) noted_gaps: Vec<(i64, i64)>,
+    /// A stop cannot get the last records. It may write control records from this offset on.
+    pub(super) given_up_from: Option<i64>,
+    /// Records that the source has shown, and then lost.
+    pub(super) lost_tail: BTreeMap<i64, Content>,
+}
+
+impl World {
+    /// True if the copy has a record that the source has lost.
+    fn has_diverged(&self) -> bool {
+        self.exceptions
+            .lost_tail
+            .first_key_value()
+            .is_some_and(|(offset, lost)| {
+                self.destination.state().log.visible().get(offset) == Some(lost)
+            })
+    }
+
+    /// The difference between the partition and the wanted state, in words.
+    fn lacks(&self, wanted: PartitionState) -> Option<String> {
+        let wanted = match wanted {
+            PartitionState::Mirroring if self.has_diverged() => PartitionState::Failed,
+            wanted => wanted,
+        };
+        let found = self.recorded();
+        if found.state != wanted {
+            return Some(format!("it is {found:?}, not {wanted}"));
+        }
+        if wanted == PartitionState::Mirroring && found.fill_stage != FillStage::None {
+            return Some(format!("it still fills a gap: {found:?}"));
+        }
+        let (source, destination) = (self.source.state(), self.destination.state());
+        let (from, to) = (&source.log, &destination.log);
+        let mut neighbours = source.neighbours.iter().zip(&destination.neighbours);
+        if wanted == PartitionState::Mirroring
+            && neighbours.any(|(from, to)| from.end() != to.high_watermark)
+        {
+            return Some("another partition lacks records".to_owned());
+        }
+        let more = to.high_watermark - from.end();
+        let is_whole = match wanted {
+            // A pause begins wherever the copy is.
+            PartitionState::Paused => true,
+            PartitionState::Failed => found.has_failed_for_good(),
+            // Each process that works on a stop may leave a control record behind the copy.
+            PartitionState::Stopped => {
+                to.high_watermark >= self.exceptions.given_up_from.unwrap_or_else(|| from.end())
+            }
+            _ => more == 0 && to.start >= from.start,
+        };
+        let (from, to) = (from.start..from.end(), to.start..to.high_watermark);
+        (!is_whole).then(|| format!("the source has {from:?}, the copy {to:?}"))
+    }
+
+    /// The partition reaches the wanted state. A diverged copy becomes FAILED in place of MIRRORING.
+    pub(super) async fn settles(&mut self, wanted: PartitionState) {
+        let begun = Instant::now();
+        while let Some(lacks) = self.lacks(wanted) {
+            assert!(
+                begun.elapsed() < SETTLED,
+                "stands still: {lacks}\n{}",
+                self.story
+            );
+            self.no_empty_record_is_shown();
+            sleep(Duration::from_millis(200)).await;
+        }
+        self.note(format!("{wanted} after {:?}", begun.elapsed()));
+        self.no_empty_record_is_shown();
+        self.compare();
+        if wanted == PartitionState::Stopped {
+            self.missing_records_are_logged();
+        }
+        self.only_owners_wrote();
+    }
+
+    /// The empty records of a gap exist only while the state topic has the stage that tells the next owner to remove them.
+    pub(super) fn no_empty_record_is_shown(&self) {
+        if self.exceptions.mirrored_from.is_none() {
+            return;
+        }
+        let (found, story) = (self.recorded(), &self.story);
+        if found.fill_stage == FillStage::Prefix && found.state != PartitionState::Stopped {
+            return;
+        }
+        assert_eq!(found.fill_stage, FillStage::None, "{found:?}\n{story}");
+        let log = &self.destination.state().log;
+        let mut shown = log.visible().split_off(&log.start).into_iter();
+        let empty = shown.find(|(_, (_, _, value))| value.is_none());
+        assert_eq!(empty, None, "an empty record has no stage\n{story}");
+    }
+
+    /// The stopped copy has no record behind its recorded end.
+    pub(super) fn no_record_follows_the_stop(&self) {
+        let stop = self.operator.model().last_mirror(&key()).unwrap();
+        let mut copied = self.destination.state().log.visible();
+        let (late, story) = (copied.split_off(&stop.last_mirror_offset), &self.story);
+        assert!(late.is_empty(), "after STOPPED came {late:?}\n{story}");
+    }
+
+    /// The stop has written no control record.
+    pub(super) fn ends_are_equal(&self) {
+        let from = self.source.state().log.end();
+        let (to, story) = (self.destination.state().log.end(), &self.story);
+        assert_eq!(from, to, "a clean stop has left a trace\n{story}");
+    }
+
+    /// A WARN counts each record of the source that a stopped copy lacks.
+    fn missing_records_are_logged(&self) {
+        let (source, destination) = (self.source.state(), self.destination.state());
+        let (seen, copied) = (source.log.visible(), destination.log.visible());
+        let mut kept = seen.range(source.log.start..source.log.last_stable());
+        let Some((missing, _)) = kept.find(|(offset, _)| !copied.contains_key(offset)) else {
+            return;
+        };
+        let (lines, story) = (warnings::take(), &self.story);
+        let is_logged = lines.iter().any(|line| {
+            let end = line.get("mirrored_end_offset");
+            let counts = end.is_some_and(|end| end.parse::<i64>().unwrap() <= *missing);
+            (counts || line.contains_key("producer_ids")) && line["partition"] == "0"
+        });
+        assert!(is_logged, "no WARN counts {missing}: {lines:?}\n{story}");
+    }
+
+    /// A WARN has named the partition and what it waits for, since the last look at the log.
+    pub(super) fn standstill_is_logged(&self, side: Side) {
+        let (lines, story) = (warnings::take(), &self.story);
+        let is_logged = lines.iter().any(|line| {
+            line["message"].starts_with("partition stands still")
+                && line["topic"] == "t"
+                && line["reason"].contains(&side.to_string())
+        });
+        assert!(is_logged, "no WARN of a standstill: {lines:?}\n{story}");
+    }
+
+    /// No process has written to the copy before it got the partition, or after it released the partition.
+    pub(super) fn only_owners_wrote(&self) {
+        for (at, process) in self.processes.iter().enumerate() {
+            let (writes, story) = (process.witness.unowned_writes(), &self.story);
+            assert_eq!(writes, 0, "process {at} wrote without ownership\n{story}");
+        }
+    }
+
+    /// At every offset the copy has the record that consumers of the source see, or none where they see none. Removed offsets count too,
+    /// because consumers of the copy may have passed them.
+    fn compare(&self) {
+        let has_diverged = self.has_diverged();
+        let (source, destination) = (self.source.state(), self.destination.state());
+        let (mut seen, copied) = (source.log.visible(), destination.log.visible());
+        let (exceptions, story) = (&self.exceptions, &self.story);
+        for (from, to) in source.neighbours.iter().zip(&destination.neighbours) {
+            let (seen, copied) = (from.visible(), to.visible());
+            let is_prefix = seen.iter().take(copied.len()).eq(&copied);
+            assert!(
+                is_prefix,
+                "another partition has {copied:?}, the source {seen:?}\n{story}"
+            );
+        }
+        if has_diverged {
+            // No record of the new log may follow a record of the lost log.
+            seen.retain(|offset, _| Some(offset) < exceptions.lost_tail.keys().next());
+            seen.extend(exceptions.lost_tail.clone());
+        }
+        let mut gaps = exceptions.noted_gaps.clone();
+        gaps.extend(self.recorded().doubts.gap);
+        assert!(
+            gaps.iter().all(|(from, _)| *from >= exceptions.prefix_end),
+            "the prefix was taken for a gap: {gaps:?}\n{story}"
+        );
+        for offset in 0..destination.log.end() {
+            let (seen, copied) = (seen.get(&offset), copied.get(&offset));
+            let is_removed = offset < source.log.start;
+            let is_said = gaps
+                .iter()
+                .any(|(from, end)| (*from..*end).contains(&offset));
+            let is_excepted = match copied {
+                None => {
+                    is_removed && is_said
+                        || exceptions.given_up_from.is_some_and(|from| offset >= from)
+                }
+                // Only the records of a prefix have no value.
+                Some((_, _, None)) => {
+                    is_removed
+                        && (offset < destination.log.start || exceptions.may_keep_prefix)
+                        && (is_said || exceptions.mirrored_from.is_none_or(|from| offset < from))
+                }
+                Some(_) => false,
+            };
+            assert!(
+                seen == copied || is_excepted,
+                "offset {offset} has {copied:?}, the source {seen:?}; gaps: {gaps:?}\n{story}"
+            );
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! The order of events: disorder, then an ending that chance alone would seldom reach. Must not check the results.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rand::Rng;
+use tokio::time::sleep;
+use truemirror_domain::shard::TopicChange;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_kafka::cluster::Side;
+
+use super::{World, warnings};
+use crate::seeds;
+
+/// Schedules of an ordinary run; `TRUEMIRROR_SCHEDULES` says another number.
+const SCHEDULES: u64 = 2_000;
+
+async fn schedule(world: &mut World) {
+    if world.chance(15) {
+        // The stop comes before the partition is MIRRORING, or right after it. It counts only replicated records.
+        world
+            .source
+            .change(|state| state.log.high_watermark = state.log.end());
+        world.pause(900).await;
+        world.exceptions.may_keep_prefix = world.recorded().state != PartitionState::Mirroring;
+        world.give_up_the_rest();
+        return world.end(TopicChange::Stop).await;
+    }
+    let steps = world.rng.random_range(0..24);
+    world.inject_faults(steps, true).await;
+    world.heal().await;
+    if world.chance(15) {
+        // A new gap is joined with a recorded gap, which would hide its loss.
+        world.recover().await;
+        world.outrun().await;
+        world.heal().await;
+    }
+    if world.chance(3) {
+        world.halt().await;
+        world.heal().await;
+    }
+    if world.chance(10) {
+        return world.stop_cleanly().await;
+    }
+    if world.chance(5) {
+        return world.stop_beside_frozen_owner().await;
+    }
+    let change = match world.chance(30) {
+        true => TopicChange::Pause,
+        false => TopicChange::Stop,
+    };
+    if world.chance(25) {
+        world.lose_tail().await;
+        world.settles(PartitionState::Mirroring).await;
+        world.give_up_the_rest();
+        return world.end(TopicChange::Stop).await;
+    }
+    if world.chance(30) {
+        world.overtake(World::write).await;
+    }
+    if world.chance(40) {
+        world.lose_source().await;
+    } else if change == TopicChange::Stop {
+        for _ in 0..world.rng.random_range(0..4) {
+            world.write();
+        }
+        // A stop takes open transactions for aborted, and records that are not replicated are not the source's yet.
+        world.calm();
+        // A slow follower may have been on its way.
+        sleep(Duration::from_secs(5)).await;
+        if world.chance(40) {
+            world.leave_the_last_records().await;
+        }
+    }
+    world.end(change).await;
+}
+
+impl World {
+    /// The disorder ends, and the copy catches up.
+    pub(super) async fn heal(&mut self) {
+        let was_slow = self.states.is_slow.load(Ordering::Relaxed);
+        self.calm();
+        if was_slow {
+            // A slow write of a state may be on its way.
+            sleep(Duration::from_secs(4)).await;
+        }
+        self.order(TopicChange::Resume).await;
+        self.settles(PartitionState::Mirroring).await;
+    }
+
+    /// A cluster is away for two minutes.
+    async fn halt(&mut self) {
+        let (side, cluster) = match self.chance(50) {
+            true => (Side::Source, self.source.clone()),
+            false => (Side::Destination, self.destination.clone()),
+        };
+        self.note(format!("the {side} is away"));
+        warnings::take();
+        cluster.die();
+        self.write_plain();
+        sleep(Duration::from_secs(120)).await;
+        self.standstill_is_logged(side);
+    }
+
+    /// The source returns right before the stop, with records that only the stop can copy. The destination may lose them once more.
+    async fn leave_the_last_records(&mut self) {
+        self.note("the source is away");
+        self.source.die();
+        self.write_plain();
+        self.pause(20_000).await;
+        if self.chance(30) {
+            self.restart(self.owner);
+            self.pause(2_000).await;
+        }
+        self.note("the source is back");
+        self.source.revive();
+        if self.chance(50) {
+            self.note("the destination's followers are slow, and its leader is deposed");
+            self.destination
+                .change(|state| (state.faults.slow, state.faults.deposed) = (100, 30));
+        }
+    }
+
+    pub(super) fn give_up_the_rest(&mut self) {
+        self.exceptions.given_up_from = Some(self.destination.state().log.high_watermark);
+    }
+
+    /// The source dies for good, often while a hole is being filled.
+    async fn lose_source(&mut self) {
+        if self.chance(50) {
+            self.note("control records get no answer");
+            self.destination
+                .change(|state| state.faults.unconfirmed = 100);
+            self.source
+                .change(|state| state.log.write(state.epoch, 3, |delta| delta > 1, None));
+        } else {
+            let steps = self.rng.random_range(0..8);
+            self.inject_faults(steps, false).await;
+        }
+        for _ in 0..self.rng.random_range(0..8) {
+            self.write();
+        }
+        self.pause(1_000).await;
+        self.note("the source dies");
+        self.source.die();
+        self.destination
+            .change(|state| state.faults.unconfirmed = 0);
+        self.give_up_the_rest();
+    }
+
+    /// The source loses its last records. They may be fetched by then, or copied.
+    async fn lose_tail(&mut self) {
+        self.write_plain();
+        let end = self.source.state().log.end();
+        self.settles(PartitionState::Mirroring).await;
+        if self.chance(50) {
+            self.note("the destination dies");
+            self.destination.die();
+        }
+        for _ in 0..self.rng.random_range(1..3) {
+            self.write_plain();
+            self.pause(300).await;
+        }
+        self.note(format!("the source loses its records from {end} on"));
+        let is_election = self.chance(50);
+        self.exceptions.lost_tail = self.source.change(|state| {
+            let lost = state.log.visible().split_off(&end);
+            state.log.truncate(end);
+            state.has_lost_epochs = !is_election;
+            lost
+        });
+        if is_election {
+            self.note("another broker leads at the source");
+            self.source.elect();
+            for _ in 0..self.rng.random_range(0..3) {
+                self.write_plain();
+            }
+        }
+        self.pause(2_000).await;
+        self.calm_here();
+    }
+
+    /// The operator pauses or stops, while the destination and the processes are disturbed.
+    pub(super) async fn end(&mut self, change: TopicChange) {
+        let wanted = match change {
+            TopicChange::Pause => PartitionState::Paused,
+            _ => PartitionState::Stopped,
+        };
+        if self.chance(25) {
+            self.lose_lease();
+        }
+        self.order(change).await;
+        if self.recorded().doubts.gap.is_some() && self.chance(70) {
+            self.recover_during_writes().await;
+        }
+        // A new owner would hide that this owner stands still.
+        let most = if self.chance(40) { 1 } else { 6 };
+        for _ in 0..self.rng.random_range(0..most) {
+            self.pause(400).await;
+            if self.chance(50) {
+                self.disturb_process().await;
+            } else {
+                let destination = self.destination.clone();
+                self.disturb(&destination, Side::Destination);
+            }
+        }
+        let longest = if self.chance(30) { 4_000 } else { 400 };
+        self.pause(longest).await;
+        self.calm_here();
+        self.settles(wanted).await;
+        if wanted == PartitionState::Stopped {
+            self.write_after_stop().await;
+        }
+    }
+
+    /// A forgotten producer writes to the source, and late requests have time to arrive.
+    async fn write_after_stop(&mut self) {
+        self.write_plain();
+        sleep(Duration::from_secs(10)).await;
+        self.no_record_follows_the_stop();
+    }
+
+    /// The disorder is long over. The owner may restart or change just before the stop.
+    async fn stop_cleanly(&mut self) {
+        // Responses of the disorder may still be lost.
+        sleep(Duration::from_secs(150)).await;
+        self.write_plain();
+        self.pause(100).await;
+        match self.rng.random_range(0..3) {
+            0 => self.restart(self.owner),
+            1 => self.hand_over().await,
+            _ => {}
+        }
+        self.pause(3_000).await;
+        self.order(TopicChange::Stop).await;
+        self.settles(PartitionState::Stopped).await;
+        self.ends_are_equal();
+        self.write_after_stop().await;
+    }
+
+    /// The owner is frozen beyond its session, and the other process stops the partition. The former owner wakes up with a living source.
+    async fn stop_beside_frozen_owner(&mut self) {
+        let from = self.owner;
+        self.note(format!("process {from} is frozen beyond its session"));
+        self.processes[from].freeze(true);
+        self.processes[from].expire();
+        if self.chance(50) {
+            self.write_plain();
+        }
+        sleep(Duration::from_secs(10)).await;
+        self.rebalance(1 - from);
+        self.order(TopicChange::Stop).await;
+        self.settles(PartitionState::Stopped).await;
+        self.write_plain();
+        self.note(format!("process {from} wakes up"));
+        self.processes[from].freeze(false);
+        self.write_after_stop().await;
+    }
+}
+
+/// Runs a schedule. Returns the digest of its requests.
+fn simulate(seed: u64) -> Result<u64, String> {
+    let _collecting = warnings::collect();
+    seeds::run(seed, async {
+        let mut world = World::new(seed, None).await;
+        schedule(&mut world).await;
+        world.digest()
+    })
+}
+
+#[test]
+fn a_copy_never_differs_and_every_partition_reaches_its_desired_state() {
+    let seeds = seeds::from_env("TRUEMIRROR_SCHEDULES", SCHEDULES);
+    seeds::assert_all_pass(seeds, |seed| {
+        simulate(seed).map(|digest| println!("requests of seed {seed}: {digest:016x}"))
+    });
+}
+
+#[test]
+fn a_seed_repeats_exactly() {
+    for seed in 0..20 {
+        assert_eq!(simulate(seed), simulate(seed), "seed {seed}");
+    }
+}

@@ -1,0 +1,88 @@
+//! Notes the writes that a process sends to the destination while it does not own the partition. Must not delay or change a request.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use kafka_protocol::messages::ApiKey;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, duplex, split};
+use tokio_util::task::TaskTracker;
+use truemirror_domain::address::Address;
+use truemirror_kafka::network::connect::{BoxStream, Connect, ConnectError};
+
+use super::kafka::Kafka;
+
+/// Stands between a process and the destination. A broker could not judge: it may handle a request long after the process has sent it.
+#[derive(Clone, Debug)]
+pub(super) struct Witness {
+    destination: Kafka,
+    /// True from an assignment until the process itself has released the partition.
+    is_owner: Arc<AtomicBool>,
+    unowned_writes: Arc<AtomicUsize>,
+    tasks: TaskTracker,
+}
+
+impl Witness {
+    pub(super) fn new(destination: &Kafka) -> Self {
+        Self {
+            destination: destination.clone(),
+            is_owner: Arc::default(),
+            unowned_writes: Arc::default(),
+            tasks: TaskTracker::new(),
+        }
+    }
+
+    pub(super) fn set_owner(&self, is_owner: bool) {
+        self.is_owner.store(is_owner, Ordering::Relaxed);
+    }
+
+    pub(super) fn unowned_writes(&self) -> usize {
+        self.unowned_writes.load(Ordering::Relaxed)
+    }
+
+    async fn pass_requests(
+        &self,
+        mut from: impl AsyncRead + Unpin,
+        mut to: impl AsyncWrite + Unpin,
+    ) -> io::Result<()> {
+        loop {
+            let (length, api) = (from.read_u32().await?, from.read_i16().await?);
+            let writes = matches!(
+                ApiKey::try_from(api),
+                Ok(ApiKey::Produce | ApiKey::WriteTxnMarkers | ApiKey::DeleteRecords)
+            );
+            if writes && !self.is_owner.load(Ordering::Relaxed) {
+                self.unowned_writes.fetch_add(1, Ordering::Relaxed);
+            }
+            to.write_u32(length).await?;
+            to.write_i16(api).await?;
+            copy(&mut (&mut from).take(u64::from(length) - 2), &mut to).await?;
+        }
+    }
+}
+
+impl Connect for Witness {
+    fn connect<'a>(
+        &'a self,
+        address: &'a Address,
+    ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
+        async move {
+            let (mut answers, to_broker) = split(self.destination.connect(address).await?);
+            let (ours, theirs) = duplex(1 << 20);
+            let (requests, mut to_process) = split(theirs);
+            let witness = self.clone();
+            self.tasks.spawn(async move {
+                tokio::select! {
+                    biased;
+                    _ = witness.pass_requests(requests, to_broker) => {}
+                    _ = copy(&mut answers, &mut to_process) => {}
+                }
+            });
+            let stream: BoxStream = Box::new(ours);
+            Ok(stream)
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,107 @@
+//! Errors of requests about ACLs, with the command that grants a missing right. Must not send a request.
+
+use truemirror_coordinator::Unavailable;
+use truemirror_domain::error_chain::chain;
+use truemirror_kafka::admin::{AdminError, Refusal};
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::cluster::{Cluster, Side};
+use truemirror_kafka::network::connect::ConnectError;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::jobs::RoundError;
+
+/// Why ACLs were not read or changed.
+#[derive(Debug, PartialEq, Eq)]
+pub enum AclError {
+    /// This cluster has no authorizer.
+    NoAuthorizer(Side),
+    Round(RoundError),
+}
+
+impl From<ConnectError> for AclError {
+    fn from(error: ConnectError) -> Self {
+        Self::Round(RoundError::unreached(error))
+    }
+}
+
+impl From<Unavailable> for AclError {
+    fn from(error: Unavailable) -> Self {
+        Self::Round(RoundError::Unreached(error.to_string()))
+    }
+}
+
+/// Makes an error of a cluster's response. If a right is missing, the text names the command that grants `operation` on the cluster.
+pub fn acl_error(tools: &Tools, error: &AdminError, operation: &str) -> AclError {
+    let (side, message) = (tools.side(), chain(error).to_string());
+    AclError::Round(match error.code() {
+        None if matches!(error, AdminError::Request(_)) => RoundError::Unreached(message),
+        Some(ErrorCode::SECURITY_DISABLED) => return AclError::NoAuthorizer(side),
+        Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => RoundError::Failed(format!(
+            "{message}; {}",
+            tools.remedy(&[operation], &["--cluster"])
+        )),
+        _ => RoundError::Failed(format!("{message} (at the {side})")),
+    })
+}
+
+/// An error of the destination when rules are changed there.
+pub(crate) fn at_destination(destination: &Cluster, error: &AdminError) -> AclError {
+    acl_error(&destination.tools(), error, "Alter")
+}
+
+/// The command that grants the right to change rules, if this refusal says that the right is missing.
+pub(crate) fn remedy(tools: &Tools, refusal: &Refusal) -> String {
+    match refusal.code {
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+            format!("; {}", tools.remedy(&["Alter"], &["--cluster"]))
+        }
+        _ => String::new(),
+    }
+}
+
+/// True if the ACL was certainly not created. After other errors it may exist.
+pub(crate) fn is_certain(refusal: &Refusal) -> bool {
+    matches!(
+        refusal.code,
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+            | ErrorCode::INVALID_REQUEST
+            | ErrorCode::POLICY_VIOLATION
+            | ErrorCode::SECURITY_DISABLED
+            | ErrorCode::UNSUPPORTED_VERSION
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refused(code: ErrorCode) -> AdminError {
+        AdminError::Refused {
+            api: "DescribeAcls",
+            subject: "ACLs".into(),
+            refusal: Refusal {
+                code,
+                message: None,
+            },
+        }
+    }
+
+    #[test]
+    fn an_authorization_error_names_the_command_that_grants_the_right() {
+        let error = refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+        let logged = |side, operation| match acl_error(&Tools::example(side), &error, operation) {
+            AclError::Round(RoundError::Failed(message)) => message,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(
+            logged(Side::Source, "Describe"),
+            "DescribeAcls of ACLs was refused: CLUSTER_AUTHORIZATION_FAILED (31); grant it at the source: kafka-acls.sh \
+             --bootstrap-server b:9092 --add --allow-principal User:ANONYMOUS --operation Describe --cluster"
+        );
+        let disabled = refused(ErrorCode::SECURITY_DISABLED);
+        assert_eq!(
+            acl_error(&Tools::example(Side::Source), &disabled, "Describe"),
+            AclError::NoAuthorizer(Side::Source)
+        );
+    }
+}

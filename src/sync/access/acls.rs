@@ -1,0 +1,360 @@
+//! Copies ACLs: the source's ACLs that the configuration selects are created at the destination, and removed there when the source
+//! removes them. Must not decide which: `domain::access::acls` does. Must not touch an ACL that the mirror did not create.
+//!
+//! A round compares the ACLs of both clusters with those that the state topic lists as the mirror's. An ACL is listed before it is
+//! created, and taken off the list after it is removed. After a crash in between, the list has an ACL that does not exist: the next round
+//! creates it or forgets it. If all topics of a mirror are stopped, it has failed over, and its ACLs stay as they are.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::{debug, info};
+use truemirror_config::AclFilter;
+use truemirror_coordinator::Upstream;
+use truemirror_domain::access::acls::{AclChanges, AclRule};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::status::JobName;
+use truemirror_domain::topics::read_only::is_probe;
+use truemirror_domain::topics::write_fence::is_denial;
+use truemirror_kafka::admin::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls};
+use truemirror_kafka::admin::permissions::{ALTER, lacks};
+use truemirror_kafka::admin::{Refusal, describe_cluster};
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::cluster::{Cluster, Lane, Side};
+use truemirror_kafka::network::connection::Connection;
+
+use crate::access::acl_error::{AclError, acl_error, at_destination, is_certain, remedy};
+use crate::access::denials::Denials;
+use crate::jobs::RoundError;
+use crate::jobs::context::MirrorContext;
+use crate::jobs::rounds::{Round, Schedule, rounds};
+
+/// Thousands of ACLs take a while. The next round does the rest.
+const DEADLINE: Duration = Duration::from_secs(300);
+
+/// How long ACLs that may belong to a write fence wait for the source's state topic.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Copies the ACLs that fit `filter` until the mirror stops.
+#[truemirror_host::boxed]
+pub async fn run(context: MirrorContext, filter: AclFilter, upstream: Upstream) {
+    let schedule = Schedule {
+        interval: context.refresh_interval,
+        deadline: DEADLINE,
+    };
+    let job = Job {
+        context: context.clone(),
+        filter,
+        upstream,
+        begun: Instant::now(),
+        unwanted: BTreeSet::new(),
+        without_authorizer: None,
+    };
+    rounds(&context, JobName::Acls, schedule, job).await;
+}
+
+/// The results of one round.
+#[derive(Debug, Default)]
+struct RoundStats {
+    copied: u64,
+    removed: u64,
+    refused: u64,
+    /// The first refusal, as a message.
+    first: Option<String>,
+}
+
+impl RoundStats {
+    fn refused(&mut self, tools: &Tools, what: &str, rule: &AclRule, refusal: &Refusal) {
+        self.refused += 1;
+        let remedy = remedy(tools, refusal);
+        self.first
+            .get_or_insert_with(|| format!("cannot {what} {rule}: {refusal}{remedy}"));
+    }
+}
+
+struct Job {
+    context: MirrorContext,
+    filter: AclFilter,
+    upstream: Upstream,
+    begun: Instant,
+    /// The mirror's ACLs that the last round found unwanted. An ACL is removed only if two rounds in a row find it unwanted: a broker
+    /// that lags may not show a new ACL yet.
+    unwanted: BTreeSet<AclRule>,
+    /// The cluster without an authorizer that the log has named last.
+    without_authorizer: Option<Side>,
+}
+
+impl Round for Job {
+    async fn round(&mut self) -> Option<Result<(), RoundError>> {
+        if !self.is_due() {
+            debug!(mirror = %self.context.mirror, "nothing is mirrored, ACLs stay as they are");
+            self.unwanted.clear();
+            return None;
+        }
+        match self.copy().await {
+            Ok(()) => {
+                self.without_authorizer = None;
+                Some(Ok(()))
+            }
+            Err(AclError::Round(error)) => Some(Err(error)),
+            Err(AclError::NoAuthorizer(side)) => {
+                if self.without_authorizer.replace(side) != Some(side) {
+                    info!(
+                        mirror = %self.context.mirror, %side,
+                        "the cluster has no authorizer: truemirror copies no ACLs until it has one"
+                    );
+                }
+                debug!(mirror = %self.context.mirror, %side, "no authorizer, no ACLs");
+                self.context.jobs.rest(JobName::Acls);
+                None
+            }
+        }
+    }
+}
+
+impl Job {
+    /// True if the mirror has a topic that is not to be stopped, and the source is still the cluster that the mirror began with.
+    fn is_due(&self) -> bool {
+        self.context
+            .has_topic(|desired| desired != DesiredState::Stopped)
+            && self.context.copies_cluster_settings()
+    }
+
+    async fn copy(&mut self) -> Result<(), AclError> {
+        let limit = self.context.request_timeout;
+        let (from, to) = tokio::try_join!(
+            self.context.source.any(Lane::Control),
+            self.context.destination.any(Lane::Control)
+        )?;
+        let (source, destination) =
+            tokio::join!(describe_acls(&from, limit), describe_acls(&to, limit));
+        let source =
+            source.map_err(|error| acl_error(&self.context.source.tools(), &error, "Describe"))?;
+        let destination =
+            destination.map_err(|error| at_destination(&self.context.destination, &error))?;
+        let mirror = Arc::clone(&self.context.mirror);
+        let mut owned = self.context.states.copied_acls_here(mirror).await?;
+        // The ACLs that test for a super user are not copies: `sync::access::super_user` removes them.
+        owned.retain(|rule| !is_probe(rule));
+        let filter = &self.filter;
+        if let Some(pairing) = self.context.states.pairing(&self.context.mirror) {
+            owned.extend(pairing.originals(&destination, |rule| filter.matches(rule)));
+        }
+        let mut changes =
+            AclChanges::between(&source, &destination, &owned, |rule| filter.matches(rule));
+        if changes.create.iter().any(is_denial) {
+            let copied = self.denials_of_administrators().await?;
+            changes
+                .create
+                .retain(|rule| !is_denial(rule) || copied.contains(rule));
+        }
+        let unwanted = changes.remove.union(&changes.forget).cloned().collect();
+        let before = std::mem::replace(&mut self.unwanted, unwanted);
+        changes.remove.retain(|rule| before.contains(rule));
+        changes.forget.retain(|rule| before.contains(rule));
+        // If all topics were stopped meanwhile, the mirror has failed over, and its ACLs stay.
+        if changes.is_empty() || !self.is_due() {
+            return Ok(());
+        }
+        if !(changes.create.is_empty() && changes.remove.is_empty()) {
+            may_alter(&self.context.destination, &to, limit).await?;
+        }
+        let mut stats = RoundStats::default();
+        let outcome = self.apply(&to, changes, &mut stats).await;
+        let (copied, removed, refused) = (stats.copied, stats.removed, stats.refused);
+        if copied + removed > 0 {
+            info!(mirror = %self.context.mirror, copied, removed, refused, "ACLs copied to the destination");
+        }
+        outcome?;
+        match stats.first {
+            None => Ok(()),
+            Some(first) => Err(AclError::Round(RoundError::Failed(format!(
+                "the destination refused {refused} changes of ACLs, the first: {first}"
+            )))),
+        }
+    }
+
+    /// The ACLs of the source that deny Write and belong to no write fence. A copy of a fence would keep clients out after the next switch.
+    async fn denials_of_administrators(&self) -> Result<BTreeSet<AclRule>, AclError> {
+        // The first listing of the topics finds the source's state topic.
+        let is_listed = !self.context.topics.borrow().topics.is_empty();
+        let is_loading = self
+            .upstream
+            .model()
+            .is_some_and(|there| !there.is_loaded());
+        if (!is_listed || is_loading) && self.begun.elapsed() < LOAD_TIMEOUT {
+            return Ok(BTreeSet::new());
+        }
+        self.upstream.catch_up(&self.context.source).await;
+        let fences = self
+            .context
+            .states
+            .model()
+            .fence_rules(self.upstream.model());
+        // The ACL of a fence goes before its record. So the ACLs are read again after the records.
+        let denials = Denials {
+            cluster: &self.context.source,
+            timeout: self.context.request_timeout,
+        };
+        Ok(&denials.existing().await? - &fences)
+    }
+
+    async fn apply(
+        &self,
+        to: &Connection,
+        changes: AclChanges,
+        stats: &mut RoundStats,
+    ) -> Result<(), AclError> {
+        let create: Vec<AclRule> = changes.create.into_iter().collect();
+        for rules in create.chunks(ACLS_AT_ONCE) {
+            let new = rules.iter().filter(|rule| changes.own.contains(*rule));
+            if !self.own(new.cloned().collect()).await? {
+                return Ok(());
+            }
+            self.create(to, rules, stats).await?;
+        }
+        let remove: Vec<AclRule> = changes.remove.into_iter().collect();
+        for rules in remove.chunks(ACLS_AT_ONCE) {
+            self.remove(to, rules, stats).await?;
+        }
+        self.forget(changes.forget.into_iter().collect()).await
+    }
+
+    /// Lists ACLs in the state topic as the mirror's. False if the mirror is being deleted.
+    async fn own(&self, rules: Vec<AclRule>) -> Result<bool, AclError> {
+        if rules.is_empty() {
+            return Ok(true);
+        }
+        let mirror = Arc::clone(&self.context.mirror);
+        let now_ms = (self.context.wall_clock_ms)();
+        let written = self.context.states.own_acls(mirror, rules, now_ms).await?;
+        Ok(written.is_ok())
+    }
+
+    async fn forget(&self, rules: Vec<AclRule>) -> Result<(), AclError> {
+        if rules.is_empty() {
+            return Ok(());
+        }
+        let mirror = Arc::clone(&self.context.mirror);
+        Ok(self.context.states.forget_acls(mirror, rules).await?)
+    }
+
+    async fn create(
+        &self,
+        to: &Connection,
+        rules: &[AclRule],
+        stats: &mut RoundStats,
+    ) -> Result<(), AclError> {
+        let responses = create_acls(to, rules, self.context.request_timeout).await;
+        let responses =
+            responses.map_err(|error| at_destination(&self.context.destination, &error))?;
+        let (mut copied, mut not_there) = (0, Vec::new());
+        for (rule, response) in rules.iter().zip(responses) {
+            match response {
+                Ok(()) => {
+                    debug!(mirror = %self.context.mirror, %rule, "ACL created");
+                    copied += 1;
+                }
+                Err(refusal) => {
+                    // Forget the ACL: if an operator creates it by hand now, it is not the mirror's.
+                    if is_certain(&refusal) {
+                        not_there.push(rule.clone());
+                    }
+                    stats.refused(&self.context.destination.tools(), "create", rule, &refusal);
+                }
+            }
+        }
+        let metric = &self.context.metrics.acls_copied;
+        metric
+            .with_label_values(&[&self.context.mirror])
+            .inc_by(copied);
+        stats.copied += copied;
+        self.forget(not_there).await
+    }
+
+    async fn remove(
+        &self,
+        to: &Connection,
+        rules: &[AclRule],
+        stats: &mut RoundStats,
+    ) -> Result<(), AclError> {
+        let responses = delete_acls(to, rules, self.context.request_timeout).await;
+        let responses =
+            responses.map_err(|error| at_destination(&self.context.destination, &error))?;
+        let (mut removed, mut gone) = (0, Vec::new());
+        for (rule, response) in rules.iter().zip(responses) {
+            match response {
+                Ok(()) => {
+                    debug!(mirror = %self.context.mirror, %rule, "ACL removed");
+                    removed += 1;
+                    gone.push(rule.clone());
+                }
+                Err(refusal) => {
+                    stats.refused(&self.context.destination.tools(), "remove", rule, &refusal)
+                }
+            }
+        }
+        let metric = &self.context.metrics.acls_removed;
+        metric
+            .with_label_values(&[&self.context.mirror])
+            .inc_by(removed);
+        stats.removed += removed;
+        self.forget(gone).await
+    }
+}
+
+/// Checks the right to change ACLs before any is written down. Otherwise every round would write down ACLs that are then refused.
+async fn may_alter(
+    destination: &Cluster,
+    to: &Connection,
+    limit: Duration,
+) -> Result<(), AclError> {
+    let cluster = describe_cluster(to, limit).await;
+    let cluster = cluster.map_err(|error| at_destination(destination, &error))?;
+    if lacks(cluster.cluster_authorized_operations, ALTER) {
+        let message = format!(
+            "ACLs may not be changed; {}",
+            destination.tools().remedy(&["Alter"], &["--cluster"])
+        );
+        return Err(AclError::Round(RoundError::Failed(message)));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::access::acls::example_rule as rule;
+    use truemirror_wire::error_code::ErrorCode;
+
+    use super::*;
+
+    #[test]
+    fn refused_changes_are_counted_and_the_first_is_reported() {
+        let mut stats = RoundStats::default();
+        for code in [
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            ErrorCode::INVALID_REQUEST,
+        ] {
+            let refusal = Refusal {
+                code,
+                message: None,
+            };
+            stats.refused(
+                &Tools::example(Side::Destination),
+                "create",
+                &rule("t"),
+                &refusal,
+            );
+            assert!(is_certain(&refusal));
+        }
+        let first = stats.first.unwrap();
+        assert!(
+            first.starts_with("cannot create ALLOW READ on TOPIC t"),
+            "{first}"
+        );
+        assert!(first.ends_with("--operation Alter --cluster"), "{first}");
+        assert_eq!(stats.refused, 2);
+    }
+}

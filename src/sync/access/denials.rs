@@ -1,0 +1,130 @@
+//! Creates and removes ACLs that deny Write on topics, and waits until the brokers apply the change. Must not decide which, nor record them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::topics::read_only::rule;
+use truemirror_domain::topics::write_fence::ClusterAcls;
+use truemirror_domain::types::BrokerId;
+use truemirror_kafka::admin::acls::{
+    ACLS_AT_ONCE, create_acls, delete_acls, describe_acls, describe_acls_of_kind,
+};
+use truemirror_kafka::admin::{AdminError, Refusal};
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::access::acl_error::{AclError, acl_error, remedy};
+use crate::access::super_user::wait_for_rules;
+use crate::jobs::RoundError;
+
+/// The ACLs of one cluster that deny Write on a topic.
+#[derive(Clone, Copy, Debug)]
+pub struct Denials<'c> {
+    pub cluster: &'c Cluster,
+    /// How long each response may take.
+    pub timeout: Duration,
+}
+
+impl Denials<'_> {
+    pub fn error(self, error: &AdminError) -> AclError {
+        acl_error(&self.cluster.tools(), error, "Alter")
+    }
+
+    /// All ACLs of the cluster.
+    pub async fn all_acls(self) -> Result<ClusterAcls, AclError> {
+        let connection = self.cluster.any(Lane::Control).await?;
+        let rules = describe_acls(&connection, self.timeout).await;
+        Ok(ClusterAcls::new(rules.map_err(|error| self.error(&error))?))
+    }
+
+    /// The denials that exist.
+    pub async fn existing(self) -> Result<BTreeSet<AclRule>, AclError> {
+        let connection = self.cluster.any(Lane::Control).await?;
+        let rules = describe_acls_of_kind(&connection, &rule(&"".into()), self.timeout).await;
+        rules.map_err(|error| self.error(&error))
+    }
+
+    /// Creates denials. Does not wait for the brokers: see [`Self::wait_until_applied`].
+    pub async fn create(self, rules: &[AclRule]) -> Result<(), AclError> {
+        let connection = self.cluster.any(Lane::Control).await?;
+        for some in rules.chunks(ACLS_AT_ONCE) {
+            let responses = create_acls(&connection, some, self.timeout).await;
+            let responses = responses.map_err(|error| self.error(&error))?;
+            self.accepted("create", some, responses)?;
+        }
+        Ok(())
+    }
+
+    /// Waits until every broker applies these denials. An unreachable broker is an error: clients may still reach it.
+    pub async fn wait_until_applied(self, rules: &[AclRule]) -> Result<(), AclError> {
+        self.wait(rules, true).await
+    }
+
+    /// Removes denials, and waits until no reachable broker applies them.
+    pub async fn remove(self, rules: &[AclRule]) -> Result<(), AclError> {
+        let connection = self.cluster.any(Lane::Control).await?;
+        for some in rules.chunks(ACLS_AT_ONCE) {
+            match delete_acls(&connection, some, self.timeout).await {
+                Ok(responses) => self.accepted("remove", some, responses)?,
+                // Without an authorizer nobody is denied anything.
+                Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => return Ok(()),
+                Err(error) => return Err(self.error(&error)),
+            }
+        }
+        self.wait(rules, false).await
+    }
+
+    fn accepted(
+        self,
+        what: &str,
+        rules: &[AclRule],
+        responses: Vec<Result<(), Refusal>>,
+    ) -> Result<(), AclError> {
+        let mut all = rules.iter().zip(responses);
+        let first = all.find_map(|(rule, response)| Some((rule, response.err()?)));
+        let Some((rule, refusal)) = first else {
+            return Ok(());
+        };
+        let tools = self.cluster.tools();
+        Err(AclError::Round(RoundError::Failed(format!(
+            "the {} refuses to {what} {rule}: {refusal}{}",
+            tools.side(),
+            remedy(&tools, &refusal)
+        ))))
+    }
+
+    async fn wait(self, rules: &[AclRule], must_exist: bool) -> Result<(), AclError> {
+        if rules.is_empty() {
+            return Ok(());
+        }
+        let rules: BTreeSet<AclRule> = rules.iter().cloned().collect();
+        let mut waits = Vec::new();
+        for broker in self.cluster.leaders().brokers.keys() {
+            waits.push(self.wait_at(*broker, &rules, must_exist));
+        }
+        try_join_all(waits).await.map(drop)
+    }
+
+    async fn wait_at(
+        self,
+        broker: BrokerId,
+        rules: &BTreeSet<AclRule>,
+        must_exist: bool,
+    ) -> Result<(), AclError> {
+        let connection = match self.cluster.broker(broker, Lane::Control).await {
+            Ok(connection) => connection,
+            Err(_) if !must_exist => return Ok(()),
+            Err(error) => {
+                self.cluster.request_refresh();
+                return Err(error.into());
+            }
+        };
+        let fits = |there: &BTreeSet<AclRule>| match must_exist {
+            true => rules.is_subset(there),
+            false => rules.is_disjoint(there),
+        };
+        wait_for_rules(self.cluster, self.timeout, &connection, rules, fits).await
+    }
+}

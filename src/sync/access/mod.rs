@@ -1,0 +1,8 @@
+//! ACLs and client quotas: their copies, and the ACLs that deny writes. Must not change topics.
+
+pub mod acl_error;
+pub mod acls;
+pub mod denials;
+pub mod quotas;
+pub mod read_only;
+mod super_user;

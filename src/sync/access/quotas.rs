@@ -1,0 +1,191 @@
+//! Copies client quotas from the source to the destination. Must not decide which: `domain::access::quotas` does.
+//!
+//! One loop for each mirror runs on the mirror's coordinator, while at least one topic is mirrored. After a failover the destination
+//! keeps its own quotas.
+
+use std::sync::Arc;
+
+use tracing::info;
+use truemirror_domain::access::quotas::quota_changes;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::status::JobName;
+use truemirror_kafka::admin::AdminError;
+use truemirror_kafka::admin::quotas::{alter_quotas, describe_quotas};
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::network::connection::RequestError;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::jobs::RoundError;
+use crate::jobs::context::MirrorContext;
+use crate::jobs::rounds::{Round, Schedule, rounds};
+
+/// Copies quotas until the mirror stops. `client_id` is the name under which brokers know the mirror itself.
+#[truemirror_host::boxed]
+pub async fn run(context: MirrorContext, client_id: Arc<str>) {
+    let schedule = Schedule {
+        interval: context.refresh_interval,
+        // Two connections and three responses.
+        deadline: context.request_timeout.saturating_mul(5),
+    };
+    let job = Job {
+        context: context.clone(),
+        client_id,
+        logged_unsupported: false,
+    };
+    rounds(&context, JobName::Quotas, schedule, job).await;
+}
+
+struct Job {
+    context: MirrorContext,
+    client_id: Arc<str>,
+    /// The log says already that the source has no quotas to copy.
+    logged_unsupported: bool,
+}
+
+impl Round for Job {
+    async fn round(&mut self) -> Option<Result<(), RoundError>> {
+        let is_mirrored = |desired| desired == DesiredState::Mirroring;
+        if !self.context.has_topic(is_mirrored) || !self.context.copies_cluster_settings() {
+            return None;
+        }
+        match self.copy().await {
+            Ok(true) => Some(Ok(())),
+            Ok(false) => {
+                if !self.logged_unsupported {
+                    self.logged_unsupported = true;
+                    info!(
+                        mirror = %self.context.mirror,
+                        "client quotas are not copied: the source is older than Kafka 2.6 and cannot list them"
+                    );
+                }
+                None
+            }
+            Err(error) => Some(Err(error)),
+        }
+    }
+}
+
+impl Job {
+    /// False if the source does not support quotas.
+    async fn copy(&self) -> Result<bool, RoundError> {
+        let limit = self.context.request_timeout;
+        let source = self.context.source.any(Lane::Control).await;
+        let source = source.map_err(RoundError::unreached)?;
+        let wanted = match describe_quotas(&source, limit).await {
+            Ok(wanted) => wanted,
+            Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => return Ok(false),
+            Err(error) => {
+                let tools = self.context.source.tools();
+                return Err(round_error(&error, &tools, "DescribeConfigs"));
+            }
+        };
+        let destination = self.context.destination.any(Lane::Control).await;
+        let destination = destination.map_err(RoundError::unreached)?;
+        let here = describe_quotas(&destination, limit)
+            .await
+            .map_err(|error| {
+                round_error(&error, &self.context.destination.tools(), "DescribeConfigs")
+            })?;
+        let changes = quota_changes(&wanted, &here, &self.client_id);
+        if changes.is_empty() {
+            return Ok(true);
+        }
+        let altered = alter_quotas(&destination, &changes, limit).await;
+        let unaltered =
+            |error| round_error(&error, &self.context.destination.tools(), "AlterConfigs");
+        let altered = altered.map_err(|error| unaltered(AdminError::Request(error)))?;
+        let mut refused = None;
+        for (entity, outcome) in altered {
+            let of_entity = changes.iter().filter(|change| change.entity == entity);
+            match outcome {
+                Ok(()) => {
+                    for change in of_entity {
+                        info!(
+                            mirror = %self.context.mirror, %entity, key = %change.key, value = %change.to,
+                            "client quota set"
+                        );
+                        let copied = &self.context.metrics.quotas_copied;
+                        copied.with_label_values(&[&*self.context.mirror]).inc();
+                    }
+                }
+                Err(refusal) => {
+                    refused.get_or_insert_with(|| AdminError::Refused {
+                        api: "AlterClientQuotas",
+                        subject: entity.to_string().into(),
+                        refusal,
+                    });
+                }
+            }
+        }
+        refused.map_or(Ok(true), |error| Err(unaltered(error)))
+    }
+}
+
+/// The error as a message, with a remedy for the operator. `operation` is the ACL operation that the request needs.
+fn round_error(error: &AdminError, tools: &Tools, operation: &str) -> RoundError {
+    let (side, message) = (tools.side(), chain(error));
+    match error {
+        AdminError::Request(RequestError::UnsupportedVersion(_)) => RoundError::Failed(format!(
+            "the {side}: {message}; bring its Kafka up to date, or set mirror.quotas.sync = false"
+        )),
+        AdminError::Request(_) | AdminError::LeftOut { .. } => {
+            RoundError::Unreached(message.to_string())
+        }
+        AdminError::Refused { refusal, .. }
+            if refusal.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED =>
+        {
+            let remedy = tools.remedy(&[operation], &["--cluster"]);
+            RoundError::Failed(format!("the {side}: {message}; {remedy}"))
+        }
+        _ => RoundError::Failed(format!("the {side}: {message}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_kafka::admin::Refusal;
+    use truemirror_kafka::cluster::Side;
+
+    use super::*;
+
+    #[test]
+    fn an_authorization_error_names_the_command_that_grants_the_right() {
+        let refused = |code| AdminError::Refused {
+            api: "DescribeClientQuotas",
+            subject: "the cluster".into(),
+            refusal: Refusal {
+                code,
+                message: Some("words".into()),
+            },
+        };
+        for (code, parts) in [
+            (
+                ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+                vec![
+                    "the source: ",
+                    "words",
+                    "kafka-acls.sh",
+                    "--operation DescribeConfigs --cluster",
+                ],
+            ),
+            (
+                ErrorCode::UNKNOWN_SERVER_ERROR,
+                vec!["the source: ", "words"],
+            ),
+        ] {
+            let failure = round_error(
+                &refused(code),
+                &Tools::example(Side::Source),
+                "DescribeConfigs",
+            );
+            let RoundError::Failed(text) = failure else {
+                panic!("{failure:?}");
+            };
+            for part in parts {
+                assert!(text.contains(part), "{part} in {text}");
+            }
+        }
+    }
+}

@@ -1,0 +1,503 @@
+//! Makes mirrored topics read-only: an ACL denies Write to everybody if the configuration says so (`mirror.read_only = "acl"`). Also
+//! removes these ACLs. Must not decide: `domain::topics::read_only` does. Must not touch an ACL that the mirror did not create.
+//!
+//! A job on the mirror's coordinator creates the ACLs soon after the topics are held, many in one request. It checks the state topic
+//! often, and the ACLs rarely. For a stopped topic, the step of `sync::topics` that restores the configs also removes the ACL. Only one
+//! of the two changes ACLs at a time: a late request of the job must not deny writes to a stopped topic.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard, watch};
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::status::JobName;
+use truemirror_domain::topics::read_only::{
+    AclAction, ReadOnlyChanges, ReadOnlyPolicy, acl_action, rule,
+};
+use truemirror_domain::types::BrokerId;
+use truemirror_kafka::admin::Refusal;
+use truemirror_kafka::admin::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls_like};
+use truemirror_kafka::cluster::Lane;
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::network::connection::Connection;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::access::acl_error::{AclError, at_destination, is_certain, remedy};
+use crate::access::super_user::{Principal, wait_for_rules};
+use crate::jobs::RoundError;
+use crate::jobs::context::MirrorContext;
+use crate::jobs::rounds::{Round, Schedule, rounds};
+
+/// Pause between checks of the state topic.
+const CHECK_PAUSE: Duration = Duration::from_millis(500);
+
+/// Thousands of ACLs take a while. The next round does the rest.
+const DEADLINE: Duration = Duration::from_secs(300);
+
+/// An ordinary principal is not tested again for so long: brokers read `super.users` only when they start.
+const ORDINARY_FOR: Duration = Duration::from_secs(600);
+
+/// Pause before the next check if a cluster does not respond, or is not ready yet.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// The advice to the operator if truemirror cannot deny writes.
+const OR_DETECT: &str = "or set mirror.read_only = \"detect\"";
+
+/// Creates and removes the ACLs that make one mirror's topics read-only.
+#[derive(Debug)]
+pub struct ReadOnly {
+    context: MirrorContext,
+    policy: ReadOnlyPolicy,
+    /// Exclusive while ACLs that deny Write are created. Removals share it, so that the stops of many topics do not wait for each other.
+    turn: RwLock<()>,
+}
+
+/// An error that names the first of several refusals.
+fn refused(tools: &Tools, what: &str, refused: &[(&Arc<str>, Refusal)]) -> Result<(), AclError> {
+    let Some((topic, refusal)) = refused.first() else {
+        return Ok(());
+    };
+    let remedy = remedy(tools, refusal);
+    Err(AclError::Round(RoundError::Failed(format!(
+        "the destination refuses to {what} {}: {refusal} ({} topics){remedy}",
+        rule(topic),
+        refused.len()
+    ))))
+}
+
+impl ReadOnly {
+    /// Prepares this for one mirror. Sends no request yet.
+    pub fn new(context: MirrorContext, policy: ReadOnlyPolicy) -> Self {
+        Self {
+            context,
+            policy,
+            turn: RwLock::new(()),
+        }
+    }
+
+    /// The turn to create ACLs that deny Write at the destination.
+    pub(crate) async fn exclusive_turn(&self) -> RwLockWriteGuard<'_, ()> {
+        self.turn.write().await
+    }
+
+    /// The turn to remove such ACLs.
+    pub(crate) async fn shared_turn(&self) -> RwLockReadGuard<'_, ()> {
+        self.turn.read().await
+    }
+
+    fn mirror(&self) -> Arc<str> {
+        Arc::clone(&self.context.mirror)
+    }
+
+    /// Creates ACLs that deny everybody to write to these topics. The state topic lists each ACL as the mirror's first. Skips topics that
+    /// were stopped meanwhile.
+    async fn deny(&self, connection: &Connection, topics: &[Arc<str>]) -> Result<(), AclError> {
+        let _turn = self.exclusive_turn().await;
+        for some in topics.chunks(ACLS_AT_ONCE) {
+            let ours = self
+                .context
+                .states
+                .own_denials(self.mirror(), some.to_vec())
+                .await?;
+            let ours: Vec<Arc<str>> = ours.into_iter().collect();
+            let rules: Vec<AclRule> = ours.iter().map(rule).collect();
+            if rules.is_empty() {
+                continue;
+            }
+            let responses = create_acls(connection, &rules, self.context.request_timeout).await;
+            let responses =
+                responses.map_err(|error| at_destination(&self.context.destination, &error))?;
+            let (mut not_there, mut refusals) = (Vec::new(), Vec::new());
+            for (topic, response) in ours.iter().zip(responses) {
+                match response {
+                    Ok(()) => {
+                        debug!(mirror = %self.context.mirror, %topic, "everybody is denied to write");
+                    }
+                    Err(refusal) => {
+                        if is_certain(&refusal) {
+                            not_there.push(Arc::clone(topic));
+                        }
+                        refusals.push((topic, refusal));
+                    }
+                }
+            }
+            self.forget(not_there).await?;
+            let denied = ours.len().saturating_sub(refusals.len());
+            if denied > 0 {
+                info!(
+                    mirror = %self.context.mirror, topics = denied,
+                    "mirrored topics are read-only: an ACL denies Write to everybody except super users"
+                );
+            }
+            refused(&self.context.destination.tools(), "create", &refusals)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the ACLs of these topics, so that clients can write to them again. Returns when the topics' leaders do not apply the ACLs
+    /// any more.
+    pub async fn lift(&self, topics: &[Arc<str>]) -> Result<(), AclError> {
+        let _turn = self.shared_turn().await;
+        let connection = self.context.destination.any(Lane::Control).await?;
+        for some in topics.chunks(ACLS_AT_ONCE) {
+            let rules: Vec<AclRule> = some.iter().map(rule).collect();
+            let responses = delete_acls(&connection, &rules, self.context.request_timeout).await;
+            let responses = match responses {
+                Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
+                    // Nobody is denied anything without an authorizer. The ACL may still be stored and apply under a new authorizer:
+                    // nobody can see that now.
+                    warn!(
+                        mirror = %self.context.mirror, topics = ?some,
+                        "topics are writable: the destination has no authorizer any more. If you enable an authorizer again, old ACLs may \
+                         deny Write on these topics to User:*. Look for them with {} --list",
+                        self.context.destination.tools().command("kafka-acls.sh")
+                    );
+                    self.forget(some.to_vec()).await?;
+                    continue;
+                }
+                responses => {
+                    responses.map_err(|error| at_destination(&self.context.destination, &error))?
+                }
+            };
+            let (mut gone, mut refusals) = (Vec::new(), Vec::new());
+            for (topic, response) in some.iter().zip(responses) {
+                match response {
+                    Ok(()) => gone.push(Arc::clone(topic)),
+                    Err(refusal) => refusals.push((topic, refusal)),
+                }
+            }
+            self.wait_until_gone(&gone).await?;
+            if !gone.is_empty() {
+                info!(
+                    mirror = %self.context.mirror, topics = ?gone,
+                    "topics are not read-only any more: truemirror removed the ACL that denied Write"
+                );
+            }
+            self.forget(gone).await?;
+            refused(&self.context.destination.tools(), "remove", &refusals)?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the topics' leaders do not apply these ACLs any more. Skips an unreachable broker: it refuses nobody.
+    async fn wait_until_gone(&self, topics: &[Arc<str>]) -> Result<(), AclError> {
+        let rules: BTreeSet<AclRule> = topics.iter().map(rule).collect();
+        let known = self.context.destination.leaders();
+        let led = topics.iter().filter_map(|topic| known.topics.get(topic));
+        let leaders: BTreeSet<BrokerId> = led
+            .flat_map(|topic| topic.partitions.values().filter_map(|p| p.leader))
+            .collect();
+        for leader in leaders {
+            match self.context.destination.broker(leader, Lane::Control).await {
+                Ok(connection) => {
+                    let is_gone = |there: &BTreeSet<AclRule>| there.is_disjoint(&rules);
+                    let (cluster, timeout) =
+                        (&self.context.destination, self.context.request_timeout);
+                    wait_for_rules(cluster, timeout, &connection, &rules, is_gone).await?;
+                }
+                Err(error) => {
+                    debug!(mirror = %self.context.mirror, broker = %leader, error = %chain(&error), "a broker cannot be asked");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn forget(&self, topics: Vec<Arc<str>>) -> Result<(), AclError> {
+        if topics.is_empty() {
+            return Ok(());
+        }
+        Ok(self
+            .context
+            .states
+            .forget_denials(self.mirror(), topics)
+            .await?)
+    }
+}
+
+/// Creates and removes ACLs until the mirror stops.
+#[truemirror_host::boxed]
+pub async fn run(read_only: Arc<ReadOnly>) {
+    let schedule = Schedule {
+        interval: CHECK_PAUSE,
+        deadline: DEADLINE,
+    };
+    let context = read_only.context.clone();
+    let job = Job {
+        read_only,
+        states_version: context.states.model().watch(),
+        context: context.clone(),
+        checks: Checks::new(Instant::now()),
+        principal: None,
+    };
+    rounds(&context, JobName::ReadOnly, schedule, job).await;
+}
+
+/// When to check the ACLs.
+#[derive(Debug)]
+struct Checks {
+    /// True after the test ACLs of an earlier process were removed.
+    swept: bool,
+    /// The latest time of the next check.
+    next: Instant,
+    /// Topics whose ACL is still to be created or removed. A further topic is checked at once.
+    open: BTreeSet<Arc<str>>,
+}
+
+impl Checks {
+    fn new(now: Instant) -> Self {
+        Self {
+            swept: false,
+            next: now,
+            open: BTreeSet::new(),
+        }
+    }
+
+    /// True if a further topic needs a change, or if the last check is long ago.
+    fn is_due(&mut self, open: BTreeSet<Arc<str>>, now: Instant, interval: Duration) -> bool {
+        let is_new = !open.is_subset(&self.open);
+        self.open = open;
+        let is_due = is_new || now >= self.next;
+        if is_due {
+            self.next = now + interval;
+        }
+        is_due
+    }
+
+    /// Records the outcome of a check. After a retriable error, the next check comes sooner.
+    fn ended(&mut self, outcome: &Result<(), RoundError>, now: Instant) {
+        if let Err(RoundError::Unreached(_) | RoundError::Passing(_)) = outcome {
+            self.next = self.next.min(now + RETRY_PAUSE);
+        }
+    }
+}
+
+struct Job {
+    read_only: Arc<ReadOnly>,
+    context: MirrorContext,
+    states_version: watch::Receiver<u64>,
+    checks: Checks,
+    /// Whether our principal is a super user, and when that was found out.
+    principal: Option<(Principal, Instant)>,
+}
+
+impl Round for Job {
+    async fn round(&mut self) -> Option<Result<(), RoundError>> {
+        let now = Instant::now();
+        let outcome = self.check(now).await?;
+        self.checks.ended(&outcome, Instant::now());
+        Some(outcome)
+    }
+
+    async fn rest(&mut self) {
+        self.checks = Checks::new(Instant::now());
+    }
+}
+
+fn no_authorizer() -> String {
+    format!(
+        "the destination has no authorizer and cannot deny writes to the copies: set authorizer.class.name there, {OR_DETECT}"
+    )
+}
+
+fn round_error(error: AclError) -> RoundError {
+    match error {
+        AclError::Round(error) => error,
+        AclError::NoAuthorizer(_) => RoundError::Failed(no_authorizer()),
+    }
+}
+
+impl Job {
+    /// `None` if there is nothing to do, or it is not time.
+    async fn check(&mut self, now: Instant) -> Option<Result<(), RoundError>> {
+        let (policy, interval) = (self.read_only.policy, self.context.refresh_interval);
+        if !self.checks.swept {
+            if now < self.checks.next {
+                return None;
+            }
+            match self.context.sweep().await {
+                Ok(()) => self.checks.swept = true,
+                Err(error) => {
+                    self.checks.next = now + interval;
+                    return Some(Err(round_error(error)));
+                }
+            }
+        }
+        // An error means that the sender has ended: nothing has changed.
+        let has_changed = self.states_version.has_changed().unwrap_or(false)
+            || self.context.topics.has_changed().unwrap_or(false);
+        if !has_changed && now < self.checks.next {
+            return None;
+        }
+        let denies = policy == ReadOnlyPolicy::Acl;
+        let topics = self.known();
+        let desired = |denies| {
+            topics
+                .iter()
+                .map(move |(topic, value, is_held)| (topic, acl_action(denies, value, *is_held)))
+        };
+        if desired(denies).all(|(_, step)| step == AclAction::Nothing) {
+            self.checks.open.clear();
+            self.checks.next = now + interval;
+            self.context.jobs.rest(JobName::ReadOnly);
+            return None;
+        }
+        let open =
+            desired(denies).filter(|(_, step)| matches!(step, AclAction::Deny | AclAction::Lift));
+        let open = open.map(|(topic, _)| Arc::clone(topic)).collect();
+        if !self.checks.is_due(open, now, interval) {
+            return None;
+        }
+        let outcome = async {
+            let obstacle = if denies { self.obstacle().await? } else { None };
+            let denies = denies && obstacle.is_none();
+            self.work(denies, desired(denies)).await?;
+            obstacle.map_or(Ok(()), |reason| {
+                Err(AclError::Round(RoundError::Failed(reason)))
+            })
+        };
+        Some(outcome.await.map_err(round_error))
+    }
+
+    /// The mirror's topics with what the state topic says of each, and whether each is held now.
+    fn known(&mut self) -> Vec<(Arc<str>, TopicValue, bool)> {
+        self.states_version.mark_unchanged();
+        let set = Arc::clone(&self.context.topics.borrow_and_update());
+        let remembered = self.context.states.model().topics(&self.context.mirror);
+        let known = remembered.into_iter();
+        known
+            .map(|(topic, value)| {
+                let is_held = set.is_held(&topic);
+                (topic, value, is_held)
+            })
+            .collect()
+    }
+
+    /// Why truemirror cannot deny writes; `None` if it can.
+    async fn obstacle(&mut self) -> Result<Option<String>, AclError> {
+        let brokers = self.context.destination.leaders();
+        let is_known = self
+            .principal
+            .as_ref()
+            .is_some_and(|(principal, at)| match principal {
+                // Each broker reads `super.users` from its own file, so a new broker must be tested too.
+                Principal::SuperUser(requested) => {
+                    brokers.brokers.keys().all(|id| requested.contains(id))
+                }
+                Principal::Ordinary(_) => at.elapsed() < ORDINARY_FOR,
+            });
+        if !is_known {
+            let now_ms = (self.context.wall_clock_ms)();
+            let principal = match self.context.principal(now_ms).await {
+                Err(AclError::NoAuthorizer(_)) => return Ok(Some(no_authorizer())),
+                principal => principal?,
+            };
+            debug!(mirror = %self.context.mirror, ?principal, "what truemirror's principal is at the destination");
+            self.principal = Some((principal, Instant::now()));
+        }
+        Ok(match &self.principal {
+            Some((Principal::Ordinary(message), _)) => Some(format!(
+                "truemirror's principal is no super user at the destination ({message}). An ACL that denies Write would stop \
+                 truemirror too, so truemirror creates none: add the principal to super.users of all brokers and controllers, \
+                 {OR_DETECT}"
+            )),
+            _ => None,
+        })
+    }
+
+    async fn work<'t>(
+        &self,
+        denies: bool,
+        desired: impl Iterator<Item = (&'t Arc<str>, AclAction)> + Send,
+    ) -> Result<(), AclError> {
+        let connection = self.context.destination.any(Lane::Control).await?;
+        let there = if denies {
+            let timeout = self.context.request_timeout;
+            let like = rule(&"".into());
+            let there = describe_acls_like(&connection, &like, true, timeout).await;
+            there.map_err(|error| at_destination(&self.context.destination, &error))?
+        } else {
+            BTreeSet::new()
+        };
+        let changes = ReadOnlyChanges::between(desired, &there);
+        self.read_only.lift(&changes.lift).await?;
+        self.read_only.deny(&connection, &changes.deny).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_kafka::cluster::Side;
+
+    use super::*;
+
+    #[test]
+    fn acls_are_checked_after_a_change_and_periodically() {
+        let interval = Duration::from_secs(30);
+        let begin = Instant::now();
+        let mut checks = Checks::new(begin);
+        let topics = |names: &str| names.chars().map(|name| name.to_string().into()).collect();
+        let at = |seconds| begin + Duration::from_secs(seconds);
+        for (seconds, open, due) in [
+            (0, "a", true),
+            (1, "a", false),
+            (2, "ab", true),
+            (3, "b", false),
+            // Topic a was stopped and started again meanwhile.
+            (4, "ab", true),
+            (33, "ab", false),
+            (34, "ab", true),
+            (35, "", false),
+            (64, "", true),
+        ] {
+            let found = checks.is_due(topics(open), at(seconds), interval);
+            assert_eq!(found, due, "{seconds}");
+        }
+        for (outcome, seconds, due) in [
+            (Ok(()), 70, false),
+            (Err(RoundError::Failed("refused".into())), 70, false),
+            (Err(RoundError::Unreached("gone".into())), 70, true),
+            (Ok(()), 75, false),
+            (Err(RoundError::Passing("not yet".into())), 75, true),
+        ] {
+            checks.ended(&outcome, at(seconds - 5));
+            let found = checks.is_due(topics(""), at(seconds), interval);
+            assert_eq!(found, due, "{outcome:?}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_the_rule_and_the_remedy() {
+        let topic: Arc<str> = "t".into();
+        let refusal = |code| Refusal {
+            code,
+            message: None,
+        };
+        let tools = Tools::example(Side::Destination);
+        assert_eq!(refused(&tools, "create", &[]), Ok(()));
+        for (code, remedy) in [
+            (
+                ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+                "--operation Alter --cluster",
+            ),
+            (
+                ErrorCode::POLICY_VIOLATION,
+                "POLICY_VIOLATION (44) (1 topics)",
+            ),
+        ] {
+            let logged = refused(&tools, "create", &[(&topic, refusal(code))]);
+            let Err(AclError::Round(RoundError::Failed(message))) = logged else {
+                panic!("{logged:?}");
+            };
+            assert!(message.contains("DENY WRITE on TOPIC t"), "{message}");
+            assert!(message.ends_with(remedy), "{message}");
+        }
+        let without = round_error(AclError::NoAuthorizer(Side::Destination));
+        assert_eq!(without, RoundError::Failed(no_authorizer()));
+    }
+}

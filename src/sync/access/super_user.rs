@@ -1,0 +1,223 @@
+//! Finds out whether our principal is a super user at the destination: ACLs do not apply to super users. Must not deny anything that
+//! somebody uses.
+//!
+//! No Kafka request shows this. Brokers do not show `super.users`, and ACLs can allow an ordinary principal everything. A DENY tells
+//! the two apart: it beats every ALLOW, and only super users are exempt. So a test ACL denies everybody to describe a group that does not
+//! exist. Every broker gets a request for that group, and the ACL is removed. Before that, simple requests may already show that the principal
+//! is no super user.
+//!
+//! The state topic lists the test ACL as the mirror's before it is created, and forgets it after it is removed, as for copied ACLs. If
+//! this process crashes in between, the next one removes the ACL.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tracing::debug;
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::topics::read_only::{is_probe, probe, probe_group};
+use truemirror_domain::types::BrokerId;
+use truemirror_host::random::random;
+use truemirror_kafka::admin::acls::{
+    create_acls, delete_acls, describe_acls_like, describe_acls_of_kind, may_describe_group,
+    no_super_user,
+};
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::network::backoff::Backoff;
+use truemirror_kafka::network::connection::Connection;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::access::acl_error::{AclError, acl_error, at_destination};
+use crate::jobs::RoundError;
+use crate::jobs::context::MirrorContext;
+
+/// How long brokers may take to apply a created or removed ACL. Each broker learns of it separately.
+const APPLIED_WITHIN: Duration = Duration::from_secs(15);
+
+/// Pauses between checks whether brokers apply it.
+const POLLS: Backoff = Backoff {
+    first: Duration::from_millis(20),
+    cap: Duration::from_millis(500),
+};
+
+/// Whether our principal is a super user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Principal {
+    /// ACLs do not apply to it at these brokers.
+    SuperUser(BTreeSet<BrokerId>),
+    /// ACLs apply to it. The text says how that was found out.
+    Ordinary(String),
+}
+
+fn retriable(message: String) -> AclError {
+    AclError::Round(RoundError::Passing(message))
+}
+
+impl MirrorContext {
+    /// Finds out whether our principal is a super user at every reachable broker. `now_ms` is the time, in milliseconds since 1970.
+    pub(crate) async fn principal(&self, now_ms: i64) -> Result<Principal, AclError> {
+        let timeout = self.request_timeout;
+        let connection = self.destination.any(Lane::Control).await?;
+        let group = probe_group(random());
+        let rule = probe(&group);
+        match describe_acls_like(&connection, &rule, false, timeout).await {
+            Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+                let message = "it may not describe ACLs";
+                return Ok(Principal::Ordinary(message.to_owned()));
+            }
+            looked => looked.map_err(|error| at_destination(&self.destination, &error))?,
+        };
+        let seen = no_super_user(&connection, &group, timeout).await;
+        if let Some(message) = seen.map_err(|error| at_destination(&self.destination, &error))? {
+            return Ok(Principal::Ordinary(message));
+        }
+        let mirror = Arc::clone(&self.mirror);
+        let rules = vec![rule.clone()];
+        let written = self.states.own_acls(mirror, rules, now_ms).await?;
+        if written.is_err() {
+            return Err(retriable("the mirror is being deleted".to_owned()));
+        }
+        let found = self.deny_and_probe(&connection, &group, &rule).await;
+        // Remove the test ACL after every outcome.
+        self.remove(&connection, &[rule]).await?;
+        found
+    }
+
+    async fn deny_and_probe(
+        &self,
+        connection: &Connection,
+        group: &Arc<str>,
+        rule: &AclRule,
+    ) -> Result<Principal, AclError> {
+        let created = create_acls(connection, std::slice::from_ref(rule), self.request_timeout);
+        let created = created
+            .await
+            .map_err(|error| at_destination(&self.destination, &error))?;
+        if let Some(Err(refusal)) = created.into_iter().next() {
+            if refusal.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
+                let message = "it may not create ACLs";
+                return Ok(Principal::Ordinary(message.to_owned()));
+            }
+            let message = format!("cannot create {rule}: {refusal}");
+            return Err(AclError::Round(RoundError::Failed(message)));
+        }
+        let mut requested = BTreeSet::new();
+        for broker in self.destination.leaders().brokers.keys().copied() {
+            // Skip an unreachable broker: nobody else can use it either.
+            let connection = match self.destination.broker(broker, Lane::Control).await {
+                Ok(connection) => connection,
+                Err(error) => {
+                    debug!(mirror = %self.mirror, %broker, error = %chain(&error), "a broker cannot be asked");
+                    continue;
+                }
+            };
+            if !self.may_in_spite_of(&connection, group, rule).await? {
+                let message = format!(
+                    "an ACL that denies access to everybody applies to it at broker {broker}"
+                );
+                return Ok(Principal::Ordinary(message));
+            }
+            requested.insert(broker);
+        }
+        if requested.is_empty() {
+            return Err(AclError::Round(RoundError::Unreached(
+                "no broker of the destination can be asked".to_owned(),
+            )));
+        }
+        Ok(Principal::SuperUser(requested))
+    }
+
+    /// Waits until a broker applies the test ACL. True if the broker lets us describe the group all the same.
+    async fn may_in_spite_of(
+        &self,
+        connection: &Connection,
+        group: &Arc<str>,
+        rule: &AclRule,
+    ) -> Result<bool, AclError> {
+        let rules = BTreeSet::from([rule.clone()]);
+        let goes_by = |there: &BTreeSet<AclRule>| there.contains(rule);
+        wait_for_rules(
+            &self.destination,
+            self.request_timeout,
+            connection,
+            &rules,
+            goes_by,
+        )
+        .await?;
+        let may = may_describe_group(connection, group, self.request_timeout).await;
+        let may = may.map_err(|error| at_destination(&self.destination, &error))?;
+        // The response counts only if the ACL existed before and after it.
+        let there = describe_acls_like(connection, rule, false, self.request_timeout).await;
+        let there = there.map_err(|error| at_destination(&self.destination, &error))?;
+        if !there.contains(rule) {
+            return Err(retriable(format!("somebody has removed {rule}")));
+        }
+        Ok(may)
+    }
+
+    /// Removes test ACLs that an earlier process has left.
+    pub(crate) async fn sweep(&self) -> Result<(), AclError> {
+        let mirror = Arc::clone(&self.mirror);
+        let owned = self.states.copied_acls_here(mirror).await?;
+        let left: Vec<AclRule> = owned.into_iter().filter(is_probe).collect();
+        if left.is_empty() {
+            return Ok(());
+        }
+        let connection = self.destination.any(Lane::Control).await?;
+        self.remove(&connection, &left).await
+    }
+
+    async fn remove(&self, connection: &Connection, rules: &[AclRule]) -> Result<(), AclError> {
+        match delete_acls(connection, rules, self.request_timeout).await {
+            Ok(responses) => {
+                let refused = rules.iter().zip(responses);
+                let refused = refused.filter_map(|(rule, response)| Some((rule, response.err()?)));
+                if let Some((rule, refusal)) = refused.into_iter().next() {
+                    let message = format!("cannot remove {rule}: {refusal}");
+                    return Err(AclError::Round(RoundError::Failed(message)));
+                }
+            }
+            // Without an authorizer there are no rules.
+            Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {}
+            Err(error) => return Err(at_destination(&self.destination, &error)),
+        }
+        let mirror = Arc::clone(&self.mirror);
+        Ok(self.states.forget_acls(mirror, rules.to_vec()).await?)
+    }
+}
+
+/// Waits until the ACLs that a broker applies are as they should be. `rules` may differ only in the name of their resource, and in
+/// their principal.
+pub(crate) async fn wait_for_rules(
+    cluster: &Cluster,
+    timeout: Duration,
+    connection: &Connection,
+    rules: &BTreeSet<AclRule>,
+    is_as_it_should_be: impl Fn(&BTreeSet<AclRule>) -> bool + Send,
+) -> Result<(), AclError> {
+    let Some(first) = rules.first() else {
+        return Ok(());
+    };
+    let deadline = Instant::now() + APPLIED_WITHIN;
+    let mut polls = 0_u32;
+    loop {
+        let there = match rules.len() {
+            1 => describe_acls_like(connection, first, false, timeout).await,
+            _ => describe_acls_of_kind(connection, first, timeout).await,
+        };
+        let there = there.map_err(|error| acl_error(&cluster.tools(), &error, "Alter"))?;
+        if is_as_it_should_be(&there) {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return Err(retriable(format!(
+                "a broker of the {} has not applied a change of ACLs yet, such as {first}",
+                cluster.side()
+            )));
+        }
+        polls = polls.saturating_add(1);
+        sleep(POLLS.pause(polls, random())).await;
+    }
+}

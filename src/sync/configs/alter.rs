@@ -1,0 +1,104 @@
+//! Changes configs of destination topics. A broker changes all given configs of a topic or none, so a bad key is found and left out: it
+//! must block neither the other keys nor other topics. Must not choose the configs to change.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_domain::topics::configs::OneByOne;
+use truemirror_domain::topics::desired::Wanted;
+use truemirror_kafka::admin::{Refusal, alter_topic_configs};
+use truemirror_kafka::network::connection::{Connection, RequestError};
+
+/// Topics in one request.
+const TOPICS_AT_ONCE: usize = 200;
+
+/// The outcome of changes.
+#[derive(Debug, Default)]
+pub(crate) struct Altered {
+    pub(crate) taken: Vec<(Arc<str>, Wanted)>,
+    /// Keys that the destination refuses with these values.
+    pub(crate) refused: Vec<(Arc<str>, Wanted, Refusal)>,
+    /// Topics for which the destination refuses every change, now or for good.
+    pub(crate) failed: Vec<(Arc<str>, Refusal)>,
+}
+
+/// Makes these changes, by topic.
+pub(crate) async fn alter(
+    connection: &Connection,
+    changes: &[(Arc<str>, Vec<Wanted>)],
+    timeout: Duration,
+) -> Result<Altered, RequestError> {
+    let mut altered = Altered::default();
+    for topics in changes.chunks(TOPICS_AT_ONCE) {
+        let requested = topics.iter().map(|(topic, changes)| (topic, &**changes));
+        let mut responses = alter_topic_configs(connection, requested, timeout).await?;
+        let mut trying = Vec::new();
+        for (topic, changes) in topics {
+            let each = changes
+                .iter()
+                .map(|change| (Arc::clone(topic), change.clone()));
+            match (responses.remove(topic), &**changes) {
+                // The next round finds the difference again.
+                (None, _) => {}
+                (Some(Ok(())), _) => altered.taken.extend(each),
+                (Some(Err(refusal)), [change]) if refusal.code.blames_a_config() => {
+                    let refused = (Arc::clone(topic), change.clone(), refusal);
+                    altered.refused.push(refused);
+                }
+                (Some(Err(refusal)), _) if refusal.code.blames_a_config() => {
+                    trying.push((Arc::clone(topic), OneByOne::new(changes.clone())));
+                }
+                (Some(Err(refusal)), _) => altered.failed.push((Arc::clone(topic), refusal)),
+            }
+        }
+        try_each(connection, trying, timeout, &mut altered).await?;
+    }
+    Ok(altered)
+}
+
+/// Finds out which changes of each topic the destination accepts. Each request has one change of every topic.
+async fn try_each(
+    connection: &Connection,
+    mut trying: Vec<(Arc<str>, OneByOne<Refusal>)>,
+    timeout: Duration,
+    altered: &mut Altered,
+) -> Result<(), RequestError> {
+    loop {
+        let mut requested: Vec<(usize, Arc<str>, [Wanted; 1])> = Vec::new();
+        for (at, (topic, tries)) in trying.iter_mut().enumerate() {
+            requested.extend(
+                tries
+                    .next_change()
+                    .map(|one| (at, Arc::clone(topic), [one])),
+            );
+        }
+        if requested.is_empty() {
+            break;
+        }
+        let request = requested
+            .iter()
+            .map(|(_, topic, change)| (topic, &change[..]));
+        let mut responses = alter_topic_configs(connection, request, timeout).await?;
+        for (at, topic, [change]) in requested {
+            let Some((_, tries)) = trying.get_mut(at) else {
+                continue;
+            };
+            match responses.remove(&topic) {
+                Some(Err(refusal)) if !refusal.code.blames_a_config() => {
+                    altered.failed.push((topic, refusal));
+                }
+                Some(outcome) => tries.tried(change, outcome),
+                None => {}
+            }
+        }
+    }
+    for (topic, tries) in trying {
+        let (taken, refused) = tries.outcome();
+        let of_topic = |change| (Arc::clone(&topic), change);
+        altered.taken.extend(taken.into_iter().map(of_topic));
+        let refused = refused.into_iter();
+        let of_topic = |(change, refusal)| (Arc::clone(&topic), change, refusal);
+        altered.refused.extend(refused.map(of_topic));
+    }
+    Ok(())
+}

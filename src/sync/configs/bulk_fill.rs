@@ -1,0 +1,237 @@
+//! Sets the configs that a topic needs while its holes are filled in bulk and cleaned, and the usual configs afterwards. Must not choose
+//! them: `domain::topics::cleaning` does.
+//!
+//! One loop for each mirror runs on the mirror's coordinator. It follows the fill stages in the state topic, and the owners of the
+//! partitions observe the result at the brokers. It needs no source, because a stop depends on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{debug, info, warn};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::topics::cleaning::{KEYS, Rolls, changes, is_recorded};
+use truemirror_domain::topics::configs::in_words;
+use truemirror_domain::topics::desired::{Values, Wanted};
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::admin::{Refusal, describe_some_configs, passes, topic_configs};
+use truemirror_kafka::cluster::{Lane, Topics};
+use truemirror_kafka::network::connection::Connection;
+
+use crate::configs::alter::alter;
+use crate::jobs::context::MirrorContext;
+use crate::jobs::source_topics::is_same;
+
+/// The pause between two observations of unchanged stages. Another program may change the configs.
+const OBSERVE_EVERY: Duration = Duration::from_secs(1);
+
+/// The minimum pause between two reads of the stages.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Topics that are described in one request.
+const TOPICS_AT_ONCE: usize = 200;
+
+/// A topic that has a stage, or still has the configs of a stage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Filled {
+    topic_id: TopicId,
+    stage: FillStage,
+    /// The values to restore, from the read model.
+    restored: Vec<Wanted>,
+}
+
+/// Runs until the mirror stops.
+#[truemirror_host::boxed]
+pub async fn run(context: MirrorContext) {
+    let stop = context.stop.clone();
+    let mut job = Job {
+        context,
+        begun: Instant::now(),
+        rolls: BTreeMap::new(),
+        logged: BTreeSet::new(),
+    };
+    tokio::select! {
+        biased;
+        () = stop.cancelled() => {}
+        () = job.follow() => {}
+    }
+}
+
+struct Job {
+    context: MirrorContext,
+    /// The rolls count their times from here.
+    begun: Instant,
+    rolls: BTreeMap<Arc<str>, Rolls>,
+    /// The topics for which a refusal was logged.
+    logged: BTreeSet<Arc<str>>,
+}
+
+fn message(error: impl std::error::Error + 'static) -> String {
+    chain(&error).to_string()
+}
+
+impl Job {
+    async fn follow(&mut self) {
+        let mut model = self.context.states.model().watch();
+        let (mut observed, mut next) = (BTreeMap::new(), Instant::now());
+        loop {
+            model.mark_unchanged();
+            let begun = Instant::now();
+            let Some(topics) = self.topics() else {
+                sleep(OBSERVE_EVERY).await;
+                continue;
+            };
+            // With very many partitions a read takes long, and the pause leaves time for other work.
+            let pause = PAUSE.max(begun.elapsed().saturating_mul(10));
+            if !topics.is_empty() && (topics != observed || next <= begun) {
+                if let Err(error) = Box::pin(self.round(&topics)).await {
+                    debug!(mirror = %self.context.mirror, error, "the configs of a bulk fill are set later");
+                }
+                next = Instant::now() + OBSERVE_EVERY;
+            }
+            observed = topics;
+            sleep(pause).await;
+            if !observed.is_empty() {
+                let left = next.saturating_duration_since(Instant::now());
+                timeout(left, model.changed()).await.ok();
+            } else if model.changed().await.is_err() {
+                // The context keeps the model alive. A job that ends would end the mirror.
+                sleep(OBSERVE_EVERY).await;
+            }
+        }
+    }
+
+    /// `None` while another process coordinates the mirror, or while the state topic is read only in part.
+    fn topics(&mut self) -> Option<BTreeMap<Arc<str>, Filled>> {
+        let (states, mirror) = (&self.context.states, &self.context.mirror);
+        if !states.coordinates(mirror) || !states.model().is_loaded() {
+            return None;
+        }
+        let found = states
+            .model()
+            .filled_topics(mirror, (&self.context.source, &self.context.destination));
+        self.rolls.retain(|topic, _| found.contains_key(topic));
+        self.logged.retain(|topic| found.contains_key(topic));
+        let (now, mut topics) = (self.begun.elapsed(), BTreeMap::new());
+        for (topic, (record, stage)) in found {
+            let rolls = self.rolls.entry(Arc::clone(&topic)).or_default();
+            let filled = Filled {
+                topic_id: record.destination_topic_id,
+                stage: rolls.limit(stage, now),
+                restored: record.restored_configs,
+            };
+            topics.insert(topic, filled);
+        }
+        Some(topics)
+    }
+
+    /// The error is a message: the destination or the state topic has not responded.
+    async fn round(&mut self, topics: &BTreeMap<Arc<str>, Filled>) -> Result<(), String> {
+        let connection = self.context.destination.any(Lane::Control).await;
+        let connection = connection.map_err(message)?;
+        let differing = self.differing(&connection, topics).await?;
+        if differing.is_empty() {
+            return Ok(());
+        }
+        let (states, mirror) = (
+            self.context.states.clone(),
+            Arc::clone(&self.context.mirror),
+        );
+        // The read model can lag. The coordinator's response has the values to restore, and gives the right to change the configs.
+        let recorded = states.record_fill_configs(&mirror, differing).await;
+        let mut due: Vec<(Arc<str>, Vec<Wanted>)> = Vec::new();
+        for (topic, own, restored) in recorded.map_err(message)? {
+            let stage = topics.get(&topic).map(|filled| filled.stage);
+            let wanted = changes(stage.unwrap_or_default(), &own, &restored);
+            if !wanted.is_empty() {
+                due.push((topic, wanted));
+            }
+        }
+        let altered = alter(&connection, &due, self.context.request_timeout).await;
+        let altered = altered.map_err(message)?;
+        for (topic, (key, value), refusal) in &altered.refused {
+            self.log_refusal(topic, &in_words(key, value.as_deref()), refusal);
+        }
+        for (topic, refusal) in &altered.failed {
+            self.log_refusal(topic, "AlterConfigs", refusal);
+        }
+        let mut finished = Vec::new();
+        for (topic, wanted) in due {
+            let taken = altered.taken.iter().filter(|(one, _)| *one == topic);
+            if taken.count() < wanted.len() {
+                continue;
+            }
+            let set = wanted.iter();
+            let set = set.map(|(key, value)| in_words(key, value.as_deref()));
+            let set = set.collect::<Vec<_>>().join(" ");
+            if topics
+                .get(&topic)
+                .is_some_and(|one| one.stage.needs_cleaner())
+            {
+                info!(%mirror, %topic, set, "topic configs set for a bulk fill");
+            } else {
+                info!(%mirror, %topic, set, "topic configs set back after a bulk fill");
+                finished.push(topic);
+            }
+        }
+        if !finished.is_empty() {
+            let forgotten = states.forget_fill_configs(&mirror, finished).await;
+            forgotten.map_err(message)?;
+        }
+        Ok(())
+    }
+
+    /// The topics whose configs or whose record must change, with their ids and their own values.
+    async fn differing(
+        &mut self,
+        connection: &Connection,
+        topics: &BTreeMap<Arc<str>, Filled>,
+    ) -> Result<Vec<(Arc<str>, TopicId, Values)>, String> {
+        let names: Vec<Arc<str>> = topics.keys().cloned().collect();
+        let (limit, mut differing) = (self.context.request_timeout, Vec::new());
+        for names in names.chunks(TOPICS_AT_ONCE) {
+            let described = describe_some_configs(connection, names, &KEYS, limit).await;
+            for (topic, configs) in described.map_err(message)? {
+                match (topics.get(&topic), configs) {
+                    (Some(filled), Ok(configs)) => {
+                        let own = topic_configs(&configs).own;
+                        if !is_recorded(&filled.restored)
+                            || !changes(filled.stage, &own, &filled.restored).is_empty()
+                        {
+                            differing.push((topic, filled.topic_id, own));
+                        }
+                    }
+                    (Some(_), Err(refusal)) => {
+                        self.log_refusal(&topic, "DescribeConfigs", &refusal)
+                    }
+                    (None, _) => {}
+                }
+            }
+        }
+        if !differing.is_empty() {
+            // Another topic may have the name by now.
+            let names = differing.iter().map(|(topic, ..)| Arc::clone(topic));
+            let names = Topics::Named(names.collect());
+            let listed = self.context.destination.refresh(names).await;
+            let listed = listed.map_err(message)?;
+            differing.retain(|(topic, topic_id, _)| {
+                let found = listed.topics.get(topic);
+                found.is_some_and(|found| is_same(*topic_id, found))
+            });
+        }
+        Ok(differing)
+    }
+
+    /// Logs the first lasting refusal of a topic.
+    fn log_refusal(&mut self, topic: &Arc<str>, refused: &str, refusal: &Refusal) {
+        if !passes(refusal.code) && self.logged.insert(Arc::clone(topic)) {
+            warn!(
+                mirror = %self.context.mirror, %topic, refused, reason = %refusal,
+                "the destination refuses a topic config of a bulk fill, so partitions of the topic may wait; allow it at the destination; \
+                 truemirror retries every second"
+            );
+        }
+    }
+}

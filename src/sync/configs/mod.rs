@@ -1,0 +1,616 @@
+//! Copies topic configs: a config that is set for a mirrored topic at the source is set at the destination, and no other is. Must not put
+//! held configs in force: `sync::topics` does. Must not choose the configs to change: `domain::topics::configs` does.
+//!
+//! One loop for each mirror runs on the mirror's coordinator. A round describes all held topics at both clusters, a few hundred in a
+//! request. A difference is sent once. A refused config is logged once; it is sent again when the source's value has changed, or much
+//! later. For a held config, the round only remembers the value to restore at STOPPED.
+//!
+//! Between rounds, every few seconds, the loop checks only the retention of the copies: if somebody changes it, the destination deletes
+//! records. On the other processes a round only reads how long the source keeps the tombstones of compacted topics. By this time an owner
+//! knows whether it missed tombstones.
+
+pub(crate) mod alter;
+pub mod bulk_fill;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
+use tracing::{debug, info, warn};
+use truemirror_config::NamePatterns;
+use truemirror_coordinator::Upstream;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::status::JobName;
+use truemirror_domain::topics::cleaning::is_reserved;
+use truemirror_domain::topics::configs::{
+    Ledger, Own, differences, in_words, is_to_be_held_anew, renewed,
+};
+use truemirror_domain::topics::desired::{
+    Hold, TopicGate, TopicSet, Values, Wanted, held_configs, is_copied, tombstones_kept,
+};
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::admin::source_topic::SourceTopic;
+use truemirror_kafka::admin::{
+    ConfigSource, Configs, Refusal, describe_configs, describe_some_configs, effective, passes,
+    topic_configs,
+};
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::cluster::{Cluster, Lane, Side};
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::configs::alter::{Altered, alter};
+use crate::jobs::RoundError;
+use crate::jobs::context::MirrorContext;
+use crate::jobs::rounds::{Round, Schedule, rounds};
+use crate::jobs::source_topics::unchanged;
+
+/// Topics that are described in one request.
+const TOPICS_AT_ONCE: usize = 200;
+
+/// Pause between checks of the retention of held topics. Brokers delete expired records every few minutes.
+const WATCHED_EVERY: Duration = Duration::from_secs(2);
+
+/// The deadline of the round before a stop. The stop waits for it.
+const LAST_ROUND: Duration = Duration::from_secs(2);
+
+/// The deadline of a round, in request timeouts.
+const REQUESTS: u32 = 5;
+
+/// The configs by which a broker deletes records. Held topics have -1 for both.
+const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
+
+/// After so many changes of a topic's retention, a program makes them, not an operator.
+const CHANGES_BY_A_PROGRAM: u32 = 3;
+
+/// Refused keys that an error names. The log has all.
+const NAMED: usize = 5;
+
+const NO_EFFECT: &str = "the destination accepts the value, but shows another value afterwards";
+
+const REMEDY: &str = "name the key in mirror.topics.config_exclude, or allow it at the destination; truemirror retries when \
+                      the source's value changes, or after an hour";
+
+/// Keeps configs equal until the mirror stops, except keys that fit `exclude`. Sends a topic through `hold` if it must be held with other
+/// values.
+#[truemirror_host::boxed]
+pub async fn run(context: MirrorContext, exclude: NamePatterns, hold: mpsc::Sender<Arc<str>>) {
+    let configs = ConfigSync {
+        context,
+        exclude,
+        hold,
+        upstream: Upstream::default(),
+    };
+    configs.run().await;
+}
+
+/// Copies the topic configs of one mirror. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct ConfigSync {
+    pub context: MirrorContext,
+    pub exclude: NamePatterns,
+    pub hold: mpsc::Sender<Arc<str>>,
+    pub upstream: Upstream,
+}
+
+impl ConfigSync {
+    /// See [`run`].
+    #[truemirror_host::boxed]
+    pub async fn run(self) {
+        let context = self.context.clone();
+        let schedule = Schedule {
+            interval: context.refresh_interval.min(WATCHED_EVERY),
+            deadline: context.request_timeout.saturating_mul(REQUESTS),
+        };
+        rounds(&context, JobName::Configs, schedule, self.job(false)).await;
+    }
+
+    /// Copies the configs of these topics right before their stop. After a failure the topics get the configs of the last round.
+    #[truemirror_host::boxed]
+    pub async fn last_round(self, topics: &BTreeSet<Arc<str>>) {
+        let mut job = self.job(true);
+        let set = Arc::clone(&job.context.topics.borrow());
+        let mut held = job.held(&set);
+        held.retain(|topic, _| topics.contains(topic));
+        let outcome = timeout(LAST_ROUND, job.keep_equal(held)).await;
+        debug!(mirror = %job.context.mirror, ?outcome, "topic configs compared before a stop");
+    }
+
+    fn job(self, is_last: bool) -> Job {
+        Job {
+            context: self.context,
+            exclude: self.exclude,
+            hold: self.hold,
+            upstream: self.upstream,
+            upstream_version: None,
+            is_last,
+            ledger: Ledger::default(),
+            begun: Instant::now(),
+            next: Instant::now(),
+            put_back: BTreeMap::new(),
+        }
+    }
+}
+
+struct Job {
+    context: MirrorContext,
+    exclude: NamePatterns,
+    hold: mpsc::Sender<Arc<str>>,
+    upstream: Upstream,
+    /// The version of the source's state topic at the last round.
+    upstream_version: Option<u64>,
+    /// The topics are stopped after this round. The regular rounds have reported the configs that the destination refuses.
+    is_last: bool,
+    ledger: Ledger,
+    /// The ledger counts its times from here.
+    begun: Instant,
+    /// When all configs are compared again.
+    next: Instant,
+    /// How often somebody else has changed the retention of each held topic.
+    put_back: BTreeMap<Arc<str>, u32>,
+}
+
+/// A topic that is mirrored and held.
+#[derive(Debug)]
+struct Held {
+    /// The topic's ids at the source and at the destination.
+    topic_ids: (TopicId, TopicId),
+    hold: Hold,
+    /// The configs to restore at STOPPED.
+    restored: Vec<Wanted>,
+}
+
+/// The changes that one round must make.
+#[derive(Debug, Default)]
+struct Due {
+    changes: Vec<(Arc<str>, Vec<Wanted>)>,
+    renewed: Vec<(Arc<str>, Vec<Wanted>)>,
+    held_anew: Vec<Arc<str>>,
+    /// The first error that an operator should read.
+    failure: Option<String>,
+}
+
+impl Due {
+    fn topics(&self) -> BTreeSet<&Arc<str>> {
+        let changed = self.changes.iter().chain(&self.renewed);
+        let changed = changed.map(|(topic, _)| topic);
+        changed.chain(&self.held_anew).collect()
+    }
+
+    fn retain(&mut self, fits: impl Fn(&Arc<str>) -> bool) {
+        self.changes.retain(|(topic, _)| fits(topic));
+        self.renewed.retain(|(topic, _)| fits(topic));
+        self.held_anew.retain(fits);
+    }
+}
+
+impl Round for Job {
+    /// `None` if no topic is held, if only the retention was checked, or if the source is unreachable.
+    async fn round(&mut self) -> Option<Result<(), RoundError>> {
+        let set = Arc::clone(&self.context.topics.borrow());
+        let held = self.held(&set);
+        // Forget topics that are paused or stopped, with the configs that were refused for them.
+        self.ledger.retain(|topic| held.contains_key(topic));
+        self.put_back.retain(|topic, _| held.contains_key(topic));
+        let upstream_version = self.upstream.version();
+        if Instant::now() < self.next && upstream_version == self.upstream_version {
+            if let Err(error) = self.watch_retention(held.keys()).await {
+                debug!(mirror = %self.context.mirror, error, "the retention of the copies is looked at again later");
+            }
+            return None;
+        }
+        self.show_refused(self.ledger.words().len());
+        if held.is_empty() {
+            self.context.jobs.rest(JobName::Configs);
+            return None;
+        }
+        self.upstream_version = upstream_version;
+        // The source's contact reports an unreachable source.
+        if !self.context.source_contact.view().reachable {
+            return None;
+        }
+        let outcome = self.keep_equal(held).await;
+        self.next = Instant::now() + self.context.refresh_interval;
+        let refused = self.ledger.words();
+        self.show_refused(refused.len());
+        Some(match outcome {
+            Ok(None) if refused.is_empty() => Ok(()),
+            Ok(None) => Err(RoundError::Said(shortened(&refused))),
+            Ok(Some(failure)) => Err(RoundError::Failed(failure)),
+            Err(message) => Err(RoundError::Unreached(message)),
+        })
+    }
+
+    async fn rest(&mut self) {
+        if Instant::now() < self.next {
+            return;
+        }
+        self.next = Instant::now() + self.context.refresh_interval;
+        self.ledger = Ledger::default();
+        self.put_back.clear();
+        self.show_refused(0);
+        if let Err(error) = self.follow_deletions().await {
+            debug!(mirror = %self.context.mirror, error, "how long the source keeps deletions is looked at again later");
+        }
+    }
+}
+
+impl Job {
+    /// Topics that are mirrored and held, as far as this process has read the state topic.
+    fn held(&self, set: &TopicSet) -> BTreeMap<Arc<str>, Held> {
+        let known = self.context.states.model().topics(&self.context.mirror);
+        let held = known.into_iter().filter_map(|(topic, value)| {
+            let TopicGate::Held(hold) = set.topics.get(&topic)?.gate else {
+                return None;
+            };
+            let held = value.is_held().then_some(Held {
+                topic_ids: (value.source_topic_id, value.destination_topic_id),
+                hold,
+                restored: value.restored_configs,
+            })?;
+            Some((topic, held))
+        });
+        held.collect()
+    }
+
+    /// Requests another hold of a topic if somebody has changed its retention.
+    async fn watch_retention(
+        &mut self,
+        held: impl Iterator<Item = &Arc<str>>,
+    ) -> Result<(), String> {
+        let names: Vec<Arc<str>> = held.cloned().collect();
+        for names in names.chunks(TOPICS_AT_ONCE) {
+            let connection = self.context.destination.any(Lane::Control).await;
+            let connection = connection.map_err(unreached)?;
+            let limit = self.context.request_timeout;
+            let found = describe_some_configs(&connection, names, &RETENTION, limit).await;
+            for (topic, configs) in found.map_err(unreached)? {
+                if configs.is_ok_and(|configs| self.expires(&topic, &effective(&configs))) {
+                    // If the queue is full, the next check repeats the request.
+                    self.hold.try_send(topic).ok();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// True if records of a held topic may expire at the destination. Logs once that another program keeps changing the retention.
+    fn expires(&mut self, topic: &Arc<str>, here: &Values) -> bool {
+        let changed = RETENTION.iter().find_map(|key| {
+            let value = here.get(*key).filter(|value| ***value != *"-1")?;
+            Some(format!("{key}={value}"))
+        });
+        let Some(found) = changed else {
+            return false;
+        };
+        let times = self.put_back.entry(Arc::clone(topic)).or_default();
+        *times = times.saturating_add(1);
+        if *times == CHANGES_BY_A_PROGRAM {
+            warn!(
+                mirror = %self.context.mirror, %topic, %found,
+                "another program changes the retention of this mirrored topic again and again, and truemirror sets it back. In between, \
+                 the destination may delete records that the source has. Exclude the topic from that program until truemirror stop: \
+                 annotate Strimzi's KafkaTopic with strimzi.io/managed=false, or remove the topic from Terraform or \
+                 from the script"
+            );
+        }
+        true
+    }
+
+    /// Reads how long the source keeps tombstones, while another process holds the topics. This process copies partitions too, and must
+    /// read tombstones before the source removes them.
+    async fn follow_deletions(&self) -> Result<(), String> {
+        if !self.context.source_contact.view().reachable {
+            return Ok(());
+        }
+        let set = Arc::clone(&self.context.topics.borrow());
+        let held = set.topics.iter().filter_map(|(topic, entry)| {
+            let TopicGate::Held(hold) = entry.gate else {
+                return None;
+            };
+            Some((Arc::clone(topic), hold.tombstones_kept))
+        });
+        let held: BTreeMap<_, _> = held.collect();
+        let names: Vec<Arc<str>> = held.keys().cloned().collect();
+        for names in names.chunks(TOPICS_AT_ONCE) {
+            for (topic, configs) in self.describe(&self.context.source, names).await? {
+                let kept = configs.map(|configs| tombstones_kept(&effective(&configs)));
+                if kept.is_ok_and(|kept| held.get(&topic) != Some(&kept)) {
+                    // If the queue is full, the next round repeats the request.
+                    self.hold.try_send(topic).ok();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the configs of all held topics equal. Returns the first problem that an operator should read. The error is a message: a
+    /// cluster did not respond.
+    async fn keep_equal(
+        &mut self,
+        held: BTreeMap<Arc<str>, Held>,
+    ) -> Result<Option<String>, String> {
+        let names: Vec<Arc<str>> = held.keys().cloned().collect();
+        let mut due = Due::default();
+        for names in names.chunks(TOPICS_AT_ONCE) {
+            let upstream = self.upstream.clone();
+            let restored = |topic: &Arc<str>| {
+                let source_topic_id = held.get(topic).map(|known| known.topic_ids.0);
+                upstream.restored(topic, source_topic_id.unwrap_or_default())
+            };
+            let before: Vec<_> = names.iter().map(restored).collect();
+            let (there, here) = futures::join!(
+                self.describe(&self.context.source, names),
+                self.describe(&self.context.destination, names),
+            );
+            let mut there = self.readable(Side::Source, there?, &mut due);
+            let mut here = self.readable(Side::Destination, here?, &mut due);
+            upstream.catch_up(&self.context.source).await;
+            for (topic, before) in names.iter().zip(before) {
+                if let (Some(there), Some(here), Some(known)) =
+                    (there.remove(topic), here.remove(topic), held.get(topic))
+                {
+                    let there = SourceTopic::new(there, &[before, restored(topic)].concat());
+                    self.compare(topic, &there, &here, known, &mut due);
+                }
+            }
+        }
+        self.retain_mirrored(&mut due, &held).await?;
+        let mirror = &self.context.mirror;
+        debug!(
+            %mirror, topics = held.len(), changed = due.changes.len(), renewed = due.renewed.len(),
+            held_anew = due.held_anew.len(), "topic configs compared"
+        );
+        for topic in due.held_anew {
+            // If the queue is full, the next round repeats the request.
+            self.hold.try_send(topic).ok();
+        }
+        if !due.renewed.is_empty() {
+            self.context
+                .states
+                .renew_restored(Arc::clone(mirror), due.renewed)
+                .await
+                .map_err(|error| error.to_string())?;
+        }
+        if due.changes.is_empty() {
+            return Ok(due.failure);
+        }
+        Ok(due.failure.or(self.change(due.changes).await?))
+    }
+
+    /// Drops changes for a topic that was replaced: at either cluster, another topic may have its name by now.
+    async fn retain_mirrored(
+        &self,
+        due: &mut Due,
+        held: &BTreeMap<Arc<str>, Held>,
+    ) -> Result<(), String> {
+        let requested = due.topics().into_iter();
+        let requested = requested.filter_map(|topic| Some((topic, held.get(topic)?.topic_ids)));
+        let requested: BTreeMap<_, _> = requested
+            .map(|(topic, ids)| (Arc::clone(topic), ids))
+            .collect();
+        if !requested.is_empty() {
+            let same = unchanged(&self.context.source, &self.context.destination, &requested).await;
+            let same = same.map_err(unreached)?;
+            due.retain(|topic| same.contains(topic));
+        }
+        Ok(())
+    }
+
+    async fn describe(
+        &self,
+        cluster: &Cluster,
+        names: &[Arc<str>],
+    ) -> Result<Vec<(Arc<str>, Result<Configs, Refusal>)>, String> {
+        let connection = cluster.any(Lane::Control).await;
+        let connection = connection.map_err(unreached)?;
+        describe_configs(&connection, names, self.context.request_timeout)
+            .await
+            .map_err(unreached)
+    }
+
+    fn readable(
+        &self,
+        side: Side,
+        found: Vec<(Arc<str>, Result<Configs, Refusal>)>,
+        due: &mut Due,
+    ) -> BTreeMap<Arc<str>, Configs> {
+        let mut readable = BTreeMap::new();
+        for (topic, configs) in found {
+            match configs {
+                Ok(configs) => {
+                    readable.insert(topic, configs);
+                }
+                Err(refusal) => {
+                    let tools = self.context.tools(side);
+                    let message = error_message(&tools, &topic, "DescribeConfigs", &refusal);
+                    due.failure = due.failure.take().or(message);
+                }
+            }
+        }
+        readable
+    }
+
+    fn compare(
+        &mut self,
+        topic: &Arc<str>,
+        there: &SourceTopic,
+        here: &Configs,
+        known: &Held,
+        due: &mut Due,
+    ) {
+        self.expires(topic, &effective(here));
+        let exclude = |key: &str| self.exclude.matches(key);
+        let (source, destination) = (there.configs(here), topic_configs(here));
+        let held = held_configs(&source.effective, &destination.effective);
+        let is_held_anew = is_to_be_held_anew(&source, &destination, &known.restored, exclude)
+            || tombstones_kept(&source.effective) != known.hold.tombstones_kept;
+        let (source, destination) = (own(&there.to_be_copied(here)), own(here));
+        if is_held_anew && !self.is_last {
+            // Holding the topic also writes down the configs to restore.
+            due.held_anew.push(Arc::clone(topic));
+        } else if let Some(restored) = renewed(&known.restored, &source, exclude) {
+            due.renewed.push((Arc::clone(topic), restored));
+        }
+        let copied = |key: &str| is_copied(key, &exclude) && !is_reserved(&known.restored, key);
+        let differ = differences(&source, &destination, &held, copied);
+        let changes = self.ledger.due(topic, differ, self.begun.elapsed());
+        if !changes.is_empty() {
+            due.changes.push((Arc::clone(topic), changes));
+        }
+    }
+
+    /// Makes these changes, for topics that are still mirrored.
+    async fn change(
+        &mut self,
+        mut changes: Vec<(Arc<str>, Vec<Wanted>)>,
+    ) -> Result<Option<String>, String> {
+        let mirror = Arc::clone(&self.context.mirror);
+        let connection = self.context.destination.any(Lane::Control).await;
+        let connection = connection.map_err(unreached)?;
+        let names = changes.iter().map(|(topic, _)| Arc::clone(topic));
+        let held = self
+            .context
+            .states
+            .held_topics(Arc::clone(&mirror), names.collect())
+            .await
+            .map_err(|error| error.to_string())?;
+        changes.retain(|(topic, _)| held.contains(topic));
+        let Altered {
+            taken,
+            refused,
+            failed,
+        } = alter(&connection, &changes, self.context.request_timeout)
+            .await
+            .map_err(unreached)?;
+        let now = self.begun.elapsed();
+        let mut set: BTreeMap<Arc<str>, Vec<String>> = BTreeMap::new();
+        for (topic, change) in taken {
+            let message = in_words(&change.0, change.1.as_deref());
+            set.entry(Arc::clone(&topic)).or_default().push(message);
+            if self.ledger.taken(&topic, &change, NO_EFFECT, now) {
+                self.log_refused(&topic, &change, NO_EFFECT);
+            }
+        }
+        for (topic, set) in set {
+            info!(%mirror, %topic, set = %set.join(" "), "topic configs copied from the source");
+        }
+        for (topic, change, refusal) in refused {
+            let reason = refusal.to_string();
+            if self.ledger.refused(&topic, &change, &reason, now) {
+                self.log_refused(&topic, &change, &reason);
+            }
+        }
+        Ok(failed.iter().find_map(|(topic, refusal)| {
+            let tools = self.context.destination.tools();
+            error_message(&tools, topic, "AlterConfigs", refusal)
+        }))
+    }
+
+    fn show_refused(&self, count: usize) {
+        self.context
+            .metrics
+            .config_keys_refused
+            .with_label_values(&[&*self.context.mirror])
+            .set(i64::try_from(count).unwrap_or(i64::MAX));
+    }
+
+    fn log_refused(&self, topic: &str, (key, value): &Wanted, reason: &str) {
+        if self.is_last {
+            return;
+        }
+        warn!(
+            mirror = %self.context.mirror,
+            topic,
+            %key,
+            value = value.as_deref().unwrap_or("the default"),
+            reason,
+            "truemirror cannot copy this topic config, but copies the others: {REMEDY}"
+        );
+    }
+}
+
+/// The refusal as a message for an operator. `None` if it is retriable, or if the topic is gone, which is reported elsewhere.
+fn error_message(tools: &Tools, topic: &str, operation: &str, refusal: &Refusal) -> Option<String> {
+    let side = tools.side();
+    let remedy = match refusal.code {
+        code if passes(code) || code == ErrorCode::THROTTLING_QUOTA_EXCEEDED => {
+            debug!(%side, topic, operation, %refusal, "topic configs wait for the next round");
+            return None;
+        }
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+            format!("; {}", tools.remedy(&[operation], &["--topic", topic]))
+        }
+        _ => String::new(),
+    };
+    Some(format!(
+        "{operation} of topic {topic} at the {side}: {refusal}{remedy}"
+    ))
+}
+
+fn unreached(error: impl std::error::Error + 'static) -> String {
+    chain(&error).to_string()
+}
+
+/// The first refused keys, with the remedy.
+fn shortened(refused: &[String]) -> String {
+    let named: Vec<&str> = refused.iter().map(String::as_str).take(NAMED).collect();
+    let more = match refused.len().saturating_sub(NAMED) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    format!("not copied: {}{more}; {REMEDY}", named.join(", "))
+}
+
+fn own(configs: &Configs) -> Own {
+    let own = configs.iter();
+    own.filter(|(_, entry)| entry.source == ConfigSource::TOPIC)
+        .map(|(key, entry)| (Arc::clone(key), entry.value.clone()))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_refused_keys_are_named_and_the_rest_counted() {
+        let all: Vec<String> = (0..7).map(|at| format!("key{at}")).collect();
+        let short = shortened(&all[..2]);
+        assert!(
+            short.starts_with("not copied: key0, key1; name the key in"),
+            "{short}"
+        );
+        let long = shortened(&all);
+        assert!(long.contains("key4 and 2 more; "), "{long}");
+        assert!(!long.contains("key5"), "{long}");
+    }
+
+    #[test]
+    fn retriable_errors_are_not_reported_and_others_have_a_remedy() {
+        for (code, part) in [
+            (29, Some("--operation AlterConfigs --topic t")),
+            (-1, Some("UNKNOWN_SERVER_ERROR")),
+            (3, None),
+            (41, None),
+            (89, None),
+        ] {
+            let refusal = Refusal {
+                code: ErrorCode(code),
+                message: None,
+            };
+            let message = error_message(
+                &Tools::example(Side::Destination),
+                "t",
+                "AlterConfigs",
+                &refusal,
+            );
+            match (part, &message) {
+                (None, None) => {}
+                (Some(part), Some(message)) if message.contains(part) => {}
+                _ => panic!("{code}: {message:?}"),
+            }
+        }
+    }
+}

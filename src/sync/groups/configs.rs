@@ -1,0 +1,223 @@
+//! Copies the configs of groups from the source to the destination, while at least one topic is mirrored. Must not decide which keys
+//! change: `domain::groups` does.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::info;
+use truemirror_config::NameFilter;
+use truemirror_domain::groups::config_changes;
+use truemirror_domain::state_topic::group_records::{GroupKey, GroupValue, copied_configs};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::status::JobName;
+use truemirror_domain::topics::configs::in_words;
+use truemirror_domain::topics::desired::{Values, Wanted};
+use truemirror_kafka::admin::{Refusal, passes};
+use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::cluster::{Lane, Side};
+use truemirror_kafka::consumer_groups::configs::{
+    alter_group_configs, find_group_configs, read_group_configs,
+};
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::groups::records::{Change, Recorded};
+use crate::jobs::RoundError;
+use crate::jobs::context::MirrorContext;
+use crate::jobs::rounds::{Round, Schedule, rounds};
+
+/// Copies the configs of the groups that fit `filter` every `interval` until the mirror stops.
+#[truemirror_host::boxed]
+pub async fn run(context: MirrorContext, filter: NameFilter, interval: Duration) {
+    let schedule = Schedule {
+        interval: interval.min(context.refresh_interval),
+        // The next round does what is left.
+        deadline: context.request_timeout.saturating_mul(10),
+    };
+    let job = Job {
+        context: context.clone(),
+        filter,
+        logged_denied: false,
+        failure: None,
+    };
+    rounds(&context, JobName::GroupConfigs, schedule, job).await;
+}
+
+struct Job {
+    context: MirrorContext,
+    filter: NameFilter,
+    /// The log says already that the source does not show the configs of a group.
+    logged_denied: bool,
+    /// The first refusal of the round.
+    failure: Option<RoundError>,
+}
+
+impl Round for Job {
+    async fn round(&mut self) -> Option<Result<(), RoundError>> {
+        let is_mirrored = |desired| desired == DesiredState::Mirroring;
+        if !self.context.has_topic(is_mirrored)
+            || !self.context.copies_cluster_settings()
+            || !self.context.source_contact.view().reachable
+        {
+            return None;
+        }
+        self.failure = None;
+        match (self.copy().await, self.failure.take()) {
+            (Err(error), _) | (_, Some(error)) => Some(Err(error)),
+            (Ok(true), None) => Some(Ok(())),
+            // Most clusters have no such configs, and their status does not show this job.
+            (Ok(false), None) => {
+                self.context.jobs.rest(JobName::GroupConfigs);
+                None
+            }
+        }
+    }
+}
+
+/// The record that these keys of a group are copies.
+fn record(group: &Arc<str>, keys: BTreeSet<Arc<str>>) -> Change {
+    let group = Arc::clone(group);
+    let value = (!keys.is_empty()).then_some(GroupValue::Configs(keys));
+    (GroupKey::Configs { group }, value)
+}
+
+impl Job {
+    /// Returns false if there are no configs to copy.
+    async fn copy(&mut self) -> Result<bool, RoundError> {
+        let context = self.context.clone();
+        let mut records = Recorded::read(&context)
+            .await
+            .map_err(RoundError::unreached)?;
+        let copied = copied_configs(&records.all);
+        let source = self.read_source(copied.keys().cloned().collect()).await?;
+        if source.is_empty() {
+            return Ok(false);
+        }
+        let groups: Vec<_> = source.iter().map(|(group, _)| Arc::clone(group)).collect();
+        let here = read_group_configs(&context.destination, &groups, context.request_timeout).await;
+        let mut here = here.map_err(RoundError::unreached)?.ok_or_else(|| {
+            let message = "the destination is older than Kafka 4.0 and has no configs of groups: upgrade it, or name the groups in \
+                         mirror.groups.exclude";
+            RoundError::Failed(message.to_owned())
+        })?;
+        for (group, values) in source {
+            let found = match here.remove(&group) {
+                Some(Ok(found)) => found,
+                Some(Err(refusal)) => {
+                    self.refused(Side::Destination, &group, "DescribeConfigs", &refusal);
+                    continue;
+                }
+                None => continue,
+            };
+            let known = copied.get(&group).cloned().unwrap_or_default();
+            let keys: BTreeSet<Arc<str>> = values.keys().cloned().collect();
+            if !keys.is_subset(&known) {
+                let both = record(&group, &keys | &known);
+                records
+                    .write(vec![both])
+                    .await
+                    .map_err(RoundError::unreached)?;
+            }
+            let changes = config_changes(&values, &found, &known);
+            if self.alter(&group, &changes).await? && !known.is_subset(&keys) {
+                let rest = record(&group, keys);
+                records
+                    .write(vec![rest])
+                    .await
+                    .map_err(RoundError::unreached)?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// The configs at the source, of the groups that have any and of the groups whose configs were `copied`.
+    async fn read_source(
+        &mut self,
+        copied: BTreeSet<Arc<str>>,
+    ) -> Result<Vec<(Arc<str>, Values)>, RoundError> {
+        let (source, timeout) = (&self.context.source, self.context.request_timeout);
+        let wanted = |group: &str| self.filter.matches(group);
+        let found = find_group_configs(source, wanted, copied.clone().into_iter(), timeout).await;
+        let mut groups = Vec::new();
+        for (group, values) in found.map_err(RoundError::unreached)?.unwrap_or_default() {
+            match values {
+                Ok(values) if values.is_empty() && !copied.contains(&group) => {}
+                Ok(values) => groups.push((group, values)),
+                // The right is optional, and the group may have no configs.
+                Err(refusal) if refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED => {
+                    if !std::mem::replace(&mut self.logged_denied, true) {
+                        info!(
+                            mirror = %self.context.mirror, %group,
+                            "truemirror copies no configs of a group without DescribeConfigs on it; {}",
+                            self.context.source.tools().remedy(&["DescribeConfigs"], &["--group", "*"])
+                        );
+                    }
+                }
+                Err(refusal) => self.refused(Side::Source, &group, "DescribeConfigs", &refusal),
+            }
+        }
+        Ok(groups)
+    }
+
+    /// Returns true if the destination has taken all changes. A refused value does not keep the other values from being set.
+    async fn alter(&mut self, group: &Arc<str>, changes: &[Wanted]) -> Result<bool, RoundError> {
+        if changes.is_empty() {
+            return Ok(true);
+        }
+        let Err(refusal) = self.send(group, changes).await? else {
+            return Ok(true);
+        };
+        if !refusal.code.blames_a_config() {
+            self.refused(Side::Destination, group, "AlterConfigs", &refusal);
+            return Ok(false);
+        }
+        for change in changes {
+            if let Err(refusal) = self.send(group, std::slice::from_ref(change)).await? {
+                let config = in_words(&change.0, change.1.as_deref());
+                self.failure.get_or_insert_with(|| {
+                    RoundError::Failed(format!(
+                        "the destination refuses {config} for group {}: {refusal}; let its brokers allow the value, or change it at \
+                         the source", in_prose(group)
+                    ))
+                });
+            }
+        }
+        Ok(false)
+    }
+
+    async fn send(
+        &self,
+        group: &Arc<str>,
+        changes: &[Wanted],
+    ) -> Result<Result<(), Refusal>, RoundError> {
+        let connection = self.context.destination.any(Lane::Control).await;
+        let (connection, timeout) = (
+            connection.map_err(RoundError::unreached)?,
+            self.context.request_timeout,
+        );
+        let outcome = alter_group_configs(&connection, group, changes, timeout).await;
+        let outcome = outcome.map_err(RoundError::unreached)?;
+        for (key, value) in changes.iter().filter(|_| outcome.is_ok()) {
+            let config = in_words(key, value.as_deref());
+            info!(mirror = %self.context.mirror, %group, %config, "group config changed");
+        }
+        Ok(outcome)
+    }
+
+    /// Keeps a refusal for the outcome of the round. `operation` is the ACL operation that the request needs.
+    fn refused(&mut self, side: Side, group: &str, operation: &str, refusal: &Refusal) {
+        let message = format!(
+            "configs of group {} at the {side}: {refusal}",
+            in_prose(group)
+        );
+        let tools = self.context.tools(side);
+        self.failure.get_or_insert_with(|| match refusal.code {
+            ErrorCode::GROUP_AUTHORIZATION_FAILED => {
+                let remedy = tools.remedy(&[operation], &["--group", group]);
+                RoundError::Failed(format!("{message}; {remedy}"))
+            }
+            code if passes(code) => RoundError::Passing(message),
+            _ => RoundError::Failed(message),
+        });
+    }
+}

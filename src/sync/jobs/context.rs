@@ -1,0 +1,87 @@
+//! The mirror that the periodic jobs work for. Must not do a job.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use truemirror_coordinator::Handle;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::topics::desired::TopicSet;
+use truemirror_kafka::cluster::contact::Contact;
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::cluster::{Cluster, Side};
+use truemirror_metrics::Metrics;
+
+use crate::jobs::Jobs;
+
+/// A mirror, as all of its jobs see it. Clones share everything.
+#[derive(Clone)]
+pub struct MirrorContext {
+    /// The mirror's name.
+    pub mirror: Arc<str>,
+    /// The cluster that is copied from.
+    pub source: Cluster,
+    /// The cluster that is copied to.
+    pub destination: Cluster,
+    /// Whether the source responds.
+    pub source_contact: Arc<Contact>,
+    /// Whether the destination responds.
+    pub destination_contact: Arc<Contact>,
+    /// The id that the source must have; absent: the id that the mirror was begun with.
+    pub source_cluster_id: Option<Arc<str>>,
+    /// How far each topic is.
+    pub topics: watch::Receiver<Arc<TopicSet>>,
+    /// The state topic.
+    pub states: Handle,
+    /// Every metric.
+    pub metrics: Metrics,
+    /// The outcomes of jobs.
+    pub jobs: Arc<Jobs>,
+    /// Time between two rounds of a job without an interval of its own.
+    pub refresh_interval: Duration,
+    /// How long each response may take.
+    pub request_timeout: Duration,
+    /// The wall clock, in milliseconds since 1970.
+    pub wall_clock_ms: fn() -> i64,
+    /// Ends the jobs.
+    pub stop: CancellationToken,
+}
+
+impl fmt::Debug for MirrorContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MirrorContext")
+            .field("mirror", &self.mirror)
+            .finish_non_exhaustive()
+    }
+}
+
+impl MirrorContext {
+    /// The commands for one cluster, for messages to operators.
+    pub fn tools(&self, side: Side) -> Tools {
+        match side {
+            Side::Source => self.source.tools(),
+            Side::Destination => self.destination.tools(),
+        }
+    }
+
+    /// False if the pair of the mirror copies ACLs, quotas and configs of groups. Two directions would undo each other's changes.
+    pub(crate) fn copies_cluster_settings(&self) -> bool {
+        let pairing = self.states.pairing(&self.mirror);
+        pairing.is_none_or(|pairing| pairing.copies_cluster_settings(None))
+    }
+
+    /// True if the source is the cluster that the mirror was begun with, and the mirror has a topic whose desired state fits.
+    pub fn has_topic(&self, fits: impl Fn(DesiredState) -> bool) -> bool {
+        let model = self.states.model();
+        let Some(found) = self.source.cluster_id() else {
+            return false;
+        };
+        let wanted = self.source_cluster_id.as_ref();
+        let mut topics = model.topics(&self.mirror).into_values();
+        model.is_of(&self.mirror, &found)
+            && wanted.is_none_or(|wanted| *wanted == found)
+            && topics.any(|topic| fits(topic.desired))
+    }
+}

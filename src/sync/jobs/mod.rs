@@ -1,0 +1,166 @@
+//! The outcomes of the jobs of one mirror: each round is counted, and a failure is logged once and shown. Must not run a job.
+
+pub mod context;
+pub(crate) mod rounds;
+pub mod source_topics;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::status::{JobName, JobStatus};
+use truemirror_metrics::Metrics;
+
+/// Why a round did not do all of its work. The next round tries again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RoundError {
+    /// A broker does not respond. The contact of its cluster reports that.
+    Unreached(String),
+    /// A broker cannot respond now, for example while a coordinator loads. It is logged only if it lasts.
+    Passing(String),
+    /// An operator should read this error: it says what was refused, and what to do.
+    Failed(String),
+    /// Like `Failed`, but the log has it already.
+    Said(String),
+}
+
+impl RoundError {
+    pub(crate) fn unreached(error: impl std::error::Error + 'static) -> Self {
+        Self::Unreached(chain(&error).to_string())
+    }
+}
+
+/// A retriable error that lasts longer than this is logged.
+const PASSES_WITHIN: Duration = Duration::from_secs(30);
+
+/// The outcomes of one mirror's jobs in this process.
+#[derive(Debug)]
+pub struct Jobs {
+    mirror: Arc<str>,
+    metrics: Metrics,
+    /// Milliseconds since 1970.
+    wall_clock_ms: fn() -> i64,
+    shown: Mutex<BTreeMap<JobName, Shown>>,
+    repeats: Mutex<Option<i64>>,
+}
+
+#[derive(Debug)]
+struct Shown {
+    status: JobStatus,
+    /// Time of the first failed round since the last success.
+    failing_since: Option<Instant>,
+    /// The failure that was logged last.
+    logged: Option<String>,
+}
+
+impl Jobs {
+    /// Starts without outcomes.
+    pub fn new(mirror: Arc<str>, metrics: Metrics, wall_clock_ms: fn() -> i64) -> Self {
+        Self {
+            mirror,
+            metrics,
+            wall_clock_ms,
+            shown: Mutex::default(),
+            repeats: Mutex::default(),
+        }
+    }
+
+    /// The jobs that this process runs, in the order of their names.
+    pub fn view(&self) -> Vec<JobStatus> {
+        let shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        shown.values().map(|shown| shown.status.clone()).collect()
+    }
+
+    /// Records the outcome of a round that began at `begun`. Logs a failure only if it is new, and then the first success after it.
+    pub fn ended(&self, job: JobName, begun: Instant, outcome: Result<(), RoundError>) {
+        let mirror = &*self.mirror;
+        let labels = [mirror, job.name()];
+        self.metrics
+            .sync_round_seconds
+            .with_label_values(&labels)
+            .set(begun.elapsed().as_secs_f64());
+        let now_ms = (self.wall_clock_ms)();
+        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let shown = shown.entry(job).or_insert_with(|| Shown {
+            status: JobStatus::new(job),
+            failing_since: None,
+            logged: None,
+        });
+        let (what, done) = job.words();
+        let Err(error) = outcome else {
+            shown.status.last_success_ms = Some(now_ms);
+            shown.status.last_error = None;
+            shown.failing_since = None;
+            if shown.logged.take().is_some() {
+                info!(mirror, "{what} are {done} again");
+            }
+            let seconds = Duration::from_millis(u64::try_from(now_ms).unwrap_or(0));
+            self.metrics
+                .sync_last_success_timestamp_seconds
+                .with_label_values(&labels)
+                .set(seconds.as_secs_f64());
+            return;
+        };
+        self.metrics.sync_failures.with_label_values(&labels).inc();
+        let since = *shown.failing_since.get_or_insert_with(Instant::now);
+        let (error, is_new) = match error {
+            RoundError::Unreached(error) => {
+                debug!(mirror, error, "a round for {what} waits for a cluster");
+                return;
+            }
+            RoundError::Said(error) => {
+                shown.logged = Some(error.clone());
+                (error, false)
+            }
+            RoundError::Passing(error) => (error, since.elapsed() >= PASSES_WITHIN),
+            RoundError::Failed(error) => (error, true),
+        };
+        shown.status.last_error = Some(error.clone());
+        if is_new && shown.logged.as_ref() != Some(&error) {
+            warn!(mirror, error, "{what} are not {done}: truemirror retries");
+            shown.logged = Some(error);
+        } else {
+            debug!(mirror, error, "{what} are not {done}: truemirror retries");
+        }
+    }
+
+    /// Shows how many records groups would have read again after a failover before the last round; `None` if another process knows it.
+    pub fn show_repeats(&self, records: Option<i64>) {
+        let labels = [&*self.mirror];
+        match records {
+            Some(records) => {
+                let gauge = self.metrics.group_repeats.with_label_values(&labels);
+                gauge.set(records);
+            }
+            // The metric may not exist yet.
+            None => {
+                let gauge = &self.metrics.group_repeats;
+                gauge.remove_label_values(&labels).ok();
+            }
+        }
+        *self.repeats.lock().unwrap_or_else(PoisonError::into_inner) = records;
+    }
+
+    /// The number that was shown last.
+    pub fn repeats(&self) -> Option<i64> {
+        *self.repeats.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Forgets the job, because another process runs it now and shows its outcome.
+    pub fn rest(&self, job: JobName) {
+        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        if shown.remove(&job).is_some() {
+            let labels = [&*self.mirror, job.name()];
+            for gauge in [
+                &self.metrics.sync_round_seconds,
+                &self.metrics.sync_last_success_timestamp_seconds,
+            ] {
+                // The metric may not exist yet.
+                gauge.remove_label_values(&labels).ok();
+            }
+        }
+    }
+}

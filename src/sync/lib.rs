@@ -1,0 +1,7 @@
+//! Syncs everything around the records: topics, configs, committed offsets of groups, ACLs and quotas. Must not touch record data.
+
+pub mod access;
+pub mod configs;
+pub mod groups;
+pub mod jobs;
+pub mod topics;

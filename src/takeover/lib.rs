@@ -1,0 +1,504 @@
+//! Changes logs at the destination as only their leader can: removes their end, starts them at a later offset, or adds batches with holes.
+//! No client call does that, so truemirror registers as a broker for a moment, leads the partitions, and gives them back. Must not decide
+//! which records to remove or to add.
+//!
+//! [`domain::takeover`](truemirror_domain::takeover) decides each step from what the cluster shows. So a process that was killed leaves nothing
+//! behind that [`Takeover::heal`] cannot give back, and nothing has to be remembered.
+
+mod admission;
+mod broker;
+mod cluster_info;
+mod controllers;
+mod error;
+mod followers;
+mod following;
+mod group;
+mod load;
+mod logs;
+mod part;
+mod peer;
+mod replicas;
+mod serve;
+mod strays;
+mod uploads;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join, join_all, ready};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep};
+use tokio_util::task::TaskTracker;
+use tracing::{info, warn};
+use truemirror_config as config;
+use truemirror_domain::takeover::Tiering;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane, Topics};
+use truemirror_kafka::network::dial::Secured;
+use truemirror_kafka::offsets::{OffsetKind, list_offset};
+use truemirror_wire::api::broker_lifecycle::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use truemirror_wire::error_code::ErrorCode;
+
+use self::admission::Admission;
+use self::broker::{Broker, BrokerState, Registration};
+use self::cluster_info::ClusterInfo;
+use self::controllers::Controllers;
+pub use self::error::TakeoverError;
+use self::followers::Port;
+use self::group::{Group, Lead, Outcomes};
+pub use self::load::{Chunk, Content, Load, TURN_PARTITIONS};
+use self::logs::Logs;
+use self::part::Part;
+pub use self::replicas::{Election, Replicas};
+use self::strays::{Leftovers, Strays};
+
+/// Partitions that are cut at the same time. The first one is led alone.
+const TOGETHER: usize = 8;
+
+/// How long UnregisterBroker is retried. A broker waits 30 s for a frozen controller before it forwards a request to the next.
+const UNREGISTER_LIMIT: Duration = Duration::from_secs(60);
+
+/// The pause before a retry of UnregisterBroker.
+const UNREGISTER_PAUSE: Duration = Duration::from_millis(500);
+
+/// The end of one log that is to be removed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cut {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The id of its topic.
+    pub topic_id: TopicId,
+    /// The first offset to remove. It must be the first of a batch.
+    pub from: i64,
+    /// The next offset of the log now.
+    pub end: i64,
+}
+
+/// Says whether a cut is still wanted, and whether this process may still make it.
+pub type Permission<'a> = &'a (dyn Fn() -> BoxFuture<'static, Result<(), TakeoverError>> + Sync);
+
+/// A load whose log was checked.
+struct Fit {
+    load: Load,
+    /// The real brokers.
+    replicas: Vec<BrokerId>,
+    /// The epoch of their leader.
+    followed: LeaderEpoch,
+}
+
+/// The purpose of one registration.
+enum Work<'a> {
+    Cuts {
+        cuts: &'a [Cut],
+        tierings: &'a BTreeMap<Arc<str>, Tiering>,
+        permission: Permission<'a>,
+    },
+    Loads(Vec<Fit>),
+    Nothing,
+}
+
+impl Work<'_> {
+    fn partitions(&self) -> Vec<TopicPartition> {
+        match self {
+            Self::Cuts { cuts, .. } => cuts.iter().map(|cut| cut.partition.clone()).collect(),
+            Self::Loads(all) => all.iter().map(|fit| fit.load.partition.clone()).collect(),
+            Self::Nothing => Vec::new(),
+        }
+    }
+}
+
+/// Takes over partitions of one cluster.
+#[derive(Clone, Debug)]
+pub struct Takeover {
+    cluster: Cluster,
+    config: config::Takeover,
+    secured: Secured,
+    client_id: Arc<str>,
+    timeout: Duration,
+    /// Topics and mirrors take turns, because there is one broker id. Each step of a turn has a deadline.
+    turn: Arc<Mutex<()>>,
+}
+
+impl Takeover {
+    /// Prepares takeovers of `cluster`. Connects to nobody.
+    pub fn new(
+        cluster: Cluster,
+        config: &config::Takeover,
+        connection: &config::Connection,
+    ) -> Self {
+        let limit = connection.request_timeout;
+        Self {
+            cluster,
+            secured: Secured::for_command(&config.security, "controllers", limit),
+            config: config.clone(),
+            client_id: connection.client_id.as_str().into(),
+            timeout: limit,
+            turn: Arc::default(),
+        }
+    }
+
+    /// The same takeovers through other connections to the cluster. Does not wait for the turn of this one, so it is only for checks.
+    pub fn of(&self, cluster: Cluster) -> Self {
+        Self {
+            cluster,
+            turn: Arc::default(),
+            ..self.clone()
+        }
+    }
+
+    /// The same takeovers, which wait for those of `other`, and let them wait.
+    pub fn sharing_turn(self, other: &Self) -> Self {
+        Self {
+            turn: Arc::clone(&other.turn),
+            ..self
+        }
+    }
+
+    /// The id with which truemirror registers.
+    pub const fn broker_id(&self) -> BrokerId {
+        BrokerId(self.config.broker_id)
+    }
+
+    fn replicas(&self) -> Replicas<'_> {
+        Replicas {
+            controller: None,
+            cluster: &self.cluster,
+            timeout: self.timeout,
+        }
+    }
+
+    fn strays(&self) -> Strays<'_> {
+        Strays {
+            us: self.broker_id(),
+            address: &self.config.advertised,
+            replicas: self.replicas(),
+        }
+    }
+
+    fn controllers(&self) -> Controllers {
+        Controllers {
+            addresses: self.config.controllers.clone().into(),
+            secured: self.secured.clone(),
+            tools: self.cluster.tools().with_login(self.secured.clone()),
+            client_id: Arc::clone(&self.client_id),
+            timeout: self.timeout,
+            tasks: TaskTracker::new(),
+            active: None,
+        }
+    }
+
+    /// Finds out whether takeovers are possible. Changes nothing.
+    ///
+    /// # Errors
+    /// The first error, with its remedy.
+    #[truemirror_host::boxed]
+    pub async fn check(&self) -> Result<(), TakeoverError> {
+        let _turn = self.turn.lock().await;
+        let cluster_info = self.cluster_info().await?;
+        Admission::new(&self.config, &cluster_info.listener).await?;
+        // Empty requests need the same rights.
+        self.replicas().pending(&[]).await?;
+        self.replicas().assign(Vec::new()).await?;
+        self.strays().check_id().await
+    }
+
+    /// Reads the settings of the brokers, and checks that the controllers would take us.
+    async fn cluster_info(&self) -> Result<ClusterInfo, TakeoverError> {
+        let cluster_info = cluster_info::describe(&self.cluster, self.timeout).await?;
+        let mut controllers = self.controllers();
+        // No broker has this epoch, so the response says only whether we may send heartbeats.
+        let request = BrokerHeartbeatRequest {
+            broker_id: self.broker_id(),
+            broker_epoch: -1,
+            want_fence: true,
+            ..BrokerHeartbeatRequest::default()
+        };
+        let code = |response: &BrokerHeartbeatResponse| response.error_code;
+        let response = controllers.call(&request, code).await?;
+        if response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
+            return Err(controllers.denied("BrokerHeartbeat"));
+        }
+        let listener = &cluster_info.listener;
+        if listener.is_shared && !cluster_info.cordons {
+            return Err(TakeoverError::Refused(format!(
+                "clients and brokers use the same listener {}, and with a finalized metadata.version below 4.3 the cluster would create \
+                 partitions of new topics on truemirror: give the brokers a listener of their own (inter.broker.listener.name), or \
+                 upgrade to Kafka 4.3 and finalize the upgrade with kafka-features.sh",
+                listener.name
+            )));
+        }
+        Ok(cluster_info)
+    }
+
+    /// Gives all partitions of these topics back to their real brokers, if a process has left one behind.
+    ///
+    /// # Errors
+    /// If the brokers do not have them back within a while.
+    #[truemirror_host::boxed]
+    pub async fn heal(&self, topics: &[Arc<str>]) -> Result<(), TakeoverError> {
+        let metadata = self
+            .replicas()
+            .metadata(Topics::Named(topics.to_vec()))
+            .await?;
+        let us = self.broker_id();
+        let left = metadata.topics.iter().flat_map(|(name, topic)| {
+            let partitions = topic.partitions.iter();
+            let left = partitions.filter(|(_, partition)| partition.replicas.contains(&us));
+            left.map(|(index, _)| Part::abandoned(name, *index, topic.topic_id))
+        });
+        let parts: Vec<Part> = left.collect();
+        self.give_back(parts).await
+    }
+
+    async fn give_back(&self, parts: Vec<Part>) -> Result<(), TakeoverError> {
+        if parts.is_empty() {
+            return Ok(());
+        }
+        let first = parts.first().map(|part| part.partition.to_string());
+        warn!(
+            broker = self.broker_id().0,
+            partitions = parts.len(),
+            first,
+            "an earlier process has left partitions behind: truemirror gives them back to their brokers"
+        );
+        self.group(parts, None).run().await
+    }
+
+    fn group<'a>(&'a self, parts: Vec<Part>, lead: Option<Lead<'a>>) -> Group<'a> {
+        Group {
+            us: self.broker_id(),
+            cluster: &self.cluster,
+            replicas: self.replicas(),
+            timeout: self.timeout,
+            lead,
+            parts,
+        }
+    }
+
+    /// Removes the end of each of these logs. Stops at the first error: earlier logs are cut then, later ones are not. Without logs it
+    /// only removes the registration that a killed process has left.
+    ///
+    /// # Errors
+    /// The first error. All partitions have their real brokers again, or [`Takeover::heal`] gives them back.
+    pub async fn cut(&self, cuts: &[Cut]) -> Result<(), TakeoverError> {
+        self.cut_if(cuts, &|| Box::pin(ready(Ok(())))).await
+    }
+
+    /// Checks that tiered storage has none of the records to remove. Changes nothing. Returns the tiering of each topic.
+    pub async fn check_uploads(
+        &self,
+        cuts: &[Cut],
+    ) -> Result<BTreeMap<Arc<str>, Tiering>, TakeoverError> {
+        let mut names: Vec<Arc<str>> = cuts
+            .iter()
+            .map(|cut| Arc::clone(&cut.partition.topic))
+            .collect();
+        names.sort();
+        names.dedup();
+        let tierings = uploads::tierings(&self.cluster, &names, self.timeout).await?;
+        let mut topics = BTreeMap::new();
+        for cut in cuts {
+            let (partition, topic) = (&cut.partition, &cut.partition.topic);
+            let tiering = tierings.of(topic)?;
+            topics.insert(Arc::clone(topic), tiering);
+            let Some(leader) = self.cluster.leader(partition) else {
+                return Err(TakeoverError::Passing(format!("{partition} has no leader")));
+            };
+            uploads::check_replica(&self.cluster, leader, cut, tiering, self.timeout).await?;
+        }
+        Ok(topics)
+    }
+
+    /// Like [`Takeover::cut`]. Asks for the `permission` before it joins the replicas of a partition, and again before its election.
+    pub async fn cut_if(
+        &self,
+        cuts: &[Cut],
+        permission: Permission<'_>,
+    ) -> Result<(), TakeoverError> {
+        let _turn = self.turn.lock().await;
+        let cluster_info = self.cluster_info().await?;
+        self.strays().check_id().await?;
+        let partitions: Vec<_> = cuts.iter().map(|cut| cut.partition.clone()).collect();
+        if let Some(pending) = self.replicas().pending(&partitions).await? {
+            return Err(TakeoverError::reassigned(&pending));
+        }
+        let tierings = self.check_uploads(cuts).await?;
+        let work = Work::Cuts {
+            cuts,
+            tierings: &tierings,
+            permission,
+        };
+        Box::pin(self.as_broker(&cluster_info, Leftovers::default(), work)).await?;
+        Ok(())
+    }
+
+    /// Registers, gives the leftovers back, does the work, moves the stray partitions, and unregisters. The controllers admit one
+    /// registration of our id, so no other process does any of this meanwhile. Returns the outcomes of loads.
+    async fn as_broker(
+        &self,
+        cluster_info: &ClusterInfo,
+        leftovers: Leftovers,
+        work: Work<'_>,
+    ) -> Result<Outcomes, TakeoverError> {
+        let (statuses, heartbeats) = watch::channel(None);
+        let logs = Arc::new(Logs::new(heartbeats));
+        let admission = Arc::new(Admission::new(&self.config, &cluster_info.listener).await?);
+        let _port = Port::open(self.config.bind, Arc::clone(&admission), Arc::clone(&logs)).await?;
+        let registration = Registration {
+            id: self.broker_id(),
+            address: self.config.advertised.clone(),
+            bind: self.config.bind,
+            cluster_info,
+        };
+        let broker = registration.register(self.controllers(), statuses).await?;
+        info!(
+            broker = self.broker_id().0,
+            cordons = broker.cordons,
+            "registered as a broker"
+        );
+        let mut partitions = work.partitions();
+        partitions.extend(leftovers.named);
+        let all_topics = OnceLock::new();
+        let lead = Lead {
+            broker: &broker,
+            logs: &logs,
+            permission: None,
+            all_topics: Some(&all_topics),
+        };
+        let given_back = Box::pin(self.give_back(leftovers.abandoned)).await;
+        let outcomes = match work {
+            Work::Cuts {
+                cuts,
+                tierings,
+                permission,
+            } => {
+                let cut = Box::pin(self.cut_all(cuts, tierings, permission, lead)).await;
+                cut.map(|()| Vec::new())
+            }
+            Work::Loads(all) => {
+                if let Err(error) = given_back {
+                    warn!(%error, "partitions of an earlier process are not given back yet");
+                }
+                Ok(Box::pin(self.lead_loads(all, lead)).await)
+            }
+            Work::Nothing => given_back.map(|()| Vec::new()),
+        };
+        let fenced = broker.change(BrokerState::Fenced).await;
+        // That list is from the time of our last cordon, so it has all partitions that the controller has placed on us.
+        let is_clean = broker.cordons
+            && all_topics.get().is_some_and(|metadata| {
+                let held = strays::held(self.broker_id(), metadata);
+                held.iter()
+                    .all(|(partition, _)| partitions.contains(partition))
+            });
+        if !is_clean && let Err(error) = Box::pin(self.strays().evict(&broker, &partitions)).await {
+            warn!(
+                broker = self.broker_id().0, %error,
+                "new partitions may have a replica on truemirror: look for this broker id with kafka-topics.sh --describe"
+            );
+        }
+        if let Err(error) = self.unregister(&broker).await {
+            warn!(broker = self.broker_id().0, %error, "truemirror stays registered as a fenced broker");
+        }
+        let cause = |error| admission.last_error().unwrap_or(error);
+        let outcomes = outcomes.and_then(|outcomes| fenced.map(|()| outcomes));
+        let outcomes = outcomes.map_err(cause)?.into_iter();
+        Ok(outcomes
+            .map(|(partition, outcome)| (partition, outcome.map_err(cause)))
+            .collect())
+    }
+
+    async fn lead_loads(&self, all: Vec<Fit>, lead: Lead<'_>) -> Outcomes {
+        let (mut parts, mut feeds) = (Vec::new(), Vec::new());
+        for fit in all {
+            let part = Part::load(&fit.load, fit.followed);
+            if let Some(chunks) = lead.logs.load(fit.load, &fit.replicas, fit.followed) {
+                feeds.push(lead.logs.feed(part.key(), chunks));
+            }
+            parts.push(part);
+        }
+        let group = self.group(parts, Some(lead));
+        join(group.run_each(), join_all(feeds)).await.0
+    }
+
+    /// Removes our registration, also across a change of the active controller. No later step would, and it can get new replicas.
+    async fn unregister(&self, broker: &Broker) -> Result<(), TakeoverError> {
+        let begun = Instant::now();
+        while broker.is_registered() {
+            match self.replicas().unregister(self.broker_id()).await {
+                Err(TakeoverError::Passing(_)) if begun.elapsed() < UNREGISTER_LIMIT => {
+                    sleep(UNREGISTER_PAUSE).await;
+                }
+                outcome => return outcome,
+            }
+        }
+        Ok(())
+    }
+
+    async fn cut_all(
+        &self,
+        cuts: &[Cut],
+        tierings: &BTreeMap<Arc<str>, Tiering>,
+        permission: Permission<'_>,
+        lead: Lead<'_>,
+    ) -> Result<(), TakeoverError> {
+        let (first, rest) = cuts.split_at(cuts.len().min(1));
+        let groups: Vec<&[Cut]> = first.chunks(1).chain(rest.chunks(TOGETHER)).collect();
+        for (number, together) in (1..).zip(&groups) {
+            let is_last = number == groups.len();
+            let mut parts = Vec::with_capacity(together.len());
+            for cut in *together {
+                let tiering = tierings.get(&cut.partition.topic).copied();
+                parts.push(self.part(cut, tiering.unwrap_or(Tiering::Off)).await?);
+            }
+            permission().await?;
+            let lead = Lead {
+                broker: lead.broker,
+                logs: lead.logs,
+                permission: Some(permission),
+                all_topics: lead.all_topics.filter(|_| is_last),
+            };
+            self.group(parts, Some(lead)).run().await?;
+            if !is_last {
+                lead.broker.change(BrokerState::Assignable).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the log once more. Nobody may have written to it since it was compared.
+    async fn part(&self, cut: &Cut, tiering: Tiering) -> Result<Part, TakeoverError> {
+        let Cut {
+            partition,
+            topic_id,
+            from,
+            end,
+        } = cut;
+        let Some((leader, followed)) = self.cluster.leader(partition) else {
+            return Err(TakeoverError::Passing(format!("{partition} has no leader")));
+        };
+        let what = format!("cannot ask for the ends of {partition}");
+        let connection = self.cluster.broker(leader, Lane::Control).await;
+        let connection = connection.map_err(|error| TakeoverError::retriable(&what, &error))?;
+        let offset = async |kind| {
+            let listed = list_offset(&connection, kind, (partition, followed), self.timeout).await;
+            let listed = listed.map_err(|error| TakeoverError::retriable(&what, &error))?;
+            listed.map_err(|error| TakeoverError::retriable(&what, &error))
+        };
+        let start = offset(OffsetKind::LogStart).await?;
+        let found = offset(OffsetKind::LogEnd).await?;
+        let replicated = offset(OffsetKind::HighWatermark).await?;
+        if found != *end || replicated != *end {
+            return Err(TakeoverError::moved(partition, found, *end));
+        }
+        let last_epoch = match *from > start {
+            true => {
+                following::epoch_below(&self.cluster, partition, *topic_id, *from, self.timeout)
+                    .await?
+            }
+            false => None,
+        };
+        Ok(Part::cut(cut, last_epoch, followed, tiering))
+    }
+}

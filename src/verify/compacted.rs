@@ -1,0 +1,170 @@
+//! Decides which records the cleaner of a compacted topic may have removed. A record may be missing on one side if that side has a
+//! later record with the same key. A tombstone may be missing too, and with it the older records of its key. Must not read logs,
+//! nor remember more keys than its limit.
+
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use truemirror_kafka::cluster::Side;
+use truemirror_wire::records::Record;
+
+/// The most keys that are remembered for both sides together: about 50 MB.
+const KEYS: usize = 1_000_000;
+
+/// Records that one side lacks and that no later record explains yet. Callers must report records in the order of their offsets.
+#[derive(Debug)]
+pub struct Missing {
+    source: HashMap<u128, i64>,
+    destination: HashMap<u128, i64>,
+    limit: usize,
+    overflowed: bool,
+}
+
+impl Default for Missing {
+    fn default() -> Self {
+        Self::with_limit(KEYS)
+    }
+}
+
+impl Missing {
+    fn with_limit(limit: usize) -> Self {
+        Self {
+            source: HashMap::new(),
+            destination: HashMap::new(),
+            limit,
+            overflowed: false,
+        }
+    }
+
+    fn of(&mut self, side: Side) -> &mut HashMap<u128, i64> {
+        match side {
+            Side::Source => &mut self.source,
+            Side::Destination => &mut self.destination,
+        }
+    }
+
+    /// Notes that `side` does not have the record.
+    pub fn lacks(&mut self, side: Side, record: &Record) {
+        match record.value {
+            // The cleaner removed an expired tombstone, and with it the older records of its key.
+            None => self.has(side, record),
+            Some(_) => self.lacks_unexpired(side, record),
+        }
+    }
+
+    /// Like [`Self::lacks`], for a record that cannot have expired. Only a later record explains its absence.
+    pub(crate) fn lacks_unexpired(&mut self, side: Side, record: &Record) {
+        // A compacted topic accepts no records without a key. Such a record is older than the policy, and the cleaner removes it.
+        let Some(key) = &record.key else { return };
+        let digest = digest(key);
+        let known = self.of(side).contains_key(&digest);
+        if !known && self.source.len().saturating_add(self.destination.len()) >= self.limit {
+            self.overflowed = true;
+            return;
+        }
+        self.of(side).entry(digest).or_insert(record.offset);
+    }
+
+    /// Notes that `side` has the record.
+    pub fn has(&mut self, side: Side, record: &Record) {
+        if self.of(side).is_empty() {
+            return;
+        }
+        if let Some(key) = &record.key {
+            self.of(side).remove(&digest(key));
+        }
+    }
+
+    /// The offset of the first record that `side` lacks although it has no later record with the same key.
+    pub fn first(&self, side: Side) -> Option<i64> {
+        let lacking = match side {
+            Side::Source => &self.source,
+            Side::Destination => &self.destination,
+        };
+        lacking.values().min().copied()
+    }
+
+    /// True if there were too many keys to remember. Missing records may then go unnoticed.
+    pub fn overflowed(&self) -> bool {
+        self.overflowed
+    }
+}
+
+/// Two hashes of 64 bits. Among a million keys, two different ones have the same digest once in 10^26 runs.
+fn digest(key: &[u8]) -> u128 {
+    let half = |seed: u64| {
+        let mut hasher = DefaultHasher::new();
+        (seed, key).hash(&mut hasher);
+        u128::from(hasher.finish())
+    };
+    half(0) << 64 | half(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    fn record(offset: i64, key: Option<&'static str>, value: Option<&'static str>) -> Record {
+        Record {
+            offset,
+            timestamp: 0,
+            key: key.map(Bytes::from),
+            value: value.map(Bytes::from),
+            headers: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_later_record_of_the_key_on_the_same_side_excuses_a_missing_one() {
+        let mut missing = Missing::default();
+        missing.lacks(Side::Destination, &record(1, Some("a"), Some("1")));
+        missing.lacks(Side::Source, &record(2, Some("b"), Some("1")));
+        missing.lacks(Side::Destination, &record(3, Some("c"), None));
+        missing.lacks(Side::Destination, &record(4, None, Some("1")));
+        missing.has(Side::Source, &record(5, Some("a"), Some("2")));
+        assert_eq!(missing.first(Side::Destination), Some(1), "the other side");
+        missing.has(Side::Destination, &record(5, Some("a"), Some("2")));
+        assert_eq!(missing.first(Side::Destination), None);
+        missing.lacks(Side::Destination, &record(6, Some("a"), Some("3")));
+        assert_eq!(
+            missing.first(Side::Destination),
+            Some(6),
+            "after the later one"
+        );
+        assert_eq!(missing.first(Side::Source), Some(2));
+        missing.has(Side::Source, &record(9, Some("b"), None));
+        assert_eq!(
+            missing.first(Side::Source),
+            None,
+            "a tombstone is a later record"
+        );
+    }
+
+    #[test]
+    fn records_behind_an_expired_tombstone_are_not_missed() {
+        let mut missing = Missing::default();
+        for side in [Side::Source, Side::Destination] {
+            missing.lacks(side, &record(5, Some("a"), Some("1")));
+            missing.lacks(side, &record(6, Some("b"), Some("1")));
+            missing.lacks(side, &record(9, Some("a"), None));
+            assert_eq!(missing.first(side), Some(6), "{side}");
+            missing.lacks(side, &record(12, Some("a"), Some("2")));
+            missing.lacks(side, &record(13, Some("b"), None));
+            assert_eq!(missing.first(side), Some(12), "{side}: after the deletion");
+        }
+    }
+
+    #[test]
+    fn too_many_keys_are_reported_and_not_remembered() {
+        let mut missing = Missing::with_limit(2);
+        for (offset, key) in [(1, "a"), (2, "a"), (3, "b")] {
+            missing.lacks(Side::Destination, &record(offset, Some(key), Some("1")));
+        }
+        assert!(!missing.overflowed());
+        missing.lacks(Side::Source, &record(4, Some("c"), Some("1")));
+        assert!(missing.overflowed());
+        assert_eq!(missing.first(Side::Source), None);
+    }
+}

@@ -1,0 +1,106 @@
+//! Compares the records of a partition's two logs. Must not choose the offsets to read, nor act on a difference.
+
+use truemirror_kafka::cluster::Side;
+use truemirror_kafka::record_format::differing_parts;
+use truemirror_kafka::records::reader::{ReadError, VisibleReader};
+use truemirror_wire::records::Record;
+
+use crate::compacted::Missing;
+
+/// How two logs differ at one offset.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Mismatch {
+    /// Both have a record. These parts differ.
+    Parts(String),
+    /// Only this side has a record.
+    Only(Side),
+}
+
+/// Compares records in the order of their offsets. In a compacted topic a record on one side only is no difference yet: a later record of its
+/// key may explain it.
+#[derive(Debug)]
+pub struct Comparer {
+    missing: Option<Missing>,
+}
+
+impl Comparer {
+    /// For a topic that is `compacted`, or not.
+    pub fn new(compacted: bool) -> Self {
+        Self {
+            missing: compacted.then(Missing::default),
+        }
+    }
+
+    /// Compares what both logs have at the next offset.
+    pub fn compare(
+        &mut self,
+        source: Option<&Record>,
+        destination: Option<&Record>,
+    ) -> Option<Mismatch> {
+        let (has, lacks, record) = match (source, destination) {
+            (Some(source), Some(destination)) => {
+                let parts = differing_parts(source, destination);
+                if let (None, Some(missing)) = (&parts, &mut self.missing) {
+                    missing.has(Side::Source, source);
+                    missing.has(Side::Destination, destination);
+                }
+                return parts.map(Mismatch::Parts);
+            }
+            (Some(record), None) => (Side::Source, Side::Destination, record),
+            (None, Some(record)) => (Side::Destination, Side::Source, record),
+            (None, None) => return None,
+        };
+        let Some(missing) = &mut self.missing else {
+            return Some(Mismatch::Only(has));
+        };
+        missing.has(has, record);
+        missing.lacks(lacks, record);
+        None
+    }
+
+    /// Follows [`Self::compare`] for a record that the destination lacks, if it cannot have expired there as a tombstone.
+    pub(crate) fn demand(&mut self, record: &Record) {
+        if let Some(missing) = &mut self.missing {
+            missing.lacks_unexpired(Side::Destination, record);
+        }
+    }
+
+    /// Reads later records of `side` until they explain all that it lacks.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn look_ahead(
+        &mut self,
+        side: Side,
+        reader: &mut VisibleReader,
+    ) -> Result<(), ReadError> {
+        while let Some(missing) = &mut self.missing
+            && missing.first(side).is_some()
+            && let Some(batch) = reader.next().await?
+        {
+            for record in &batch.records {
+                missing.has(side, record);
+            }
+        }
+        Ok(())
+    }
+
+    /// True if `side` lacks a record that no later one explains.
+    pub fn lacks(&self, side: Side) -> bool {
+        let missing = self.missing.as_ref();
+        missing.is_some_and(|missing| missing.first(side).is_some())
+    }
+
+    /// The first offset at which a side lacks a record that no later one explains, and this side.
+    pub fn lacking(&self) -> Option<(i64, Side)> {
+        let missing = self.missing.as_ref()?;
+        let sides = [Side::Destination, Side::Source].into_iter();
+        let lacking = sides.filter_map(|side| Some((missing.first(side)?, side)));
+        lacking.min_by_key(|(offset, _)| *offset)
+    }
+
+    /// True if there were too many keys to remember. Missing records may then go unnoticed.
+    pub fn overflowed(&self) -> bool {
+        self.missing.as_ref().is_some_and(Missing::overflowed)
+    }
+}

@@ -1,0 +1,89 @@
+//! Finds out whether the source still has the last record of a copy. Must not read more than the end of the copy, nor act on the result.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::record_format::same;
+use truemirror_kafka::records::reader::{ReadError, ReadOptions, VisibleReader};
+use truemirror_wire::fillers::{FILLER_TIME, is_filler};
+use truemirror_wire::records::Record;
+
+/// The numbers of offsets at the end of a copy that are searched for a record, one after the other.
+const WINDOWS: [i64; 3] = [2, 100, 10_000];
+
+/// False if the source has lost the last record in `range` of the destination's log, or has another record at its offset. True also if
+/// retention or compaction has removed the record, or if the end of the copy has no record.
+///
+/// # Errors
+/// See [`ReadError`].
+pub async fn is_at_source(
+    source: &Cluster,
+    destination: &Cluster,
+    partition: &TopicPartition,
+    range: Range<i64>,
+    timeout: Duration,
+) -> Result<bool, ReadError> {
+    let reader = |cluster: &Cluster, range| {
+        // A stopped topic can have an open transaction of its clients.
+        let options = ReadOptions {
+            request_timeout: timeout,
+            patience: timeout,
+            ..ReadOptions::new(Lane::Compare, false)
+        };
+        let topic_id = cluster.leaders().topic_id(&partition.topic);
+        VisibleReader::new(cluster.clone(), partition.clone(), topic_id, range, options).sparing()
+    };
+    for window in WINDOWS {
+        let from = range.end.saturating_sub(window).max(range.start);
+        if let Some(record) = last_record(reader(destination, from..range.end)).await? {
+            let at = record.offset..record.offset.saturating_add(1);
+            return has(reader(source, at), &record).await;
+        }
+        if from == range.start {
+            break;
+        }
+    }
+    Ok(true)
+}
+
+/// The last record that is no part of an aborted transaction. A transaction without its end in the range counts as aborted.
+async fn last_record(mut reader: VisibleReader) -> Result<Option<Record>, ReadError> {
+    let (mut last, mut undecided) = (None, None);
+    while let Some(mut batch) = reader.next().await? {
+        // A filler of a bulk fill can stand for a marker or an aborted record of the source.
+        let record = batch
+            .records
+            .drain(..)
+            .rfind(|record| record.timestamp != FILLER_TIME || !is_filler(record));
+        match (batch.aborts, record) {
+            (Some(aborts), _) => {
+                let ended = undecided.take_if(|(producer, _)| *producer == batch.producer_id);
+                if let Some((_, record)) = ended.filter(|_| !aborts) {
+                    last = Some(record);
+                }
+            }
+            (None, Some(record)) if batch.transactional => {
+                undecided = Some((batch.producer_id, record));
+            }
+            (None, Some(record)) => (last, undecided) = (Some(record), None),
+            (None, None) => {}
+        }
+    }
+    Ok(last)
+}
+
+async fn has(mut reader: VisibleReader, record: &Record) -> Result<bool, ReadError> {
+    match reader.next().await {
+        Ok(Some(batch)) => Ok(match batch.records.first() {
+            Some(found) => same(found, record),
+            // Compaction leaves a hole, and a transaction's marker is another history.
+            None => batch.aborts.is_none() || batch.base_offset != record.offset,
+        }),
+        Ok(None) => Ok(true),
+        Err(ReadError::OutOfRange { log_start, .. }) => Ok(log_start > record.offset),
+        Err(ReadError::NotYet { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}

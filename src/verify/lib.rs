@@ -1,0 +1,353 @@
+//! Compares two clusters record by record, as their consumers see them. Must not change anything on either.
+//!
+//! Reads the ends of the destination before those of the source: a mirror at work then never seems to be ahead.
+
+pub mod alignment;
+pub mod bounds;
+mod cleaned;
+pub mod compacted;
+mod compared;
+pub mod comparer;
+mod ends;
+mod foresight;
+mod guarantees;
+pub mod last_record;
+mod partition;
+mod pass;
+mod report;
+mod sample;
+mod sides;
+mod since_stop;
+mod surplus;
+mod times;
+mod uncompared;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::Instant;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::records::align::Shared;
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::admin::{AdminError, describe_configs, effective};
+use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Metadata, TopicMetadata, Topics};
+
+pub use self::ends::{Ends, read_ends};
+use self::guarantees::Guarantees;
+use self::partition::Job;
+pub use self::report::{Difference, LogRange, Outcome, PartitionReport, VerifyReport};
+pub use self::sample::Sample;
+use self::sides::Sides;
+pub use self::surplus::{BothTopics, NoSurplus, Surplus};
+
+/// Topics whose configs one request describes.
+const CONFIGS_AT_ONCE: usize = 200;
+
+/// How to compare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VerifyOptions {
+    /// Compare only so many offsets, at the end of what both sides have.
+    pub last: Option<i64>,
+    /// Partitions that are compared at the same time.
+    pub parallel: usize,
+    /// The most bytes in one response.
+    pub fetch_bytes: i32,
+    /// How long one response may take.
+    pub request_timeout: Duration,
+    /// How long a partition may make no progress, across leader moves and lost connections.
+    pub patience: Duration,
+    /// The largest batch to accept, in bytes, both as stored and decompressed.
+    pub max_batch_bytes: usize,
+}
+
+impl Default for VerifyOptions {
+    fn default() -> Self {
+        Self {
+            last: None,
+            parallel: 3,
+            fetch_bytes: 1 << 20,
+            request_timeout: Duration::from_secs(10),
+            patience: Duration::from_secs(30),
+            max_batch_bytes: 128 << 20,
+        }
+    }
+}
+
+/// The progress of a comparison, to be read while it runs.
+#[derive(Debug, Default)]
+pub struct Progress {
+    partitions: AtomicU64,
+    partitions_done: AtomicU64,
+    offsets: AtomicU64,
+    offsets_done: AtomicU64,
+    records: AtomicU64,
+}
+
+/// [`Progress`] at one moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProgressView {
+    /// Partitions to compare; 0 until that is known.
+    pub partitions: u64,
+    /// Partitions that are done.
+    pub partitions_done: u64,
+    /// Offsets to compare, all partitions together.
+    pub offsets: u64,
+    /// Offsets that are done. The number falls if a range is read again.
+    pub offsets_done: u64,
+    /// Records compared.
+    pub records: u64,
+}
+
+impl Progress {
+    /// The numbers at this moment.
+    pub fn view(&self) -> ProgressView {
+        let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
+        ProgressView {
+            partitions: read(&self.partitions),
+            partitions_done: read(&self.partitions_done),
+            offsets: read(&self.offsets),
+            offsets_done: read(&self.offsets_done),
+            records: read(&self.records),
+        }
+    }
+
+    fn add(number: &AtomicU64, count: u64) {
+        number.fetch_add(count, Ordering::Relaxed);
+    }
+
+    fn take_back(number: &AtomicU64, count: u64) {
+        number.fetch_sub(count, Ordering::Relaxed);
+    }
+}
+
+/// Why nothing could be compared.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum VerifyError {
+    /// A cluster does not say which topics it has.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// A part of the comparison panicked.
+    #[error("a part of the comparison crashed")]
+    Part(#[from] JoinError),
+}
+
+/// Compares every topic for which `wanted` is true, up to the ends that both sides have at the start. Internal topics are
+/// left out.
+///
+/// # Errors
+/// If a cluster does not list its topics. Errors of one partition are in its report.
+pub async fn verify(
+    source: &Cluster,
+    destination: &Cluster,
+    wanted: &(dyn Fn(&str) -> bool + Send + Sync),
+    options: &VerifyOptions,
+    progress: &Arc<Progress>,
+) -> Result<VerifyReport, VerifyError> {
+    let unknown = |_: &TopicPartition, _| Shared::default();
+    verify_with_history(source, destination, wanted, &unknown, options, progress).await
+}
+
+/// The history of a partition, by the ids of its source topic and its destination topic.
+pub type HistoryOf<'a> = &'a (dyn Fn(&TopicPartition, (TopicId, TopicId)) -> Shared + Send + Sync);
+
+/// Like [`verify`]. Aborted transactions and retention of a time when the destination was an ordinary topic are no difference.
+pub async fn verify_with_history(
+    source: &Cluster,
+    destination: &Cluster,
+    wanted: &(dyn Fn(&str) -> bool + Send + Sync),
+    history: HistoryOf<'_>,
+    options: &VerifyOptions,
+    progress: &Arc<Progress>,
+) -> Result<VerifyReport, VerifyError> {
+    let started = Instant::now();
+    let (theirs, ours) = tokio::try_join!(
+        source.refresh(Topics::All),
+        destination.refresh(Topics::All)
+    )?;
+    let theirs = wanted_topics(&theirs, wanted);
+    let ours = wanted_topics(&ours, wanted);
+    let both: Vec<Arc<str>> = theirs
+        .keys()
+        .filter(|name| ours.contains_key(*name))
+        .map(Arc::clone)
+        .collect();
+    let mut report = VerifyReport {
+        missing_topics: only_in(&theirs, &ours),
+        only_at_destination: only_in(&ours, &theirs),
+        ..VerifyReport::default()
+    };
+    let (compacted, notes) = compacted_topics(source, destination, &both, options).await;
+    report.notes = notes;
+
+    let ours_of_both = partitions_of(&ours, &both);
+    let theirs_of_both = partitions_of(&theirs, &both);
+    let our_ends = read_ends(destination, &ours_of_both, options).await;
+    let their_ends = read_ends(source, &theirs_of_both, options).await;
+
+    let mut jobs = VecDeque::new();
+    let all: BTreeSet<&TopicPartition> = ours_of_both.iter().chain(&theirs_of_both).collect();
+    for tp in all {
+        match both_ends(tp, &their_ends, &our_ends) {
+            Ok((source_ends, destination_ends)) => {
+                let id = |topics: &Named<'_>| topics.get(&tp.topic).map(|topic| topic.topic_id);
+                let (Some(source_id), Some(destination_id)) = (id(&theirs), id(&ours)) else {
+                    continue;
+                };
+                let job = Job {
+                    sides: Sides {
+                        source: source.clone(),
+                        destination: destination.clone(),
+                        partition: tp.clone(),
+                        source_id,
+                        destination_id,
+                        options: *options,
+                        progress: Arc::clone(progress),
+                    },
+                    sample: None,
+                    shared: history(tp, (source_id, destination_id)),
+                    compacted: compacted.contains_key(&tp.topic),
+                    guarantees: compacted.get(&tp.topic).copied().unwrap_or_default(),
+                    source_ends,
+                    destination_ends,
+                };
+                Progress::add(&progress.offsets, job.offsets());
+                jobs.push_back(job);
+            }
+            Err(settled) => report.partitions.push(*settled),
+        }
+    }
+    let count = u64::try_from(jobs.len()).unwrap_or(u64::MAX);
+    Progress::add(&progress.partitions, count);
+    // A dropped set aborts its tasks, so they end with this function.
+    let mut running = JoinSet::new();
+    loop {
+        while running.len() < options.parallel.max(1)
+            && let Some(job) = jobs.pop_front()
+        {
+            running.spawn(job.run());
+        }
+        let Some(done) = running.join_next().await else {
+            break;
+        };
+        report.partitions.push(done?);
+        Progress::add(&progress.partitions_done, 1);
+    }
+    report
+        .partitions
+        .sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    report.duration = started.elapsed();
+    Ok(report)
+}
+
+type Named<'a> = BTreeMap<Arc<str>, &'a TopicMetadata>;
+
+fn wanted_topics<'a>(
+    metadata: &'a Metadata,
+    wanted: &(dyn Fn(&str) -> bool + Send + Sync),
+) -> Named<'a> {
+    let topics = metadata.topics.iter();
+    topics
+        .filter(|(name, topic)| !topic.is_internal && wanted(name))
+        .map(|(name, topic)| (Arc::clone(name), topic))
+        .collect()
+}
+
+fn only_in(here: &Named<'_>, there: &Named<'_>) -> Vec<Arc<str>> {
+    let names = here.keys().filter(|name| !there.contains_key(*name));
+    names.map(Arc::clone).collect()
+}
+
+fn partitions_of(topics: &Named<'_>, names: &[Arc<str>]) -> Vec<TopicPartition> {
+    let mut all = Vec::new();
+    for name in names {
+        let indexes = topics
+            .get(name)
+            .into_iter()
+            .flat_map(|topic| topic.partitions.keys());
+        all.extend(indexes.map(|index| TopicPartition::new(name, *index)));
+    }
+    all
+}
+
+type EndsByPartition = HashMap<TopicPartition, Result<Ends, String>>;
+
+/// The ends of both logs, or the report of a partition that cannot be compared.
+fn both_ends(
+    tp: &TopicPartition,
+    source: &EndsByPartition,
+    destination: &EndsByPartition,
+) -> Result<(Ends, Ends), Box<PartitionReport>> {
+    let report = |outcome| Box::new(PartitionReport::new(tp, outcome));
+    let different = |reason: &str| {
+        report(Outcome::Different(Difference {
+            reason: reason.to_owned(),
+            ..Difference::default()
+        }))
+    };
+    match (source.get(tp), destination.get(tp)) {
+        (Some(Ok(theirs)), Some(Ok(ours))) => Ok((*theirs, *ours)),
+        (Some(_), None) => Err(different("the destination does not have the partition")),
+        (None, _) => Err(different("only the destination has the partition")),
+        (Some(Err(reason)), _) => Err(report(Outcome::Unreadable {
+            reason: format!("source: {reason}"),
+        })),
+        (_, Some(Err(reason))) => Err(report(Outcome::Unreadable {
+            reason: format!("destination: {reason}"),
+        })),
+    }
+}
+
+/// Topics that at least one cluster compacts, with the guarantees of the copy. A note names each cluster that does not say.
+async fn compacted_topics(
+    source: &Cluster,
+    destination: &Cluster,
+    topics: &[Arc<str>],
+    options: &VerifyOptions,
+) -> (BTreeMap<Arc<str>, Guarantees>, Vec<String>) {
+    let mut compacted = BTreeMap::new();
+    let mut notes = Vec::new();
+    for cluster in [source, destination] {
+        for names in topics.chunks(CONFIGS_AT_ONCE) {
+            if let Err(error) = add_compacted(cluster, names, options, &mut compacted).await {
+                notes.push(format!(
+                    "the {} does not show the configs of {} topics ({error}); truemirror treats them as not compacted, unless the \
+                     other side shows that they are",
+                    cluster.side(),
+                    names.len()
+                ));
+            }
+        }
+    }
+    (compacted, notes)
+}
+
+/// Adds the topics that `cluster` compacts. The error is a message.
+async fn add_compacted(
+    cluster: &Cluster,
+    names: &[Arc<str>],
+    options: &VerifyOptions,
+    compacted: &mut BTreeMap<Arc<str>, Guarantees>,
+) -> Result<(), String> {
+    let connection = cluster.any(Lane::Control).await;
+    let connection = connection.map_err(|error| chain(&error).to_string())?;
+    let responses = describe_configs(&connection, names, options.request_timeout).await;
+    let responses = responses.map_err(|error| chain(&AdminError::from(error)).to_string())?;
+    let mut refused = None;
+    for (topic, configs) in responses {
+        match configs {
+            Ok(configs) => {
+                let policy = configs.get("cleanup.policy");
+                let policy = policy.and_then(|entry| entry.value.as_deref());
+                if policy.is_some_and(|policy| policy.contains("compact")) {
+                    compacted.insert(topic, Guarantees::of(&effective(&configs)));
+                }
+            }
+            Err(refusal) => refused = Some(format!("{topic}: {refusal}")),
+        }
+    }
+    refused.map_or(Ok(()), Err)
+}

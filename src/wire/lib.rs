@@ -1,0 +1,26 @@
+//! Bytes to values and back. Must not know sockets or tasks. Must not size an allocation from a number it read; only the messages of
+//! [`api::admin`] do.
+
+pub mod api;
+pub mod batch;
+pub mod bounded;
+pub mod consumer_protocol;
+mod crc;
+pub mod empties;
+pub mod encode;
+pub mod epochs_record;
+pub mod error_code;
+pub mod fillers;
+pub mod frame;
+mod group_record;
+pub mod history_record;
+mod inflater;
+pub mod join;
+pub mod mirror_rpc;
+pub mod recode;
+pub mod records;
+pub mod sasl;
+pub mod schema;
+pub mod state_record;
+pub mod switch_record;
+pub(crate) mod watch_record;

@@ -1,0 +1,76 @@
+//! The manifests of the workspace: who gets the feature `testing`, and which crates stay pure.
+
+use std::process::Command;
+
+use crate::tidy::source::{files, module, root};
+
+/// The crates that Cargo builds for a package, each with its features.
+fn tree(package: &str, edges: &str) -> String {
+    let output = Command::new(env!("CARGO"))
+        .args([
+            "tree",
+            "--frozen",
+            "--prefix",
+            "none",
+            "--format",
+            "{lib} {f}",
+        ])
+        .args(["--package", package, "--edges", edges])
+        .current_dir(root())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn members() -> Vec<String> {
+    let manifests = files("src", "Cargo.toml").into_iter();
+    manifests
+        .map(|(name, _)| module(&name).to_owned())
+        .collect()
+}
+
+#[test]
+fn no_test_links_the_addresses_of_a_cloud() {
+    // The unit tests of `kafka` have `cfg(test)`.
+    let others = members().into_iter().filter(|name| name != "kafka");
+    for package in others
+        .map(|name| format!("truemirror-{name}"))
+        .chain(["truemirror".to_owned()])
+    {
+        let tree = tree(&package, "normal,dev");
+        assert_eq!(
+            tree.contains("truemirror_kafka"),
+            tree.contains("truemirror_kafka testing"),
+            "{package} needs truemirror-kafka with the feature testing as a dev-dependency"
+        );
+    }
+}
+
+#[test]
+fn the_packaged_program_has_no_code_for_tests() {
+    let tree = tree("truemirror", "normal");
+    assert!(tree.contains("truemirror_host"), "{tree}");
+    assert!(
+        !tree.contains("testing") && !tree.contains("test-util"),
+        "{tree}"
+    );
+}
+
+#[test]
+fn domain_and_wire_link_no_tasks_randomness_or_logs() {
+    let tree = tree("truemirror-wire", "normal");
+    assert!(tree.contains("truemirror_domain"), "{tree}");
+    for name in ["\ntokio ", "\nrand ", "\ntracing "] {
+        assert!(!tree.contains(name), "{tree}");
+    }
+}
+
+#[test]
+fn each_member_has_the_lints_and_is_on_the_map() {
+    let map = std::fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
+    for (name, manifest) in files("src", "Cargo.toml") {
+        assert!(manifest.contains("[lints]\nworkspace = true"), "{name}");
+        assert!(map.contains(&format!("| `{}` |", module(&name))), "{name}");
+    }
+}
