@@ -15,10 +15,10 @@ pub mod address {
 }
 
 pub mod align {
+    pub use crate::legacy::logs::first_difference;
     pub use crate::legacy::renamed::FirstLook;
     pub use truemirror_domain::records::align::{
-        AlignFailure, COMPARED_OFFSETS, Ends, InitialCheck, OnGap, Ownership, Shared,
-        first_difference, first_look,
+        AlignFailure, COMPARED_OFFSETS, Ends, InitialCheck, OnGap, Ownership, Shared, first_look,
     };
 }
 

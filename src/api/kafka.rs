@@ -68,7 +68,7 @@ pub mod contact {
 }
 
 pub mod cursor {
-    pub use truemirror_kafka::records::cursor::Cursor;
+    pub use crate::legacy::logs::Cursor;
 }
 
 pub mod dial {
@@ -163,15 +163,17 @@ pub mod share_offsets {
 }
 
 pub mod tail {
-    pub use truemirror_kafka::records::tail::{Tail, content_bytes, proof_start, tail};
+    pub use crate::legacy::logs::tail;
+    pub use truemirror_kafka::records::tail::{Tail, content_bytes, proof_start};
 }
 
 pub mod visible {
+    pub use crate::legacy::logs::tail;
     pub use crate::legacy::renamed::ReadTrouble as Trouble;
     pub use truemirror_kafka::record_format::{describe, same};
     pub use truemirror_kafka::records::read_error::{ReadError, TransientError, may_pass};
     pub use truemirror_kafka::records::reader::{ReadOptions, VisibleBatch, VisibleReader};
-    pub use truemirror_kafka::records::tail::{Tail, content_bytes, tail};
+    pub use truemirror_kafka::records::tail::{Tail, content_bytes};
 }
 
 pub mod words {

@@ -40,7 +40,6 @@ use truemirror_sync::access::quotas;
 use truemirror_sync::access::read_only::{self, ReadOnly};
 use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::configs::bulk_fill;
-use truemirror_sync::groups::configs as group_configs;
 use truemirror_sync::groups::{self, LastRound, SwitchRounds};
 use truemirror_sync::jobs::Jobs;
 use truemirror_sync::jobs::context::MirrorContext;

@@ -18,7 +18,7 @@ use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Side, Topics};
 use truemirror_kafka::consumer_groups::offsets::list_groups;
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
-use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_kafka::records::log::Log;
 use truemirror_verify::{VerifyOptions, read_ends};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
@@ -147,14 +147,7 @@ async fn copy(
         limit,
         wall_clock_ms,
     );
-    let old_id = known.topic_id(&old.topic);
-    let mut reader = VisibleReader::new(
-        cluster.clone(),
-        old,
-        old_id,
-        range,
-        ReadOptions::new(Lane::State, true),
-    );
+    let mut reader = Log::new(cluster, &old, known.topic_id(&old.topic)).read(range, true);
     let mut copied = 0_i64;
     while let Some(mut batch) = reader.next().await? {
         let end = copied.saturating_add(batch.records.len().try_into()?);

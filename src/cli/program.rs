@@ -1,18 +1,14 @@
 //! Runs a command line: loads the configuration, calls the command and chooses the exit code. Must not do the work of a command.
 
-use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;
-use std::io::{self, IsTerminal, Write};
-use std::panic;
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use tokio::runtime::Runtime;
 use tracing::error;
-use tracing_subscriber::EnvFilter;
 use truemirror_config::FullConfig;
 use truemirror_config::{Config, Log, LogFormat};
 use truemirror_domain::error_chain::chain;

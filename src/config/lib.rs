@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use truemirror_domain::address::Address;
 use truemirror_domain::failback::recreate::OnDivergence;
-use truemirror_domain::fill::{Method, THRESHOLD};
+use truemirror_domain::fill::Method;
 use truemirror_domain::partition::retry::RetryPolicy;
 use truemirror_domain::records::align::OnGap;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;

@@ -10,9 +10,11 @@ use truemirror_domain::shard::Shard;
 use truemirror_domain::state_topic::values::StateRecord;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Topics};
-use truemirror_kafka::offsets::{OffsetKind, list_offset};
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::LogEnds;
 use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
-use truemirror_kafka::records::reader::{ReadError, ReadOptions, VisibleReader};
+use truemirror_kafka::records::log::Log;
+use truemirror_kafka::records::reader::ReadError;
 use truemirror_metrics::Metrics;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
@@ -151,19 +153,10 @@ impl StateLog {
                 partition: self.partition.clone(),
             })?;
         }
-        let options = ReadOptions {
-            fetch_bytes: LOAD_BYTES,
-            // Skip aborted records of other programs.
-            ..ReadOptions::new(Lane::State, true)
-        };
-        let range = self.position..end;
-        let mut reader = VisibleReader::new(
-            self.cluster.clone(),
-            self.partition.clone(),
-            self.topic_id,
-            range,
-            options,
-        );
+        let mut log = Log::new(&self.cluster, &self.partition, self.topic_id);
+        (log.options.lane, log.options.fetch_bytes) = (Lane::State, LOAD_BYTES);
+        // Skip aborted records of other programs.
+        let mut reader = log.read(self.position..end, true);
         while let Some(batch) = reader.next().await.map_err(|source| LogError::Read {
             partition: self.partition.clone(),
             source,
@@ -278,15 +271,8 @@ pub(super) async fn log_start(
     partition: &TopicPartition,
     lane: Lane,
 ) -> Option<i64> {
-    let (broker, epoch) = cluster.leader(partition)?;
-    let connection = cluster.broker(broker, lane).await.ok()?;
-    let listed = list_offset(
-        &connection,
-        OffsetKind::LogStart,
-        (partition, epoch),
-        WRITE_TIMEOUT,
-    );
-    listed.await.ok()?.ok()
+    let ends = LogEnds::new(cluster, lane, WRITE_TIMEOUT, [OffsetKind::LogStart]);
+    ends.of(partition).await.ok().map(|[start]| start)
 }
 
 /// The state records of a batch with their offsets. Passes records that this version cannot read to `unknown`.

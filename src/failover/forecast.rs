@@ -17,18 +17,22 @@ use truemirror_domain::failover::forecast::{
     Batch, Count, Forecast, Loss, Open, Repeat, StopTime, Tail, repeated,
 };
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::consumer_groups::offsets::{
-    BrokerGroups, GroupCallError, GroupOffsets, Logs, coordinators, logs, read_offsets_at,
+    BrokerGroups, GroupOffsets, Logs, coordinators, logs, read_offsets_at,
 };
-use truemirror_kafka::offsets::{OffsetKind, describe_producers, list_offsets};
-use truemirror_kafka::records::reader::{ReadError, ReadOptions, VisibleReader};
+use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LastStable, LogStart};
+use truemirror_kafka::offsets::describe_producers;
+use truemirror_kafka::offsets::log_ends::EndsError;
+use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_kafka::records::log::Log;
+use truemirror_kafka::records::reader::ReadError;
 use truemirror_sync::groups::read_all;
 use truemirror_sync::jobs::context::MirrorContext;
 
 use crate::listing::Lister;
-use crate::unmatched::{Log, Overlap};
+use crate::unmatched::Overlap;
 
 /// The time limit of each response. The caller waits for the forecast.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -193,53 +197,34 @@ impl Forecaster {
                 topic.error.is_none() && !topic.partitions.contains_key(&name.partition)
             })
         };
-        let mut by_leader: BTreeMap<BrokerId, Vec<(TopicPartition, LeaderEpoch)>> = BTreeMap::new();
-        for name in partitions.keys() {
-            if let Some((leader, epoch)) = leaders.leader(name)
-                && (copies.contains_key(name) || is_missing(name))
-            {
-                let parts = by_leader.entry(leader).or_default();
-                parts.push((name.clone(), epoch));
-            }
-        }
-        let requested = by_leader.iter().map(async |(leader, parts)| {
-            let connection = source.broker(*leader, Lane::Control).await?;
-            let request = |kind| list_offsets(&connection, kind, parts, TIMEOUT);
-            // The high watermark first: the last stable offset is not lower than it was then.
-            let ends = request(OffsetKind::HighWatermark).await?;
-            let starts = request(OffsetKind::LogStart).await?;
-            let stable = request(OffsetKind::LastStable).await?;
-            Ok::<_, GroupCallError>((ends, starts, stable))
-        });
+        let mut names: Vec<_> = partitions.keys().cloned().collect();
+        names.retain(|name| copies.contains_key(name) || is_missing(name));
+        // The high watermark first: the last stable offset is not lower than it was then.
+        let ends = LogEnds::new(
+            source,
+            Lane::Control,
+            TIMEOUT,
+            [HighWatermark, LogStart, LastStable],
+        );
         let mut behind = Vec::new();
-        for (leader, response) in by_leader.keys().zip(join_all(requested).await) {
-            let (ends, starts, stable) = match response {
-                Ok(response) => response,
-                Err(error) => {
-                    debug!(%leader, error = %chain(&error), "no forecast for the partitions of a source broker");
-                    continue;
-                }
+        for (partition, found) in ends.of_all(&names).await {
+            let log = |error: &EndsError| debug!(%partition, error = %chain(error), "no forecast");
+            let Ok([end, start, stable]) = found.inspect_err(log) else {
+                continue;
             };
-            for (((partition, end), (_, start)), (_, stable)) in
-                ends.into_iter().zip(starts).zip(stable)
-            {
-                let (Ok(end), Ok(start), Ok(stable)) = (end, start, stable) else {
-                    continue;
-                };
-                let copy = copies.get(&partition).cloned();
-                // A copy is ahead of the last stable offset if the source has lost its tail.
-                let copied = copy.as_ref().map_or(0, |copy| *copy.end());
-                let from = copied.min(stable.offset).max(start.offset);
-                behind.push(Behind {
-                    topic_id: leaders.topic_id(&partition.topic),
-                    state: partitions.get(&partition).copied().unwrap_or_default(),
-                    copy,
-                    source_start_offset: start.offset,
-                    range: from..end.offset.max(from),
-                    last_stable_offset: stable.offset,
-                    partition,
-                });
-            }
+            let copy = copies.get(&partition).cloned();
+            // A copy is ahead of the last stable offset if the source has lost its tail.
+            let copied = copy.as_ref().map_or(0, |copy| *copy.end());
+            let from = copied.min(stable).max(start);
+            behind.push(Behind {
+                topic_id: leaders.topic_id(&partition.topic),
+                state: partitions.get(&partition).copied().unwrap_or_default(),
+                copy,
+                source_start_offset: start,
+                range: from..end.max(from),
+                last_stable_offset: stable,
+                partition,
+            });
         }
         behind
     }
@@ -250,18 +235,13 @@ impl Forecaster {
             return Count::exactly(0);
         };
         let context = &self.lister.context;
+        let log = |cluster, id| Log::new(cluster, &behind.partition, id).within(TIMEOUT);
+        let copy_id = destination.topic_id(&behind.partition.topic);
         let overlap = Overlap {
-            partition: &behind.partition,
-            source: Log {
-                cluster: &context.source,
-                topic_id: behind.topic_id,
-                start_offset: behind.source_start_offset,
-            },
-            destination: Log {
-                cluster: &context.destination,
-                topic_id: destination.topic_id(&behind.partition.topic),
-                start_offset: *copy.start(),
-            },
+            source: log(&context.source, behind.topic_id),
+            destination: log(&context.destination, copy_id),
+            source_start: behind.source_start_offset,
+            destination_start: *copy.start(),
             end_offset: behind.range.start,
         };
         // MIRRORING proves nothing: the owner may be dead, or may not have noticed a changed source yet.
@@ -299,18 +279,9 @@ impl Forecaster {
 
     /// Reads the records behind the copy.
     async fn count(&self, behind: &Behind) -> Result<Loss, ReadError> {
-        let options = ReadOptions {
-            request_timeout: TIMEOUT,
-            patience: TIMEOUT,
-            ..ReadOptions::new(Lane::Compare, false)
-        };
-        let mut reader = VisibleReader::new(
-            self.lister.context.source.clone(),
-            behind.partition.clone(),
-            behind.topic_id,
-            behind.range.clone(),
-            options,
-        );
+        let source = &self.lister.context.source;
+        let log = Log::new(source, &behind.partition, behind.topic_id).within(TIMEOUT);
+        let mut reader = log.read(behind.range.clone(), false);
         let mut tail = Tail::new(behind.last_stable_offset);
         while let Some(batch) = reader.next().await? {
             tail.see(&Batch {

@@ -1,5 +1,6 @@
 //! Code that exists only for callers of the released API. Must not be used by the program.
 
 pub(crate) mod cli;
+pub(crate) mod logs;
 pub(crate) mod renamed;
 pub(crate) mod tasks;

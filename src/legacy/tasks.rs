@@ -72,7 +72,7 @@ pub async fn run_groups(
 }
 
 /// Copies no offsets, and only moves groups back after a truncation, until the mirror stops.
-pub async fn run_without_copying(context: MirrorContext, interval: Duration) {
+pub(crate) async fn run_without_copying(context: MirrorContext, interval: Duration) {
     let requests = (LastRound::channel().1, SwitchRounds::channel().1);
     groups::run(context, None, interval, requests).await;
 }

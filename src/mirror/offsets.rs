@@ -8,7 +8,10 @@ use truemirror_domain::partition::SourceEnds;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::connect::ConnectError;
-use truemirror_kafka::offsets::{OffsetKind, list_offsets};
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::EndsError;
+use truemirror_kafka::offsets::log_ends::Found;
+use truemirror_kafka::offsets::log_ends::LogEnds;
 
 /// A broker that does not respond to such a small request in this time gets it again over a new connection.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,15 +40,10 @@ pub(crate) async fn read_offsets<K>(
     wanted: Vec<(K, TopicPartition)>,
     timeout: Duration,
 ) -> Vec<(K, i64)> {
-    let Ok(connection) = cluster.broker(broker, Lane::Control).await else {
-        return Vec::new();
-    };
-    let partitions = in_any_epoch(&wanted);
-    let found = list_offsets(&connection, kind, &partitions, timeout.min(READ_TIMEOUT)).await;
-    let found = wanted.into_iter().zip(found.unwrap_or_default());
-    found
-        .filter_map(|((key, _), (_, listed))| Some((key, listed.ok()?.offset)))
-        .collect()
+    let ends = LogEnds::new(cluster, Lane::Control, timeout.min(READ_TIMEOUT), [kind]);
+    let found = ends.at(broker, &in_any_epoch(&wanted)).await;
+    let known = |((key, _), end): (_, Found<1>)| end.ok().map(|[end]| (key, end));
+    wanted.into_iter().zip(found).filter_map(known).collect()
 }
 
 /// The start and the end of a log.
@@ -55,13 +53,10 @@ pub(crate) async fn read_log(
     partition: TopicPartition,
     timeout: Duration,
 ) -> Option<Range<i64>> {
-    let connection = cluster.broker(broker, Lane::Control).await.ok()?;
-    let (partitions, timeout) = ([(partition, LeaderEpoch::NONE)], timeout.min(READ_TIMEOUT));
-    let (start, end) = futures::join!(
-        list_offsets(&connection, OffsetKind::LogStart, &partitions, timeout),
-        list_offsets(&connection, OffsetKind::LogEnd, &partitions, timeout),
-    );
-    Some(start.ok()?.pop()?.1.ok()?.offset..end.ok()?.pop()?.1.ok()?.offset)
+    let kinds = [OffsetKind::LogStart, OffsetKind::LogEnd];
+    let ends = LogEnds::new(cluster, Lane::Control, timeout.min(READ_TIMEOUT), kinds);
+    let found = ends.one_at(broker, (partition, LeaderEpoch::NONE)).await;
+    found.ok().map(|[start, end]| start..end)
 }
 
 /// The ends of the source logs that `broker` leads.
@@ -72,28 +67,17 @@ pub(crate) async fn read_source_ends<K>(
     timeout: Duration,
 ) -> Vec<(K, Result<SourceEnds, NoEnds>)> {
     let partitions = in_any_epoch(&wanted);
-    let read = async {
-        let connection = match cluster.broker(broker, Lane::Control).await {
-            Ok(connection) => connection,
-            Err(ConnectError::Tcp { .. }) => return Err(NoEnds::Refused),
-            Err(_) => return Err(NoEnds::Silent),
-        };
-        // The order matters: if no transaction is open, the last stable offset is then not below the high watermark.
-        let (marks, stable) = futures::join!(
-            list_offsets(&connection, OffsetKind::HighWatermark, &partitions, timeout),
-            list_offsets(&connection, OffsetKind::LastStable, &partitions, timeout),
-        );
-        let (stable, marks) = stable.ok().zip(marks.ok()).ok_or(NoEnds::Silent)?;
-        Ok(stable.into_iter().zip(marks))
-    };
-    let mut found = tokio::time::timeout(timeout, read)
-        .await
-        .unwrap_or(Err(NoEnds::Silent));
-    let mut next = || match found.as_mut().map_err(|error| *error)?.next() {
-        Some(((_, Ok(stable)), (_, Ok(mark)))) => Ok(SourceEnds {
-            last_stable_offset: stable.offset,
-            high_watermark: mark.offset,
+    // The order matters: if no transaction is open, the last stable offset is then not below the high watermark.
+    let kinds = [OffsetKind::HighWatermark, OffsetKind::LastStable];
+    let read = LogEnds::new(cluster, Lane::Control, timeout, kinds).at(broker, &partitions);
+    let found = tokio::time::timeout(timeout, read).await;
+    let mut found = found.unwrap_or_default().into_iter();
+    let mut next = || match found.next() {
+        Some(Ok([high_watermark, last_stable_offset])) => Ok(SourceEnds {
+            last_stable_offset,
+            high_watermark,
         }),
+        Some(Err(EndsError::Connect(_, _, ConnectError::Tcp { .. }))) => Err(NoEnds::Refused),
         _ => Err(NoEnds::Silent),
     };
     wanted.into_iter().map(|(key, _)| (key, next())).collect()

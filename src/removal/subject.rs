@@ -13,8 +13,9 @@ use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::topics::desired::Wanted;
 use truemirror_domain::topics::rescue::rescue_topic;
 use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::cluster::{Cluster, Lane, Side, TopicMetadata};
-use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_kafka::cluster::{Cluster, Side, TopicMetadata};
+use truemirror_kafka::records::log::Log;
+use truemirror_kafka::records::reader::VisibleReader;
 use truemirror_rescue::RescueParts;
 use truemirror_verify::{BothTopics, Ends, VerifyOptions, read_ends};
 
@@ -168,11 +169,8 @@ impl<'a> Subject<'a> {
     /// Reads the batches of one side, aborted transactions included.
     pub(super) fn reader(&self, side: Side, partition: i32, range: Range<i64>) -> VisibleReader {
         let (cluster, topic) = self.side(side);
-        let options = ReadOptions {
-            request_timeout: self.settings.request_timeout,
-            ..ReadOptions::new(Lane::Compare, false)
-        };
-        let partition = self.partition(partition);
-        VisibleReader::new(cluster.clone(), partition, topic.topic_id, range, options).sparing()
+        let log = Log::new(cluster, &self.partition(partition), topic.topic_id);
+        let log = log.with_timeout(self.settings.request_timeout);
+        log.read(range, false).sparing()
     }
 }

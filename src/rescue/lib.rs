@@ -19,8 +19,8 @@ use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::admin::AdminError;
 use truemirror_kafka::cluster::{Cluster, ClusterError, Side, Topics};
 use truemirror_kafka::network::connect::BadAddress;
-use truemirror_kafka::record_format::same;
 use truemirror_kafka::records::reader::ReadError;
+use truemirror_verify::zip::ZipReader;
 use truemirror_wire::encode::EncodeError;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
@@ -219,21 +219,20 @@ impl Rescue {
         from: i64,
     ) -> Result<u64, RescueError> {
         let from = from.max(ends.destination_start);
-        let range = from.max(ends.source_start)..ends.source_end.min(ends.destination_end);
-        let mut there = self.parts.records(Side::Source, partition, range, true);
+        let [there, here] =
+            [Side::Source, Side::Destination].map(|at| self.parts.log(at, partition));
         let (mut batch, mut bytes, mut found) = (Vec::new(), 0_usize, 0_u64);
         let mut writer = None;
         // Consumers have seen no record of an open transaction. Its records are saved, because nobody can commit them later.
         let (stable, end) = (ends.destination_stable, ends.destination_end);
         for (range, read_committed) in [(from..stable, true), (from.max(stable)..end, false)] {
-            let mut here = self
-                .parts
-                .records(Side::Destination, partition, range, read_committed);
-            while let Some(record) = here.next().await? {
-                let theirs = there.at(record.offset).await?;
-                if theirs.is_some_and(|theirs| same(&theirs, &record)) {
+            let both = range.start.max(ends.source_start)..range.end.min(ends.source_end);
+            let copy = here.read(range, read_committed).sparing();
+            let mut logs = ZipReader::new(there.read(both, true).sparing(), [copy]);
+            while let Some(pair) = logs.next_pair().await.map_err(|unread| unread.error)? {
+                let Some(record) = pair.to_rescue().cloned() else {
                     continue;
-                }
+                };
                 found = found.saturating_add(1);
                 let size = size_of(&record);
                 if !batch.is_empty() && bytes.saturating_add(size) > BATCH_BYTES {
@@ -273,10 +272,9 @@ impl Rescue {
                 if let Some(offset) = writer.last_offset().await? {
                     let end = offset.saturating_add(1).min(ends.destination_end);
                     let range = offset.max(ends.destination_start)..end;
-                    let mut log = self
-                        .parts
-                        .records(Side::Destination, partition, range, false);
-                    writer.compare_last(log.next().await?.as_ref());
+                    let log = self.parts.log(Side::Destination, partition);
+                    let batch = log.read(range, false).sparing().next().await?;
+                    writer.compare_last(batch.as_ref().and_then(|batch| batch.records.first()));
                 }
                 writer
             }

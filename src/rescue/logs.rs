@@ -1,12 +1,10 @@
-//! Reads both logs of a partition record by record. Must not write, nor search where they part: `verify::surplus` does.
-
-use std::ops::Range;
+//! Opens both logs of a partition, and reads their ends. Must not write, nor search where they part: `verify::surplus` does.
 
 use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::cluster::{Cluster, Lane, Side};
-use truemirror_kafka::offsets::{OffsetKind, list_offsets};
-use truemirror_kafka::records::cursor::Cursor;
-use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_kafka::cluster::{Lane, Side};
+use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LastStable, LogStart};
+use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_kafka::records::log::Log;
 
 use super::{RescueError, RescueParts};
 
@@ -22,16 +20,29 @@ pub(super) struct Ends {
 }
 
 impl RescueParts {
+    pub(super) fn log(&self, side: Side, partition: &TopicPartition) -> Log {
+        let log = match side {
+            Side::Source => Log::new(&self.source, partition, self.source_topic_id),
+            Side::Destination => Log::new(&self.destination, partition, self.destination_topic_id),
+        };
+        log.with_timeout(self.request_timeout)
+    }
+
     /// Requests the ends from both leaders.
     pub(super) async fn ends(&self, partition: &TopicPartition) -> Result<Ends, RescueError> {
         let (source, destination) = (&self.source, &self.destination);
-        let (source_start, source_end, destination_start, destination_stable, destination_end) = tokio::try_join!(
-            self.offset(source, partition, OffsetKind::LogStart),
-            self.offset(source, partition, OffsetKind::LastStable),
-            self.offset(destination, partition, OffsetKind::LogStart),
-            self.offset(destination, partition, OffsetKind::LastStable),
-            self.offset(destination, partition, OffsetKind::HighWatermark),
-        )?;
+        let limit = self.request_timeout;
+        let there = LogEnds::new(source, Lane::Compare, limit, [LogStart, LastStable]);
+        let kinds = [LogStart, LastStable, HighWatermark];
+        let here = LogEnds::new(destination, Lane::Compare, limit, kinds);
+        let Ok((there, here)) = tokio::try_join!(there.of(partition), here.of(partition)) else {
+            source.request_refresh();
+            destination.request_refresh();
+            let partition = partition.clone();
+            return Err(RescueError::Ends { partition });
+        };
+        let [source_start, source_end] = there;
+        let [destination_start, destination_stable, destination_end] = here;
         Ok(Ends {
             source_start,
             source_end,
@@ -39,49 +50,5 @@ impl RescueParts {
             destination_stable,
             destination_end,
         })
-    }
-
-    async fn offset(
-        &self,
-        cluster: &Cluster,
-        partition: &TopicPartition,
-        kind: OffsetKind,
-    ) -> Result<i64, RescueError> {
-        let requested = async {
-            let (leader, epoch) = cluster.leader(partition)?;
-            let connection = cluster.broker(leader, Lane::Compare).await.ok()?;
-            let parts = [(partition.clone(), epoch)];
-            let response = list_offsets(&connection, kind, &parts, self.request_timeout).await;
-            let (_, listed) = response.ok()?.into_iter().next()?;
-            Some(listed.ok()?.offset)
-        };
-        requested.await.ok_or_else(|| {
-            cluster.request_refresh();
-            RescueError::Ends {
-                partition: partition.clone(),
-            }
-        })
-    }
-
-    /// The records of one side in `range`.
-    pub(super) fn records(
-        &self,
-        side: Side,
-        partition: &TopicPartition,
-        range: Range<i64>,
-        read_committed: bool,
-    ) -> Cursor {
-        let (cluster, topic_id) = match side {
-            Side::Source => (&self.source, self.source_topic_id),
-            Side::Destination => (&self.destination, self.destination_topic_id),
-        };
-        let options = ReadOptions {
-            request_timeout: self.request_timeout,
-            ..ReadOptions::new(Lane::Compare, read_committed)
-        };
-        Cursor::new((!range.is_empty()).then(|| {
-            VisibleReader::new(cluster.clone(), partition.clone(), topic_id, range, options)
-                .sparing()
-        }))
     }
 }

@@ -7,9 +7,10 @@ use tokio::time::timeout;
 use truemirror_domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
 use truemirror_domain::topics::rescue::{OFFSET_HEADER, PARTITION_HEADER, TIMESTAMP_HEADER};
 use truemirror_domain::types::{TopicId, TopicPartition};
-use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
-use truemirror_kafka::records::reader::{ReadError, ReadOptions, VisibleReader};
+use truemirror_kafka::records::log::Log;
+use truemirror_kafka::records::reader::ReadError;
 use truemirror_wire::records::{Header, Record};
 
 use super::{RescueError, RescueParts};
@@ -152,14 +153,9 @@ impl Writer {
         if end == self.saved.0 {
             return Ok(());
         }
-        let options = ReadOptions::new(Lane::Compare, false);
-        let range = end.saturating_sub(1).max(0)..end;
-        let (cluster, partition) = (self.cluster.clone(), self.partition.clone());
-        let mut reader = VisibleReader::new(cluster, partition, self.topic_id, range, options);
-        self.last = reader
-            .next()
-            .await?
-            .and_then(|mut batch| batch.records.pop());
+        let log = Log::new(&self.cluster, &self.partition, self.topic_id);
+        let mut reader = log.read(end.saturating_sub(1).max(0)..end, false);
+        self.last = reader.next().await?.and_then(|mut last| last.records.pop());
         let last = self.last.as_ref().and_then(old_offset);
         let next = last.map_or(0, |offset| offset.saturating_add(1));
         self.saved = (end, next);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId};
 use truemirror_kafka::cluster::{Cluster, Lane};
-use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_kafka::records::log::Log;
 use truemirror_wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use truemirror_wire::error_code::ErrorCode;
 
@@ -96,22 +96,12 @@ pub(super) async fn follow(
 
 /// The leader epoch of the last record below `offset`; `None` if the log begins there.
 pub(super) async fn epoch_below(
-    cluster: &Cluster,
-    partition: &TopicPartition,
-    topic_id: TopicId,
+    log: &Log,
     offset: i64,
-    timeout: Duration,
 ) -> Result<Option<LeaderEpoch>, TakeoverError> {
-    let options = ReadOptions {
-        request_timeout: timeout,
-        patience: timeout,
-        ..ReadOptions::new(Lane::Compare, false)
-    };
-    let range = offset.saturating_sub(1)..offset;
-    let mut reader =
-        VisibleReader::new(cluster.clone(), partition.clone(), topic_id, range, options);
+    let partition = &log.partition;
     let what = format!("cannot read {partition} below offset {offset}");
-    let batch = reader.next().await;
+    let batch = log.batch_at(offset.saturating_sub(1)).await;
     let batch = batch.map_err(|error| TakeoverError::retriable(&what, &error))?;
     match batch {
         Some(batch) if batch.end_offset == offset => Ok(Some(batch.leader_epoch)),

@@ -36,7 +36,9 @@ use truemirror_domain::takeover::Tiering;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane, Topics};
 use truemirror_kafka::network::dial::Secured;
-use truemirror_kafka::offsets::{OffsetKind, list_offset};
+use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LogEnd, LogStart};
+use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_kafka::records::log::Log;
 use truemirror_wire::api::broker_lifecycle::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use truemirror_wire::error_code::ErrorCode;
 
@@ -479,24 +481,17 @@ impl Takeover {
             return Err(TakeoverError::Passing(format!("{partition} has no leader")));
         };
         let what = format!("cannot ask for the ends of {partition}");
-        let connection = self.cluster.broker(leader, Lane::Control).await;
-        let connection = connection.map_err(|error| TakeoverError::retriable(&what, &error))?;
-        let offset = async |kind| {
-            let listed = list_offset(&connection, kind, (partition, followed), self.timeout).await;
-            let listed = listed.map_err(|error| TakeoverError::retriable(&what, &error))?;
-            listed.map_err(|error| TakeoverError::retriable(&what, &error))
-        };
-        let start = offset(OffsetKind::LogStart).await?;
-        let found = offset(OffsetKind::LogEnd).await?;
-        let replicated = offset(OffsetKind::HighWatermark).await?;
+        let kinds = [LogStart, LogEnd, HighWatermark];
+        let ends = LogEnds::new(&self.cluster, Lane::Control, self.timeout, kinds);
+        let ends = ends.one_at(leader, (partition.clone(), followed)).await;
+        let [start, found, replicated] =
+            ends.map_err(|error| TakeoverError::retriable(&what, &error))?;
         if found != *end || replicated != *end {
             return Err(TakeoverError::moved(partition, found, *end));
         }
+        let log = Log::new(&self.cluster, partition, *topic_id).within(self.timeout);
         let last_epoch = match *from > start {
-            true => {
-                following::epoch_below(&self.cluster, partition, *topic_id, *from, self.timeout)
-                    .await?
-            }
+            true => following::epoch_below(&log, *from).await?,
             false => None,
         };
         Ok(Part::cut(cut, last_epoch, followed, tiering))

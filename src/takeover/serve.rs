@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::takeover::{Aim, Shown, Step, Tiering, Unserved, next};
-use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::{Lane, Metadata, Topics};
-use truemirror_kafka::offsets::{OffsetKind, list_offsets};
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::LogEnds;
 
 use super::error::TakeoverError;
 use super::group::Outcomes;
@@ -103,52 +104,26 @@ impl Takeover {
 
     /// Returns the loads whose logs are replicated, and end where they were compared.
     async fn check_ends(&self, leader: BrokerId, mut all: Vec<Fit>, known: &mut Known) -> Vec<Fit> {
-        for kind in [OffsetKind::LogEnd, OffsetKind::HighWatermark] {
-            let parts: Vec<(TopicPartition, LeaderEpoch)> = all
-                .iter()
-                .map(|fit| (fit.load.partition.clone(), fit.followed))
-                .collect();
-            let listed = self.offsets(leader, kind, &parts).await;
-            let mut listed = listed.into_iter();
-            all.retain(|Fit { load, .. }| {
-                let error = match listed.next() {
-                    Some(Ok(offset)) if offset == load.end => return true,
-                    Some(Ok(offset)) => TakeoverError::moved(&load.partition, offset, load.end),
-                    Some(Err(error)) => error,
-                    None => TakeoverError::Passing(format!("{} has no end", load.partition)),
-                };
-                known.insert(load.partition.clone(), Err(error));
-                false
-            });
-            if all.is_empty() {
-                break;
-            }
-        }
+        let part = |fit: &Fit| (fit.load.partition.clone(), fit.followed);
+        let parts: Vec<_> = all.iter().map(part).collect();
+        let kinds = [OffsetKind::LogEnd, OffsetKind::HighWatermark];
+        let ends = LogEnds::new(&self.cluster, Lane::Control, self.timeout, kinds);
+        let mut listed = ends.at(leader, &parts).await.into_iter();
+        all.retain(|Fit { load, .. }| {
+            let error = match listed.next() {
+                Some(Ok(ends)) => match ends.into_iter().find(|end| *end != load.end) {
+                    Some(found) => TakeoverError::moved(&load.partition, found, load.end),
+                    None => return true,
+                },
+                Some(Err(error)) => {
+                    TakeoverError::retriable("cannot read the end of a log", &error)
+                }
+                None => TakeoverError::Passing(format!("{} has no end", load.partition)),
+            };
+            known.insert(load.partition.clone(), Err(error));
+            false
+        });
         all
-    }
-
-    /// One offset of each of these logs, in their order.
-    async fn offsets(
-        &self,
-        leader: BrokerId,
-        kind: OffsetKind,
-        parts: &[(TopicPartition, LeaderEpoch)],
-    ) -> Vec<Result<i64, TakeoverError>> {
-        let what = format!("cannot ask broker {leader} for the end of a log");
-        let connection = match self.cluster.broker(leader, Lane::Control).await {
-            Ok(connection) => connection,
-            Err(error) => return vec![Err(TakeoverError::retriable(&what, &error)); parts.len()],
-        };
-        match list_offsets(&connection, kind, parts, self.timeout).await {
-            Ok(all) => {
-                let offsets = all.into_iter().map(|(_, listed)| match listed {
-                    Ok(listed) => Ok(listed.offset),
-                    Err(error) => Err(TakeoverError::retriable(&what, &error)),
-                });
-                offsets.collect()
-            }
-            Err(error) => vec![Err(TakeoverError::retriable(&what, &error)); parts.len()],
-        }
     }
 }
 

@@ -1,8 +1,7 @@
 //! Compares both logs below the destination's end, before anything is appended there. Must not append, and must not decide anything that
 //! both logs do not show.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::ops::Range;
 
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::error_chain::chain;
@@ -10,19 +9,23 @@ use truemirror_domain::partition::Hidden;
 use truemirror_domain::records::align::{
     AlignFailure, Ends, InitialCheck, Ownership, Shared, first_look,
 };
-use truemirror_domain::types::{LeaderEpoch, ProducerId, TopicId, TopicPartition};
-use truemirror_kafka::admin::describe_configs;
-use truemirror_kafka::cluster::{Cluster, Lane, Side};
+use truemirror_domain::types::{LeaderEpoch, ProducerId, TopicPartition};
+use truemirror_kafka::cluster::{Lane, Side};
 use truemirror_kafka::offsets::OffsetKind;
-use truemirror_kafka::records::reader::{ReadError, ReadOptions, VisibleReader};
+use truemirror_kafka::offsets::log_ends::EndsError;
+use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_kafka::records::reader::{ReadError, VisibleReader};
 use truemirror_kafka::records::tail::{proof_start, tail};
 use truemirror_wire::empties::is_empty;
 
 use self::AlignError::Unreadable;
-use super::bounds::{Bounds, TIMEOUT, read_bounds, starts_and};
-use super::compared::{Compared, may_be_compaction};
+use super::bounds::Bounds;
+use super::comparison::{Comparison, Mismatch, Rules};
+use super::read_ends;
+use super::sides::Sides;
+use super::uncompared::Uncompared;
 use super::uncompared::is_replaced;
-use super::{BothTopics, VerifyOptions, read_ends};
+use super::zip::{DESTINATION, Step, ZipReader};
 use crate::comparer::Comparer;
 
 /// Equal records of this size at the end of both logs are enough.
@@ -31,11 +34,7 @@ const PROOF_BYTES: usize = 64 << 10;
 /// The partition to compare, and what is known of it.
 #[derive(Clone, Debug)]
 pub struct Request {
-    pub source: Cluster,
-    pub destination: Cluster,
-    pub partition: TopicPartition,
-    pub source_topic_id: TopicId,
-    pub destination_topic_id: TopicId,
+    pub sides: Sides,
     /// Our producer ids on the destination, of every generation so far.
     pub ours: Vec<ProducerId>,
     /// The next offset of the destination. Everything below it is replicated.
@@ -50,7 +49,6 @@ pub struct Request {
     pub stops: bool,
     /// True during a bulk fill. The destination may then have fillers in place of holes.
     pub has_bulk_fillers: bool,
-    pub timeout: Duration,
 }
 
 /// The result of a comparison.
@@ -89,6 +87,7 @@ pub struct Agreed {
 
 /// Why two logs are not known to agree.
 enum AlignError {
+    Records(Box<Mismatch>),
     Differs(AlignFailure),
     InUse {
         offset: i64,
@@ -110,64 +109,32 @@ impl<E: std::error::Error + 'static> From<E> for AlignError {
 }
 
 /// Compares the two logs: the end of the destination's log, or all of it if that end has batches of other producers.
-pub(crate) async fn align(request: Request) -> Alignment {
-    let (source, destination) = (&request.source, &request.destination);
-    let partitions = [request.partition.clone()];
-    let found = read_bounds(source, destination, &partitions, request.timeout).await;
-    let bounds = found.of(&request.partition);
-    Box::pin(align_within(request, bounds)).await
-}
-
-/// Like [`align`], for a caller that has read the `bounds` of many partitions together.
 #[truemirror_host::boxed]
-pub async fn align_within(request: Request, bounds: Result<Bounds, String>) -> Alignment {
+pub async fn align(request: Request, bounds: Result<Bounds, EndsError>) -> Alignment {
     let compared = match bounds {
         Ok(bounds) => request.compare(bounds).await,
-        Err(message) => Err(Unreadable(message)),
+        Err(error) => Err(error.into()),
     };
     match compared {
         Ok(agreed) => Alignment::Equal(agreed),
+        Err(AlignError::Records(mismatch)) => Alignment::Stop(mismatch.failure()),
         Err(AlignError::Differs(failure)) => Alignment::Stop(failure),
         Err(AlignError::InUse { offset, reason }) => Alignment::InUse { offset, reason },
         Err(Unreadable(message)) => Alignment::Unavailable(message),
     }
 }
 
-/// The producer of the destination's batch at `offset`; `None` if there is no batch.
-///
-/// # Errors
-/// See [`ReadError`].
-pub async fn writer_at(
-    destination: &Cluster,
-    partition: &TopicPartition,
-    topic_id: TopicId,
-    offset: i64,
-) -> Result<Option<ProducerId>, ReadError> {
-    let options = ReadOptions {
-        patience: TIMEOUT,
-        ..ReadOptions::new(Lane::Compare, false)
-    };
-    let range = offset..offset.saturating_add(1);
-    let mut reader = VisibleReader::new(
-        destination.clone(),
-        partition.clone(),
-        topic_id,
-        range,
-        options,
-    );
-    let batch = reader.next().await?;
-    Ok(batch.map(|batch| batch.producer_id))
-}
-
 impl Request {
     async fn compare(&self, bounds: Bounds) -> Result<Agreed, AlignError> {
         let leader_epoch = bounds.source_leader_epoch;
+        let [source_log_start_offset, source_log_end_offset] = bounds.source;
+        let [destination_log_start_offset, destination_last_stable_offset] = bounds.destination;
         let ends = Ends {
-            source_log_start_offset: bounds.source.0,
-            source_log_end_offset: bounds.source.1,
-            destination_log_start_offset: bounds.destination.0,
+            source_log_start_offset,
+            source_log_end_offset,
+            destination_log_start_offset,
             destination_log_end_offset: self.destination_log_end_offset,
-            destination_last_stable_offset: bounds.destination.1,
+            destination_last_stable_offset,
         };
         let (source_end, end) = (ends.source_log_end_offset, ends.destination_log_end_offset);
         if end <= source_end || !self.is_ahead_by_stop(&ends).await? {
@@ -211,7 +178,7 @@ impl Request {
             return Ok(false);
         }
         let from = source_end.max(ends.destination_log_start_offset);
-        let mut reader = self.reader(&self.destination, from).sparing();
+        let mut reader = self.copy_from(from).sparing();
         while let Some(batch) = reader.next().await? {
             if batch.aborts.is_none() || !is_of_truemirror(batch.producer_id) {
                 return Ok(false);
@@ -253,10 +220,10 @@ impl Request {
         if stopped.is_empty() {
             return Ok(None);
         }
-        let (both, options) = (self.both(), self.verify_options());
-        let at = |index| TopicPartition::new(&self.partition.topic, index);
+        let (copy, options) = (&self.sides.destination, self.sides.options);
+        let at = |index| TopicPartition::new(&copy.partition.topic, index);
         let names: Vec<_> = stopped.iter().map(|(index, _)| at(*index)).collect();
-        let mut found = read_ends(&self.destination, &names, &options).await;
+        let mut found = read_ends(&copy.cluster, &names, &options).await;
         for (name, (_, stopped_end)) in names.into_iter().zip(stopped) {
             let Some(ends) = found.remove(&name).transpose().map_err(Unreadable)? else {
                 continue;
@@ -265,16 +232,11 @@ impl Request {
             if written.is_empty() {
                 continue;
             }
-            let topic_id = self.destination_topic_id;
-            let writer = writer_at(&self.destination, &name, topic_id, written.start).await?;
-            if writer.is_some_and(is_of_truemirror) {
-                continue;
-            }
-            if !only_lacking {
-                return Ok(Some(name));
-            }
-            let lacks = Box::pin(both.source_lacks(&name, written, &options)).await;
-            if lacks.map_err(Unreadable)? {
+            let sides = self.sides.of_partition(name.partition);
+            let writer = sides.destination.writer_at(written.start).await?;
+            if !writer.is_some_and(is_of_truemirror)
+                && (!only_lacking || source_lacks(&sides, written).await?)
+            {
                 return Ok(Some(name));
             }
         }
@@ -310,8 +272,8 @@ impl Request {
             InitialCheck::Empty => {
                 // The round may never copy a record. Without an epoch, the next round would not count the source's records as shared.
                 if ends.source_log_start_offset < end {
-                    let last = Box::pin(self.source_epoch_before(end)).await?;
-                    agreed.source_epoch = last.unwrap_or(leader_epoch);
+                    let last = self.sides.source.batch_at(end.saturating_sub(1)).await?;
+                    agreed.source_epoch = last.map_or(leader_epoch, |batch| batch.leader_epoch);
                 }
                 return Ok(agreed);
             }
@@ -326,8 +288,13 @@ impl Request {
         if from < end {
             let mut found = self.compare_from(from, false).await;
             // Each side of a compacted topic may lack records that the other still has.
-            if matches!(&found, Err(AlignError::Differs(failure)) if may_be_compaction(failure))
-                && self.is_compacted().await?
+            if matches!(&found, Err(AlignError::Records(mismatch)) if mismatch.is_one_sided())
+                && (self
+                    .sides
+                    .compaction(Side::Source)
+                    .await
+                    .map_err(Unreadable)?)
+                .is_some()
             {
                 found = self.compare_from(from, true).await;
             }
@@ -336,29 +303,19 @@ impl Request {
                 let message = "the leader at the source changed during the comparison";
                 return Err(Unreadable(message.to_owned()));
             }
-            let found = found?;
+            let compared = found?;
+            let found = compared.outcome();
             // Behind the last batch, the epoch of removed records is unknown. The epoch of the leader that was read is right, because the
             // removed records are part of its log.
-            agreed.source_epoch = match found.source_end >= end {
-                true => found.source_epoch,
-                false => leader_epoch,
-            };
+            let last = found.source_end.filter(|(last_end, _)| *last_end >= end);
+            agreed.source_epoch = last.map_or(leader_epoch, |(_, epoch)| epoch);
             is_proved = found.is_proved;
-            agreed.left_out = Box::pin(self.without_aborted(found.left_out)).await?;
+            agreed.left_out = Box::pin(self.without_aborted(found.left_out.clone())).await?;
         }
         if !is_proved {
             ensure(self.uncompared(&ends).await?)?;
         }
         Ok(agreed)
-    }
-
-    /// The epoch of the source's batch in front of `end`; `None` if the cleaner has removed it.
-    async fn source_epoch_before(&self, end: i64) -> Result<Option<LeaderEpoch>, AlignError> {
-        let (source, partition) = (self.source.clone(), self.partition.clone());
-        let (range, options) = (end.saturating_sub(1)..end, self.options(false));
-        let reader = VisibleReader::new(source, partition, self.source_topic_id, range, options);
-        let batch = reader.sparing().next().await?;
-        Ok(batch.map(|batch| batch.leader_epoch))
     }
 
     /// The transactions that the source has not aborted. A stop reads uncommitted records, so it also takes an aborted transaction for left
@@ -371,11 +328,8 @@ impl Request {
         let stable = self.source_last_stable_offset().await?;
         for one in left_out {
             if one.first_offset < stable {
-                let (source, partition) = (self.source.clone(), self.partition.clone());
                 let range = one.first_offset..one.first_offset.saturating_add(1);
-                let options = self.options(true);
-                let mut reader =
-                    VisibleReader::new(source, partition, self.source_topic_id, range, options);
+                let mut reader = self.sides.source.read(range, true);
                 if reader.next().await?.is_some_and(|batch| batch.is_aborted) {
                     continue;
                 }
@@ -402,9 +356,8 @@ impl Request {
             return Ok(None);
         }
         // A truncation judges in the same way, so it finds an end to remove. Aborted records do not count.
-        let both = self.both();
-        let found = both.not_copied_from(&self.partition, self.shared, self.verify_options());
-        let found = Box::pin(found).await?;
+        let logs = Uncompared::read(&self.sides, self.shared).await;
+        let found = logs.map_err(Unreadable)?.own_from().await?;
         Ok(found.map(|offset| AlignFailure::NotCopied {
             offset,
             source_start,
@@ -417,25 +370,13 @@ impl Request {
         if judged == ends {
             return Ok(ends);
         }
-        let sides = self.both().sides(&self.partition, self.verify_options());
+
         let end = ends
             .destination_log_start_offset
             .min(ends.source_log_end_offset);
         let removed = ends.source_log_start_offset..end;
-        match Box::pin(is_replaced(&sides, self.shared, removed)).await {
-            Ok(true) => Ok(ends),
-            Ok(false) => Ok(judged),
-            Err(unread) => Err(unread.error.into()),
-        }
-    }
-
-    fn both(&self) -> BothTopics<'_> {
-        BothTopics {
-            source: &self.source,
-            destination: &self.destination,
-            source_id: self.source_topic_id,
-            destination_id: self.destination_topic_id,
-        }
+        let is_replaced = is_replaced(&self.sides, self.shared, removed).await?;
+        Ok(if is_replaced { ends } else { judged })
     }
 
     /// True if this round has compared the destination's log before.
@@ -452,15 +393,7 @@ impl Request {
         Ownership::new(self.ours.clone()).adopted_below(adopted_below)
     }
 
-    fn verify_options(&self) -> VerifyOptions {
-        VerifyOptions {
-            request_timeout: self.timeout.min(TIMEOUT),
-            patience: TIMEOUT,
-            ..VerifyOptions::default()
-        }
-    }
-
-    async fn compare_from(&self, from: i64, compacted: bool) -> Result<Compared, AlignError> {
+    async fn compare_from(&self, from: i64, compacted: bool) -> Result<Comparison, AlignError> {
         // A running round that is not adopted has recorded a difference. The keys must show that compaction explains missing records.
         if compacted && self.shared.running().is_some() && !self.is_adopted() {
             return self.compare_all(from, compacted).await;
@@ -473,14 +406,14 @@ impl Request {
 
     /// True if the destination begins with the filler of a prefix.
     async fn is_prefix(&self, log_start_offset: i64) -> Result<bool, AlignError> {
-        let mut reader = self.reader(&self.destination, log_start_offset);
+        let mut reader = self.copy_from(log_start_offset);
         let batch = reader.next().await?;
         let mut records = batch.into_iter().flat_map(|batch| batch.records);
         Ok(records.next().is_some_and(|record| is_empty(&record)))
     }
 
     fn source_leader_epoch(&self) -> LeaderEpoch {
-        let leader = self.source.leader(&self.partition);
+        let leader = self.sides.source.cluster.leader(self.sides.partition());
         leader.map_or(LeaderEpoch::NONE, |(_, epoch)| epoch)
     }
 
@@ -491,8 +424,7 @@ impl Request {
     /// The producer of a batch. A damaged batch has none. If the broker does not respond in time, or if the log has changed since its ends
     /// were read, the comparison ends, because the producer may still be truemirror.
     async fn writer_at(&self, offset: i64) -> Result<Option<ProducerId>, AlignError> {
-        let (topic_id, partition) = (self.destination_topic_id, &self.partition);
-        match writer_at(&self.destination, partition, topic_id, offset).await {
+        match self.sides.destination.writer_at(offset).await {
             Ok(writer) => Ok(writer),
             Err(
                 error @ (ReadError::Unavailable { .. }
@@ -503,21 +435,15 @@ impl Request {
         }
     }
 
-    /// True if the source cleans the topic by key.
-    async fn is_compacted(&self) -> Result<bool, AlignError> {
-        let connection = self.source.any(Lane::Control).await?;
-        let topics = [Arc::clone(&self.partition.topic)];
-        let found = describe_configs(&connection, &topics, self.timeout.min(TIMEOUT)).await?;
-        // Without the permission to read configs, both sides must have the same records.
-        let configs = found.into_iter().find_map(|(_, configs)| configs.ok());
-        let policy = configs.and_then(|configs| configs.get("cleanup.policy")?.value.clone());
-        Ok(policy.is_some_and(|policy| policy.contains("compact")))
-    }
-
     async fn source_last_stable_offset(&self) -> Result<i64, AlignError> {
-        let (kind, partitions) = (OffsetKind::LastStable, [self.partition.clone()]);
-        let found = starts_and(&self.source, kind, &partitions, self.timeout).await;
-        let (_, stable) = found.of(&self.partition).map_err(Unreadable)?;
+        let (log, kinds) = (&self.sides.source, [OffsetKind::LastStable]);
+        let ends = LogEnds::new(
+            &log.cluster,
+            Lane::Compare,
+            log.options.request_timeout,
+            kinds,
+        );
+        let [stable] = ends.of(&log.partition).await?;
         Ok(stable)
     }
 
@@ -526,20 +452,11 @@ impl Request {
         &self,
         floor: i64,
         compacted: bool,
-    ) -> Result<Option<Compared>, AlignError> {
+    ) -> Result<Option<Comparison>, AlignError> {
         let end = self.destination_log_end_offset;
         // A stop looks for the transactions that it has left out, so it reads as far back as it can.
         let enough_bytes = if self.stops { usize::MAX } else { PROOF_BYTES };
-        let options = self.options(true);
-        let window = tail(
-            &self.destination,
-            &self.partition,
-            self.destination_topic_id,
-            floor..end,
-            enough_bytes,
-            options,
-        )
-        .await?;
+        let window = tail(&self.sides.destination, floor..end, enough_bytes, true).await?;
         let mut ownership = self.ownership();
         for batch in &window.batches {
             ensure(ownership.see(batch.base_offset, batch.producer_id).err())?;
@@ -552,73 +469,85 @@ impl Request {
         }
         // The first batch of the source may begin far below the window.
         let source_bytes = window.stored_bytes().saturating_mul(2);
-        let destination = window.batches;
-        let mut compared = Compared::new(compacted, self.stops, self.shared)
-            .with_bulk_fillers(self.has_bulk_fillers);
-        let source = self.reader(&self.source, window.from);
-        let mut source = source.expecting(source_bytes);
-        let mut theirs = destination.into_iter();
-        while let Some(batch) = source.next().await? {
-            while compared.destination_end < batch.end_offset.min(end) {
-                let Some(batch) = theirs.next() else { break };
-                compared.take_destination(batch);
-            }
-            ensure(compared.take_source(batch))?;
-        }
-        theirs.for_each(|batch| compared.take_destination(batch));
+        let mut logs = self.zip(window.from, source_bytes);
+        logs.zip.fill(DESTINATION, window.batches);
         // All batches were copied or compared before, so compaction removed the records that one side lacks.
-        ensure(compared.finish())?;
+        let mut compared = self.compare_logs(logs, compacted).await?;
         // That does not hold for a new round: another mirror can have replaced the end of the source's log since the stop.
-        let mut is_doubtful = !self.is_adopted() && compared.comparer.lacks(Side::Destination);
+        let mut is_doubtful = !self.is_adopted() && compared.keys.lacks(Side::Destination);
         // A filler can stand for a record that an earlier leader of the source had cleaned. The source then has a later record of its key.
         // Otherwise the source's log was replaced. A stop also reads aborted records, so it cannot judge by keys.
-        if self.is_adopted() && !self.stops && compared.has_doubtful_filler() {
-            Box::pin(self.look_ahead(Side::Destination, &mut compared.comparer)).await?;
-            is_doubtful = compared.comparer.lacks(Side::Destination);
+        if self.is_adopted()
+            && !self.stops
+            && compared.outcome().has_filled_record
+            && compared.keys.lacks(Side::Destination)
+        {
+            Box::pin(self.look_ahead(Side::Destination, &mut compared.keys)).await?;
+            is_doubtful = compared.keys.lacks(Side::Destination);
         }
         Ok((!is_doubtful).then_some(compared))
     }
 
     /// Compares all records. Batches of other producers can be adopted if they have the source's records.
-    async fn compare_all(&self, from: i64, compacted: bool) -> Result<Compared, AlignError> {
+    async fn compare_all(&self, from: i64, compacted: bool) -> Result<Comparison, AlignError> {
         let end = self.destination_log_end_offset;
         // The destination has lost copied records. Its cleaner can have removed older records of their keys before.
         let from = match compacted && end < self.shared.below {
             true => from,
-            false => proof_start(self.reader(&self.destination, from), self.shared.below).await?,
+            false => proof_start(self.copy_from(from), self.shared.below).await?,
         };
-        let mut source = self.reader(&self.source, from).sparing();
-        let mut destination = self.reader(&self.destination, from);
-        let mut ownership = self.ownership();
-        let mut compared = Compared::new(compacted, self.stops, self.shared)
-            .with_bulk_fillers(self.has_bulk_fillers);
-        let mut next = destination.next().await?;
-        while let Some(batch) = source.next().await? {
-            while let Some(theirs) =
-                next.take_if(|_| compared.destination_end < batch.end_offset.min(end))
-            {
-                ensure(ownership.see(theirs.base_offset, theirs.producer_id).err())?;
-                compared.take_destination(theirs);
-                next = destination.next().await?;
-            }
-            ensure(compared.take_source(batch))?;
-        }
-        while let Some(theirs) = next {
-            ensure(ownership.see(theirs.base_offset, theirs.producer_id).err())?;
-            compared.take_destination(theirs);
-            next = destination.next().await?;
-        }
-        ensure(compared.finish())?;
+        let mut compared = self.compare_logs(self.zip(from, 0), compacted).await?;
         ensure(self.lacking_for_good(&mut compared).await?)?;
         Ok(compared)
+    }
+
+    fn copy_from(&self, from: i64) -> VisibleReader {
+        let range = from..self.destination_log_end_offset;
+        self.sides.destination.read(range, true)
+    }
+
+    fn zip(&self, from: i64, source_bytes: usize) -> ZipReader {
+        let range = from..self.destination_log_end_offset;
+        // A committed read does not return the records that a stop copies behind the last stable offset.
+        let source = self.sides.source.read(range, !self.stops);
+        ZipReader::new(source.expecting(source_bytes), [self.copy_from(from)])
+    }
+
+    /// Fails unless the records are equal, and the destination's batches are ours or adopted.
+    async fn compare_logs(
+        &self,
+        mut logs: ZipReader,
+        is_compacted: bool,
+    ) -> Result<Comparison, AlignError> {
+        let mut ownership = self.ownership();
+        let mut compared = Comparison::new(Rules {
+            shared: self.shared,
+            is_compacted,
+            common_end: self.shared.below,
+            stops: self.stops,
+            has_bulk_fillers: self.has_bulk_fillers,
+        });
+        while !compared.is_over()
+            && compared.outcome().at_stop.is_none()
+            && let Some(step) = logs.next().await?
+        {
+            if let (Step::Batch(DESTINATION), Some(batch)) = (step, logs.zip.batch(DESTINATION)) {
+                ensure(ownership.see(batch.base_offset, batch.producer_id).err())?;
+            }
+            compared.take(&logs.zip, step);
+        }
+        match compared.mismatch() {
+            Some(mismatch) => Err(AlignError::Records(Box::new(mismatch.clone()))),
+            None => Ok(compared),
+        }
     }
 
     /// Finds a record that one side of a compacted topic lacks, although that side has no later record of the same key.
     async fn lacking_for_good(
         &self,
-        compared: &mut Compared,
+        compared: &mut Comparison,
     ) -> Result<Option<AlignFailure>, AlignError> {
-        let comparer = &mut compared.comparer;
+        let comparer = &mut compared.keys;
         if comparer.lacks(Side::Source) {
             self.look_ahead(Side::Source, comparer).await?;
         }
@@ -640,38 +569,22 @@ impl Request {
     /// Reads the source behind the destination's end, until later records of the same keys explain the records that `side` lacks.
     async fn look_ahead(&self, side: Side, comparer: &mut Comparer) -> Result<(), AlignError> {
         let end = self.source_last_stable_offset().await?;
-        let (source, partition) = (self.source.clone(), self.partition.clone());
-        let (range, options) = (self.destination_log_end_offset..end, self.options(true));
-        let mut reader =
-            VisibleReader::new(source, partition, self.source_topic_id, range, options);
+        let range = self.destination_log_end_offset..end;
+        let mut reader = self.sides.source.read(range, true);
         Ok(comparer.look_ahead(side, &mut reader).await?)
     }
+}
 
-    /// A comparison that waits for a slow broker ends soon, so that others can run. It is repeated later.
-    fn options(&self, read_committed: bool) -> ReadOptions {
-        ReadOptions {
-            request_timeout: self.timeout.min(TIMEOUT),
-            patience: TIMEOUT,
-            ..ReadOptions::new(Lane::Compare, read_committed)
-        }
+/// True if the source ends within the `written` offsets of the destination, or has another record at the first offset. A way back may
+/// have copied the records without a history that this mirror can read.
+async fn source_lacks(sides: &Sides, written: Range<i64>) -> Result<bool, AlignError> {
+    let ends = sides.ends(Side::Source).await.map_err(Unreadable)?;
+    if ends.high_watermark < written.end {
+        return Ok(true);
     }
-
-    fn reader(&self, cluster: &Cluster, from: i64) -> VisibleReader {
-        let source = cluster.side() == Side::Source;
-        let topic_id = if source {
-            self.source_topic_id
-        } else {
-            self.destination_topic_id
-        };
-        // A committed read does not return the records that a stop copies behind the last stable offset.
-        let options = self.options(!(source && self.stops));
-        let range = from..self.destination_log_end_offset;
-        VisibleReader::new(
-            cluster.clone(),
-            self.partition.clone(),
-            topic_id,
-            range,
-            options,
-        )
-    }
+    let first = written.start.max(ends.log_start)..written.start.saturating_add(1);
+    let copy = sides.destination.read(first.clone(), false);
+    let mut logs = ZipReader::new(sides.source.read(first, false), [copy]);
+    let pair = logs.next_pair().await?;
+    Ok(pair.is_some_and(|pair| pair.source.record.is_some() && pair.to_rescue().is_some()))
 }

@@ -1,15 +1,18 @@
 //! Where the logs of many partitions start and end, each read at its leader. Must not compare them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use tokio::time::{Instant, sleep};
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use truemirror_domain::types::TopicPartition;
 use truemirror_host::random::random;
 use truemirror_kafka::cluster::{Cluster, Lane, Topics};
 use truemirror_kafka::network::backoff::Backoff;
-use truemirror_kafka::offsets::{OffsetKind, PartitionError, list_offsets};
+use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LastStable, LogStart};
+use truemirror_kafka::offsets::PartitionError;
+use truemirror_kafka::offsets::log_ends::EndsError;
+use truemirror_kafka::offsets::log_ends::LogEnds;
 use truemirror_kafka::records::reader::may_pass;
 
 use super::VerifyOptions;
@@ -34,90 +37,32 @@ pub async fn read_ends(
     options: &VerifyOptions,
 ) -> HashMap<TopicPartition, Result<Ends, String>> {
     let deadline = Instant::now() + options.patience;
-    let backoff = Backoff::default();
-    let mut settled = HashMap::new();
-    let mut open: Vec<TopicPartition> = partitions.to_vec();
-    let mut rounds = 0;
-    loop {
-        let mut by_leader: BTreeMap<BrokerId, Vec<(TopicPartition, LeaderEpoch)>> = BTreeMap::new();
-        let mut failed = Vec::new();
-        for tp in open {
-            match cluster.leader(&tp) {
-                Some((leader, epoch)) => by_leader.entry(leader).or_default().push((tp, epoch)),
-                None => failed.push((tp, "the partition has no leader".to_owned())),
+    let kinds = [LogStart, HighWatermark, LastStable];
+    let ends = LogEnds::new(cluster, Lane::Control, options.request_timeout, kinds);
+    let (mut all, mut open) = (HashMap::new(), partitions.to_vec());
+    for round in 0.. {
+        for (name, found) in ends.of_all(&std::mem::take(&mut open)).await {
+            match &found {
+                Err(EndsError::Partition(PartitionError::Refused { code, .. }))
+                    if !may_pass(*code) => {}
+                Err(_) => open.push(name.clone()),
+                Ok(_) => {}
             }
+            let found = found.map(|[log_start, high_watermark, last_stable]| Ends {
+                log_start,
+                high_watermark,
+                last_stable,
+            });
+            all.insert(name, found.map_err(|error| chain(&error).to_string()));
         }
-        for (leader, parts) in by_leader {
-            match list_ends(cluster, leader, &parts, options).await {
-                Ok(found) => {
-                    for (tp, ends) in found {
-                        match ends {
-                            Err(error) if is_retriable(&error) => {
-                                failed.push((tp, error.to_string()))
-                            }
-                            ends => settled.extend([(tp, ends.map_err(|error| error.to_string()))]),
-                        }
-                    }
-                }
-                Err(error) => failed.extend(parts.into_iter().map(|(tp, _)| (tp, error.clone()))),
-            }
-        }
-        let pause = backoff.pause(rounds, random());
-        rounds = rounds.saturating_add(1);
-        if failed.is_empty() || Instant::now() + pause >= deadline {
-            settled.extend(failed.into_iter().map(|(tp, message)| (tp, Err(message))));
-            return settled;
+        let pause = Backoff::default().pause(round, random());
+        if open.is_empty() || Instant::now() + pause >= deadline {
+            break;
         }
         sleep(pause).await;
-        let topics = failed.iter().map(|(tp, _)| Arc::clone(&tp.topic)).collect();
-        if let Err(error) = cluster.refresh(Topics::Named(topics)).await {
-            let message = chain(&error).to_string();
-            for (_, reason) in &mut failed {
-                reason.clone_from(&message);
-            }
-        }
-        open = failed.into_iter().map(|(tp, _)| tp).collect();
+        let topics = open.iter().map(|name| Arc::clone(&name.topic)).collect();
+        // Without metadata, the next round fails with its own cause.
+        cluster.refresh(Topics::Named(topics)).await.ok();
     }
-}
-
-fn is_retriable(error: &PartitionError) -> bool {
-    match error {
-        PartitionError::Refused { code, .. } => may_pass(*code),
-        PartitionError::LeftOut => true,
-    }
-}
-
-/// The ends at one leader. A request that fails as a whole is retriable.
-async fn list_ends(
-    cluster: &Cluster,
-    leader: BrokerId,
-    parts: &[(TopicPartition, LeaderEpoch)],
-    options: &VerifyOptions,
-) -> Result<BTreeMap<TopicPartition, Result<Ends, PartitionError>>, String> {
-    let connection = cluster.broker(leader, Lane::Control).await;
-    let connection = connection.map_err(|error| chain(&error).to_string())?;
-    let mut ends = BTreeMap::new();
-    for kind in [
-        OffsetKind::LogStart,
-        OffsetKind::HighWatermark,
-        OffsetKind::LastStable,
-    ] {
-        let responses = list_offsets(&connection, kind, parts, options.request_timeout).await;
-        for (tp, response) in responses.map_err(|error| chain(&error).to_string())? {
-            let entry = ends.entry(tp).or_insert_with(|| Ok(Ends::default()));
-            match (&mut *entry, response) {
-                (Ok(ends), Ok(listed)) => {
-                    let field = match kind {
-                        OffsetKind::LogStart => &mut ends.log_start,
-                        OffsetKind::HighWatermark | OffsetKind::LogEnd => &mut ends.high_watermark,
-                        OffsetKind::LastStable => &mut ends.last_stable,
-                    };
-                    *field = listed.offset;
-                }
-                (Ok(_), Err(error)) => *entry = Err(error),
-                (Err(_), _) => {}
-            }
-        }
-    }
-    Ok(ends)
+    all
 }

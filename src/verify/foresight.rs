@@ -7,9 +7,11 @@ use truemirror_domain::failback::history::stopped_ends;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
+use truemirror_kafka::cluster::Side;
 
 use super::alignment::{Alignment, Request, align};
-use super::{BothTopics, VerifyOptions, read_ends};
+use super::bounds::read_bounds;
+use super::{BothTopics, VerifyOptions};
 
 impl BothTopics<'_> {
     /// Compares a partition as its owner will. `state` is its recorded state, and `shared` has the history of all partitions of the topic.
@@ -26,21 +28,15 @@ impl BothTopics<'_> {
             request_timeout: timeout,
             ..VerifyOptions::default()
         };
-        let mut ends = read_ends(self.destination, std::slice::from_ref(partition), &options).await;
-        let end = match ends.remove(partition) {
-            Some(Ok(ends)) => ends.high_watermark,
-            Some(Err(reason)) => return Alignment::Unavailable(format!("destination: {reason}")),
-            None => return Alignment::Unavailable("the destination does not answer".to_owned()),
+        let end = match self.sides(partition, options).ends(Side::Destination).await {
+            Ok(ends) => ends.high_watermark,
+            Err(reason) => return Alignment::Unavailable(reason),
         };
         let place = usize::try_from(partition.partition).ok();
         let own = place.and_then(|place| shared.get(place).copied());
         let own = own.unwrap_or_default();
         let request = Request {
-            source: self.source.clone(),
-            destination: self.destination.clone(),
-            partition: partition.clone(),
-            source_topic_id: self.source_id,
-            destination_topic_id: self.destination_id,
+            sides: self.to_align(partition, timeout),
             ours: (0..=state.producer_generation)
                 .map(|generation| producer_id(&key.mirror, partition, generation))
                 .collect(),
@@ -50,8 +46,14 @@ impl BothTopics<'_> {
             stopped_ends: stopped_ends(shared, policy),
             stops: false,
             has_bulk_fillers: state.fill_stage.needs_cleaner(),
-            timeout,
         };
-        Box::pin(align(request)).await
+        let bounds = read_bounds(
+            self.source,
+            self.destination,
+            std::slice::from_ref(partition),
+            timeout,
+        )
+        .await;
+        align(request, bounds(partition)).await
     }
 }

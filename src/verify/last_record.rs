@@ -4,9 +4,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::record_format::same;
-use truemirror_kafka::records::reader::{ReadError, ReadOptions, VisibleReader};
+use truemirror_kafka::records::log::Log;
+use truemirror_kafka::records::reader::{ReadError, VisibleReader};
 use truemirror_wire::fillers::{FILLER_TIME, is_filler};
 use truemirror_wire::records::Record;
 
@@ -27,13 +28,9 @@ pub async fn is_at_source(
 ) -> Result<bool, ReadError> {
     let reader = |cluster: &Cluster, range| {
         // A stopped topic can have an open transaction of its clients.
-        let options = ReadOptions {
-            request_timeout: timeout,
-            patience: timeout,
-            ..ReadOptions::new(Lane::Compare, false)
-        };
         let topic_id = cluster.leaders().topic_id(&partition.topic);
-        VisibleReader::new(cluster.clone(), partition.clone(), topic_id, range, options).sparing()
+        let log = Log::new(cluster, partition, topic_id).within(timeout);
+        log.read(range, false).sparing()
     };
     for window in WINDOWS {
         let from = range.end.saturating_sub(window).max(range.start);

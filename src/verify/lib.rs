@@ -6,8 +6,8 @@ pub mod alignment;
 pub mod bounds;
 mod cleaned;
 pub mod compacted;
-mod compared;
 pub mod comparer;
+mod comparison;
 mod ends;
 mod foresight;
 mod guarantees;
@@ -17,7 +17,8 @@ mod pass;
 mod report;
 mod sample;
 mod sides;
-mod since_stop;
+pub mod zip;
+
 mod surplus;
 mod times;
 mod uncompared;
@@ -40,8 +41,8 @@ use self::guarantees::Guarantees;
 use self::partition::Job;
 pub use self::report::{Difference, LogRange, Outcome, PartitionReport, VerifyReport};
 pub use self::sample::Sample;
-use self::sides::Sides;
-pub use self::surplus::{BothTopics, NoSurplus, Surplus};
+pub use self::sides::{BothTopics, Sides, Unread};
+pub use self::surplus::{NoSurplus, Surplus};
 
 /// Topics whose configs one request describes.
 const CONFIGS_AT_ONCE: usize = 200;
@@ -197,16 +198,15 @@ pub async fn verify_with_history(
                 let (Some(source_id), Some(destination_id)) = (id(&theirs), id(&ours)) else {
                     continue;
                 };
+                let both = BothTopics {
+                    source,
+                    destination,
+                    source_id,
+                    destination_id,
+                };
                 let job = Job {
-                    sides: Sides {
-                        source: source.clone(),
-                        destination: destination.clone(),
-                        partition: tp.clone(),
-                        source_id,
-                        destination_id,
-                        options: *options,
-                        progress: Arc::clone(progress),
-                    },
+                    sides: both.sides(&tp, *options),
+                    progress: Arc::clone(progress),
                     sample: None,
                     shared: history(tp, (source_id, destination_id)),
                     compacted: compacted.contains_key(&tp.topic),

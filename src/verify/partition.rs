@@ -1,17 +1,20 @@
 //! Compares one partition of two clusters, record by record. Must hold no more than one response and one batch of each side in memory.
 
+use std::sync::Arc;
+
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::align::Shared;
 use truemirror_kafka::cluster::Side;
 use truemirror_kafka::record_format::describe;
-use truemirror_kafka::records::cursor::Cursor;
 use truemirror_kafka::records::reader::ReadError;
 
+use super::Progress;
 use super::ends::Ends;
 use super::guarantees::Guarantees;
-use super::pass::{Counted, MISSING, Pass, SURPLUS, Unread};
+use super::pass::{Counted, MISSING, Pass, SURPLUS};
 use super::report::{Difference, LogRange, Outcome, PartitionReport};
-use super::sides::{Sides, both_ends, ends_of};
+use super::sides::Sides;
+use super::sides::Unread;
 use crate::comparer::Comparer;
 
 /// How often a comparison may begin again because retention has removed the first offsets.
@@ -21,6 +24,7 @@ const RESTARTS: u32 = 5;
 #[derive(Clone, Debug)]
 pub(super) struct Job {
     pub(super) sides: Sides,
+    pub(super) progress: Arc<Progress>,
     /// Compare only these offsets.
     pub(super) sample: Option<LogRange>,
     pub(super) shared: Shared,
@@ -113,16 +117,16 @@ impl Job {
     /// Compares the partition. An error becomes its outcome.
     pub(super) async fn run(mut self) -> PartitionReport {
         let unreadable = |unread: &Unread| Outcome::Unreadable {
-            reason: format!("{}: {}", unread.side, chain(&unread.error)),
+            reason: chain(unread).to_string(),
         };
         let planned = self.offsets();
         let mut restarts = 0;
         let mut report = loop {
             let (source, destination) = self.ranges();
-            let mut report = PartitionReport::new(&self.sides.partition, Outcome::Equal);
+            let mut report = PartitionReport::new(self.sides.partition(), Outcome::Equal);
             report.source = Some(source);
             report.destination = Some(destination);
-            let mut counted = Counted::new(&self.sides.progress);
+            let mut counted = Counted::new(&self.progress);
             match self.compare(&mut report, &mut counted).await {
                 Ok(()) => {
                     counted.keep(planned);
@@ -131,7 +135,7 @@ impl Job {
                 Err(unread) if trimmed(&unread) && restarts < RESTARTS => {
                     drop(counted);
                     restarts = restarts.saturating_add(1);
-                    match both_ends(&self.sides).await {
+                    match self.sides.both_ends().await {
                         Ok(ends) => (self.source_ends, self.destination_ends) = ends,
                         Err(reason) => {
                             report.outcome = Outcome::Unreadable { reason };
@@ -176,11 +180,11 @@ impl Job {
         // Aborted records of the destination's own clients are no difference. A committed read ends at an open transaction.
         let committed = plan.range.start < self.shared.written_by_clients_below()
             && self.destination_ends.last_stable >= plan.range.end;
-        let mut pass = Pass::new(sides, plan.range, committed).with_guarantees(self.guarantees);
-        let difference = pass.run(&mut comparer, counted).await;
+        let mut pass = Pass::new(sides, plan.range, committed);
+        let difference = pass.run(&mut comparer, self.guarantees, counted).await;
         report.records = pass.records;
-        report.bytes = pass.source.bytes;
-        report.filled_offsets = pass.destination.control_offsets;
+        report.bytes = pass.source_bytes;
+        report.filled_offsets = pass.control_offsets;
         report.compared = Some(LogRange {
             start: plan.range.start,
             end: match &difference {
@@ -189,12 +193,11 @@ impl Job {
                     ..
                 })) => *offset,
                 Ok(_) => plan.range.end,
-                Err(_) => pass.source.position().min(pass.destination.position()),
+                Err(_) => pass.position,
             },
         });
-        let transactional = pass.destination.transactional && !committed;
-        // The braces free the responses of the pass now.
-        let Pass { probes, .. } = { pass };
+        let transactional = pass.transactional && !committed;
+
         let lacking = self.lacking(&mut comparer, plan.range.end);
         let mut difference = earlier(difference?, lacking.await?);
         let is_own_retention = |starts: &i64| *starts <= self.shared.removable_below();
@@ -225,7 +228,9 @@ impl Job {
             // Only a foreign writer uses transactions at the destination. An aborted one hides its records from read_committed consumers.
             let mut comparer = Comparer::new(self.compacted);
             let mut pass = Pass::new(sides, plan.range, true);
-            difference = pass.run(&mut comparer, counted).await?;
+            difference = pass
+                .run(&mut comparer, Guarantees::default(), counted)
+                .await?;
             let lacking = self.lacking(&mut comparer, plan.range.end);
             difference = earlier(difference, lacking.await?);
             if let Some(difference) = &mut difference {
@@ -252,7 +257,7 @@ impl Job {
         };
         // A difference in a sample makes its partition FAILED, and a look-up is no cause for that.
         if report.outcome == Outcome::Equal && self.sample.is_none() {
-            probes.compare(sides, report).await;
+            pass.probes.compare(sides, report).await;
         }
         Ok(())
     }
@@ -263,10 +268,8 @@ impl Job {
             (Side::Source, self.source_ends),
             (Side::Destination, self.destination_ends),
         ] {
-            let (start, end) = (ends.log_start, ends.last_stable);
-            let reader = self.sides.reader(side, LogRange { start, end }, true);
-            let first = Cursor::new(Some(reader.sparing())).offset().await;
-            if first.map_err(|error| Unread { side, error })?.is_some() {
+            let range = ends.log_start..ends.last_stable;
+            if self.sides.first_records(side, range, true).await?.is_some() {
                 return Ok(true);
             }
         }
@@ -284,17 +287,18 @@ impl Job {
             if !comparer.lacks(side) {
                 continue;
             }
-            let cluster = self.sides.cluster(side);
-            let Ok(ends) = ends_of(cluster, &self.sides).await else {
+
+            let Ok(ends) = self.sides.ends(side).await else {
                 continue;
             };
             let end = match side {
                 Side::Source => ends.last_stable,
                 Side::Destination => ends.high_watermark,
             };
-            let start = range_end;
-            let range = LogRange { start, end };
-            let mut reader = self.sides.reader(side, range, side == Side::Source);
+            let mut reader = self
+                .sides
+                .log(side)
+                .read(range_end..end, side == Side::Source);
             let read = comparer.look_ahead(side, &mut reader).await;
             read.map_err(|error| Unread { side, error })?;
         }
@@ -305,27 +309,13 @@ impl Job {
             Side::Source => Side::Destination,
             Side::Destination => Side::Source,
         };
-        let range = LogRange {
-            start: offset,
-            end: offset.saturating_add(1),
-        };
-        let mut found = None;
-        let mut reader = self.sides.reader(has, range, has == Side::Source);
-        while found.is_none() {
-            let read = reader.next().await;
-            let Some(batch) = read.map_err(|error| Unread { side: has, error })? else {
-                break;
-            };
-            let producer_id = batch.producer_id;
-            found = batch
-                .records
-                .into_iter()
-                .next()
-                .map(|record| (record, producer_id));
-        }
+        let found = self.sides.log(has).batch_at(offset).await;
+        let found = found.map_err(|error| Unread { side: has, error })?;
         let nothing = "nothing, and no later record of the key".to_owned();
-        let message = found.as_ref().map(|(record, _)| describe(record));
-        let producer_id = found.as_ref().map(|(_, producer_id)| *producer_id);
+        let message = found
+            .as_ref()
+            .and_then(|batch| batch.records.first().map(describe));
+        let producer_id = found.as_ref().map(|batch| batch.producer_id);
         Ok(Some(match lacks {
             Side::Destination => Difference {
                 offset: Some(offset),
@@ -352,7 +342,7 @@ impl Job {
         ahead: LogRange,
         report: &mut PartitionReport,
     ) -> Result<Option<Difference>, Unread> {
-        let mut reader = self.sides.reader(Side::Destination, ahead, false);
+        let mut reader = self.sides.destination.read(ahead.start..ahead.end, false);
         while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
             if let Some(record) = batch.records.first() {
                 return Ok(Some(Difference {

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::cluster::Side;
 
 use super::guarantees::Guarantees;
 use super::partition::Job;
 use super::report::{LogRange, Outcome, PartitionReport};
-use super::sides::{Sides, both_ends};
-use super::{BothTopics, VerifyOptions, compacted_topics};
+use super::sides::Sides;
+use super::{BothTopics, VerifyOptions};
 
 /// Some offsets of one partition, and both clusters.
 #[derive(Clone, Debug)]
@@ -47,13 +48,14 @@ impl Sample {
             destination_id: self.destination_topic_id,
         };
         let sides = both.sides(&self.partition, self.options);
-        let (source_ends, destination_ends) = match both_ends(&sides).await {
+        let (source_ends, destination_ends) = match sides.both_ends().await {
             Ok(ends) => ends,
             Err(reason) => {
-                return PartitionReport::new(&sides.partition, Outcome::Unreadable { reason });
+                return PartitionReport::new(&self.partition, Outcome::Unreadable { reason });
             }
         };
         let job = Job {
+            progress: Arc::default(),
             sample: Some(self.offsets),
             shared,
             compacted: false,
@@ -85,8 +87,6 @@ impl Sample {
 
 /// True unless both clusters say that they do not compact the topic.
 async fn may_be_compacted(sides: &Sides) -> bool {
-    let topics = [Arc::clone(&sides.partition.topic)];
-    let (source, destination) = (&sides.source, &sides.destination);
-    let (compacted, unknown) = compacted_topics(source, destination, &topics, &sides.options).await;
-    !compacted.is_empty() || !unknown.is_empty()
+    let is_plain = async |side| matches!(sides.compaction(side).await, Ok(None));
+    !(is_plain(Side::Source).await && is_plain(Side::Destination).await)
 }

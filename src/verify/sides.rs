@@ -1,74 +1,148 @@
-//! Both logs of one partition, and their readers. Must not compare them.
+//! Both logs of one partition: their readers, ends and compaction. Must not compare them.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use truemirror_domain::types::{TopicId, TopicPartition};
-use truemirror_kafka::cluster::{Cluster, Lane, Side};
-use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_kafka::cluster::{Cluster, Side};
+use truemirror_kafka::records::log::Log;
+use truemirror_kafka::records::reader::{ReadError, VisibleBatch};
 
+use super::bounds::TIMEOUT;
 use super::ends::{Ends, read_ends};
-use super::report::LogRange;
-use super::{Progress, VerifyOptions};
+use super::guarantees::Guarantees;
+use super::{VerifyOptions, add_compacted};
 
-/// Both logs of one partition, and how to read them.
+/// A log that could not be read.
+#[derive(Debug, thiserror::Error)]
+#[error("{side}")]
+pub struct Unread {
+    pub(super) side: Side,
+    #[source]
+    pub error: ReadError,
+}
+
+impl Unread {
+    pub(super) const fn source(error: ReadError) -> Self {
+        let side = Side::Source;
+        Self { side, error }
+    }
+
+    pub(super) const fn destination(error: ReadError) -> Self {
+        let side = Side::Destination;
+        Self { side, error }
+    }
+}
+
+/// One topic at both clusters.
+#[derive(Clone, Copy, Debug)]
+pub struct BothTopics<'a> {
+    /// Where the records come from.
+    pub source: &'a Cluster,
+    /// Where the copy is.
+    pub destination: &'a Cluster,
+    /// The topic's id at the source.
+    pub source_id: TopicId,
+    /// The topic's id at the destination.
+    pub destination_id: TopicId,
+}
+
+impl BothTopics<'_> {
+    pub(super) fn sides(self, partition: &TopicPartition, options: VerifyOptions) -> Sides {
+        let log = |cluster, id| {
+            let mut log = Log::new(cluster, partition, id).with_timeout(options.request_timeout);
+            log.options.fetch_bytes = options.fetch_bytes;
+            log.options.max_batch_bytes = options.max_batch_bytes;
+            log.with_patience(options.patience)
+        };
+        Sides {
+            source: log(self.source, self.source_id),
+            destination: log(self.destination, self.destination_id),
+            options,
+        }
+    }
+
+    /// An alignment that waits for a slow broker ends soon, so that others can run. It is repeated later.
+    pub fn to_align(self, partition: &TopicPartition, timeout: Duration) -> Sides {
+        let options = VerifyOptions {
+            request_timeout: timeout.min(TIMEOUT),
+            patience: TIMEOUT,
+            ..VerifyOptions::default()
+        };
+        self.sides(partition, options)
+    }
+}
+
+/// Both logs of one partition.
 #[derive(Clone, Debug)]
-pub(super) struct Sides {
-    pub(super) source: Cluster,
-    pub(super) destination: Cluster,
-    pub(super) partition: TopicPartition,
-    pub(super) source_id: TopicId,
-    pub(super) destination_id: TopicId,
+pub struct Sides {
+    pub(super) source: Log,
+    pub(super) destination: Log,
     pub(super) options: VerifyOptions,
-    pub(super) progress: Arc<Progress>,
 }
 
 impl Sides {
-    pub(super) fn cluster(&self, side: Side) -> &Cluster {
+    pub fn partition(&self) -> &TopicPartition {
+        &self.source.partition
+    }
+
+    /// The logs of another partition of the topic.
+    pub(super) fn of_partition(&self, index: i32) -> Self {
+        let mut other = self.clone();
+        other.source.partition.partition = index;
+        other.destination.partition.partition = index;
+        other
+    }
+
+    pub(super) fn log(&self, side: Side) -> &Log {
         match side {
             Side::Source => &self.source,
             Side::Destination => &self.destination,
         }
     }
 
-    pub(super) fn reader(
+    /// The first batch with a record in `range`.
+    pub(super) async fn first_records(
         &self,
         side: Side,
-        range: LogRange,
-        read_committed: bool,
-    ) -> VisibleReader {
-        let topic_id = match side {
-            Side::Source => self.source_id,
-            Side::Destination => self.destination_id,
-        };
-        let options = ReadOptions {
-            lane: Lane::Compare,
-            fetch_bytes: self.options.fetch_bytes,
-            request_timeout: self.options.request_timeout,
-            patience: self.options.patience,
-            read_committed,
-            max_batch_bytes: self.options.max_batch_bytes,
-        };
-        VisibleReader::new(
-            self.cluster(side).clone(),
-            self.partition.clone(),
-            topic_id,
-            range.start..range.end,
-            options,
-        )
+        range: Range<i64>,
+        committed: bool,
+    ) -> Result<Option<VisibleBatch>, Unread> {
+        let mut reader = self.log(side).read(range, committed).sparing();
+        loop {
+            let batch = reader
+                .next()
+                .await
+                .map_err(|error| Unread { side, error })?;
+            if batch.as_ref().is_none_or(|batch| !batch.records.is_empty()) {
+                return Ok(batch);
+            }
+        }
     }
-}
 
-/// The ends at the source and at the destination. Reads the destination first: a mirror at work then never seems to be ahead.
-pub(super) async fn both_ends(sides: &Sides) -> Result<(Ends, Ends), String> {
-    let destination = ends_of(&sides.destination, sides).await?;
-    Ok((ends_of(&sides.source, sides).await?, destination))
-}
+    /// The ends at the source and at the destination. Reads the destination first: a mirror at work then never seems to be ahead.
+    pub(super) async fn both_ends(&self) -> Result<(Ends, Ends), String> {
+        let destination = self.ends(Side::Destination).await?;
+        Ok((self.ends(Side::Source).await?, destination))
+    }
 
-pub(super) async fn ends_of(cluster: &Cluster, sides: &Sides) -> Result<Ends, String> {
-    let requested = [sides.partition.clone()];
-    let mut found = read_ends(cluster, &requested, &sides.options).await;
-    let response = found.remove(&sides.partition);
-    response
-        .unwrap_or_else(|| Err("no answer".to_owned()))
-        .map_err(|reason| format!("{}: {reason}", cluster.side()))
+    pub(super) async fn ends(&self, side: Side) -> Result<Ends, String> {
+        let names = [self.partition().clone()];
+        let found = read_ends(&self.log(side).cluster, &names, &self.options).await;
+        let ends = found.into_values().next().ok_or("no answer")?;
+        ends.map_err(|reason| format!("{side}: {reason}"))
+    }
+
+    /// `None` if this side does not compact the topic.
+    pub(super) async fn compaction(&self, side: Side) -> Result<Option<Guarantees>, String> {
+        let (topics, mut found) = ([Arc::clone(&self.partition().topic)], BTreeMap::new());
+        match add_compacted(&self.log(side).cluster, &topics, &self.options, &mut found).await {
+            Ok(()) => Ok(found.into_values().next()),
+            Err(error) => Err(format!(
+                "the {side} does not say whether the topic is compacted: {error}"
+            )),
+        }
+    }
 }

@@ -47,10 +47,10 @@ impl Probes {
     /// Adds the result of the look-ups to the report of an equal partition.
     pub(super) async fn compare(&self, sides: &Sides, report: &mut PartitionReport) {
         let (partition, timeout, mut note) =
-            (&sides.partition, sides.options.request_timeout, None);
+            (sides.partition(), sides.options.request_timeout, None);
         for &Timed { offset, timestamp } in &self.records {
             // The source comes second: its retention can remove the record meanwhile, and the copy follows.
-            let copy = look_up(&sides.destination, partition, timestamp, timeout).await;
+            let copy = look_up(&sides.destination.cluster, partition, timestamp, timeout).await;
             if copy
                 .as_ref()
                 .is_ok_and(|copy| copy.is_some_and(|copy| copy.timestamp == timestamp))
@@ -58,7 +58,7 @@ impl Probes {
                 continue;
             }
             match (
-                look_up(&sides.source, partition, timestamp, timeout).await,
+                look_up(&sides.source.cluster, partition, timestamp, timeout).await,
                 copy,
             ) {
                 (Err(error), _) | (_, Err(error)) => {

@@ -12,9 +12,8 @@ use truemirror_kafka::cluster::Side;
 use truemirror_wire::empties::is_empty;
 
 use super::ends::Ends;
-use super::pass::Unread;
-use super::report::LogRange;
 use super::sides::Sides;
+use super::sides::Unread;
 
 /// True if the source has got other records at these offsets since a stopped round copied them. The destination has `removed` the offsets.
 pub(super) async fn is_replaced(
@@ -26,12 +25,8 @@ pub(super) async fn is_replaced(
     let Some(stopped) = stopped.filter(|_| !removed.is_empty()) else {
         return Ok(false);
     };
-    let last = LogRange {
-        start: removed.end.saturating_sub(1),
-        end: removed.end,
-    };
-    let mut reader = sides.reader(Side::Source, last, false).sparing();
-    let batch = reader.next().await.map_err(Unread::source)?;
+    let batch = sides.source.batch_at(removed.end.saturating_sub(1)).await;
+    let batch = batch.map_err(Unread::source)?;
     Ok(
         batch.is_some_and(|batch| match stopped.history.source_epoch {
             // A round that ended in a gap has no epoch. Another mirror can have copied records into that gap since.
@@ -50,7 +45,18 @@ pub(super) struct Uncompared<'a> {
     pub(super) destination: Ends,
 }
 
-impl Uncompared<'_> {
+impl<'a> Uncompared<'a> {
+    /// Reads the ends of both logs.
+    pub(super) async fn read(sides: &'a Sides, shared: Shared) -> Result<Self, String> {
+        let (source, destination) = sides.both_ends().await?;
+        Ok(Self {
+            sides,
+            shared,
+            source,
+            destination,
+        })
+    }
+
     /// The first offset below the source's log start with a record that the source may never have had.
     pub(super) async fn own_from(&self) -> Result<Option<i64>, Unread> {
         let end = self.source.log_start.min(self.destination.last_stable);
@@ -62,8 +68,7 @@ impl Uncompared<'_> {
         let running = self.shared.running();
         let running = running.filter(|round| copied_end >= round.copied_end);
         let start = copied_end.max(self.destination.log_start);
-        let range = LogRange { start, end };
-        let mut reader = self.sides.reader(Side::Destination, range, true).sparing();
+        let mut reader = self.sides.destination.read(start..end, true).sparing();
         while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
             let Some(first) = batch.records.first() else {
                 continue;
@@ -101,8 +106,8 @@ impl Uncompared<'_> {
         let (mut kept, mut lost) = (ends.log_start, end);
         let mut start = end.saturating_sub(1);
         while kept < lost {
-            let range = LogRange { start, end: lost };
-            let batch = self.sides.reader(side, range, false).sparing().next().await;
+            let reader = self.sides.log(side).read(start..lost, false);
+            let batch = reader.sparing().next().await;
             match batch.map_err(|error| Unread { side, error })? {
                 Some(batch) if batch.leader_epoch <= history.source_epoch => {
                     kept = batch.end_offset.min(lost);

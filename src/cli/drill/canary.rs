@@ -18,7 +18,7 @@ use truemirror_kafka::consumer_groups::offsets::{
 };
 use truemirror_kafka::network::connection::Connection;
 use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
-use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_kafka::records::log::Log;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
 
@@ -221,9 +221,7 @@ impl Canary {
         end: i64,
     ) -> Result<Vec<Record>, StepError> {
         let id = self.id(cluster).await?;
-        let options = ReadOptions::new(Lane::Compare, true);
-        let range = from..end;
-        let mut reader = VisibleReader::new(cluster.clone(), self.partition(), id, range, options);
+        let mut reader = Log::new(cluster, &self.partition(), id).read(from..end, true);
         let mut records = Vec::new();
         while let Some(batch) = reader.next().await? {
             records.extend(batch.records);

@@ -19,7 +19,7 @@ const WHAT: &str = "existing topic";
 
 /// The plan for the existing topics.
 #[derive(Debug, Default)]
-pub struct Existing {
+pub(crate) struct Existing {
     pub rows: Vec<Row>,
     pub(crate) restarts: Restarts,
 }
@@ -36,7 +36,7 @@ pub(crate) struct Restarts {
 }
 
 /// A row for each existing topic with a partition that is not being copied, or for each partition that `run` truncates.
-pub async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
+pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
     let settings = Settings::of(pair.mirror, pair.destination.timeout);
     let mirror = &settings.mirror;
     let states = |name: &Arc<str>, partitions: i32| {

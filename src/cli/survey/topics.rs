@@ -31,7 +31,7 @@ const VALIDATED_AT_ONCE: usize = 4;
 
 /// One topic of the mirror.
 #[derive(Debug)]
-pub struct Topic {
+pub(crate) struct Topic {
     /// Partitions at the source.
     pub partitions: i32,
     pub plan: TopicPlan,
@@ -41,7 +41,7 @@ pub struct Topic {
 
 /// The plan for a topic.
 #[derive(Debug)]
-pub enum TopicPlan {
+pub(crate) enum TopicPlan {
     /// Create and hold the topic.
     Create {
         source: SourceConfigs,
@@ -86,7 +86,7 @@ impl Topic {
     }
 }
 
-pub type MirrorTopics = BTreeMap<Arc<str>, Topic>;
+pub(crate) type MirrorTopics = BTreeMap<Arc<str>, Topic>;
 
 /// The topics that `run` would copy, at the latest when it may create them.
 pub(crate) fn to_be_copied(topics: &MirrorTopics) -> Vec<Arc<str>> {

@@ -300,20 +300,6 @@ impl Ownership {
     }
 }
 
-/// The first difference between two lists of visible records in log order, as positions in both lists.
-pub fn first_difference<R>(
-    source: &[R],
-    destination: &[R],
-    same: impl Fn(&R, &R) -> bool,
-) -> Option<usize> {
-    let shorter = source.len().min(destination.len());
-    let differing = source
-        .iter()
-        .zip(destination)
-        .position(|(ours, theirs)| !same(ours, theirs));
-    differing.or_else(|| (source.len() != destination.len()).then_some(shorter))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -473,17 +459,5 @@ mod tests {
             producer_id: THEIRS,
         };
         assert_eq!(ownership.see(3, THEIRS), Err(foreign));
-    }
-
-    #[test]
-    fn the_first_difference_is_found() {
-        for (source, destination, at) in [
-            (vec![1, 2, 3], vec![1, 2, 3], None),
-            (vec![1, 2, 3], vec![1, 9, 3], Some(1)),
-            (vec![1, 2, 3], vec![1, 2], Some(2)),
-            (vec![], vec![1], Some(0)),
-        ] {
-            assert_eq!(first_difference(&source, &destination, |a, b| a == b), at);
-        }
     }
 }

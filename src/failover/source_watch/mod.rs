@@ -24,10 +24,11 @@ use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_domain::types::{ProducerId, TopicPartition};
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_kafka::offsets::transactions::transactional_ids;
+use truemirror_kafka::records::log::Log;
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_wire::error_code::ErrorCode;
 
-use self::reads::{Log, ends};
+use self::reads::ends;
 
 /// The least time between two passes over the read model.
 const SPACING: Duration = Duration::from_millis(200);
@@ -172,7 +173,7 @@ impl WatchJob {
         for (log, look) in looks {
             unread.push_back(log.partition.clone());
             reads.push(async move {
-                let sample = Box::pin(log.sample(&look)).await;
+                let sample = Box::pin(reads::sample(&log, &look)).await;
                 (log.partition, look, sample)
             });
         }
@@ -267,12 +268,7 @@ impl WatchJob {
                     let copy = model.history(&key).filter(|copy| copy.ids() == ids);
                     copy.map_or(0, |copy| copy.copied_end)
                 });
-                let log = Log {
-                    source: source.clone(),
-                    partition: key.partition,
-                    topic_id: watch.topic_id,
-                    timeout: *request_timeout,
-                };
+                let log = Log::new(source, &key.partition, watch.topic_id).within(*request_timeout);
                 looks.push((log, Look::new(*known, *end, successor, tail_start)));
             }
         }

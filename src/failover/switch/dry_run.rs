@@ -14,12 +14,13 @@ use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, has_members, list_groups};
+use truemirror_kafka::offsets::log_ends::by_leader;
 use truemirror_kafka::offsets::{OffsetKind, describe_producers};
 use truemirror_sync::groups::read_all;
 use truemirror_wire::switch_record::SwitchResult;
 
 use super::context::Switcher;
-use super::logs::{by_leader, offsets};
+use super::logs::offsets;
 
 /// Below the time limit of a forwarded call.
 const LIMIT: Duration = Duration::from_secs(8);
@@ -139,7 +140,7 @@ impl Switcher {
 
     async fn producers(&self, names: &[TopicPartition]) -> Result<Vec<String>, String> {
         let context = self.context();
-        let leaders = by_leader(&context.source, names)?;
+        let leaders = by_leader(&context.source, names);
         let requests = leaders.into_iter().map(|(leader, parts)| async move {
             let parts: Vec<_> = parts.into_iter().map(|(name, _)| name).collect();
             let connection = context.source.broker(leader, Lane::Control).await;

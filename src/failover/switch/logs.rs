@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use tokio::time::timeout;
 use truemirror_config::NamePatterns;
 use truemirror_domain::error_chain::chain;
@@ -15,15 +14,13 @@ use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::switch::{IS_PAUSED, WAS_STOPPED};
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::desired::TopicGate;
-use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
-use truemirror_kafka::offsets::{OffsetKind, list_offsets};
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::LogEnds;
 use truemirror_sync::jobs::source_topics::is_same;
 
 use super::context::Switcher;
-
-/// The partitions of each leader, with its epochs.
-pub(super) type ByLeader = BTreeMap<BrokerId, Vec<(TopicPartition, LeaderEpoch)>>;
 
 /// The partitions of a switch, as the source has them now.
 #[derive(Debug, Default)]
@@ -36,18 +33,6 @@ pub(super) struct Listed {
     pub(super) added: Vec<Arc<str>>,
 }
 
-pub(super) fn by_leader(cluster: &Cluster, names: &[TopicPartition]) -> Result<ByLeader, String> {
-    let (known, mut found) = (cluster.leaders(), ByLeader::new());
-    for name in names {
-        let Some((leader, epoch)) = known.leader(name) else {
-            cluster.request_refresh();
-            return Err(format!("{name} has no leader at the {}", cluster.side()));
-        };
-        found.entry(leader).or_default().push((name.clone(), epoch));
-    }
-    Ok(found)
-}
-
 /// One offset of every partition, with one request for each leader. A former leader refuses the request.
 pub(super) async fn offsets(
     cluster: &Cluster,
@@ -55,26 +40,20 @@ pub(super) async fn offsets(
     kind: OffsetKind,
     limit: Duration,
 ) -> Result<BTreeMap<TopicPartition, i64>, String> {
-    let (side, leaders) = (cluster.side(), by_leader(cluster, names)?);
-    let requests = leaders.iter().map(|(leader, parts)| async move {
-        let connection = cluster.broker(*leader, Lane::Control).await;
-        let connection = connection.map_err(|error| chain(&error).to_string())?;
-        let listed = list_offsets(&connection, kind, parts, limit).await;
-        listed.map_err(|error| chain(&error).to_string())
-    });
-    let responses = join_all(requests).await;
-    let failed = |reason: String| {
-        cluster.request_refresh();
-        reason
-    };
-    let mut found = BTreeMap::new();
-    for (leader, response) in leaders.keys().zip(responses) {
-        let silent = |error| failed(format!("{side} broker {leader} does not respond: {error}"));
-        for (name, listed) in response.map_err(silent)? {
-            let refused = |error| failed(format!("the {side} gives no end of {name}: {error}"));
-            let offset = listed.map_err(refused)?.offset;
-            found.insert(name, offset);
-        }
+    let (ends, mut found) = (
+        LogEnds::new(cluster, Lane::Control, limit, [kind]),
+        BTreeMap::new(),
+    );
+    for (name, listed) in ends.of_all(names).await {
+        let [offset] = listed.map_err(|error| {
+            cluster.request_refresh();
+            format!(
+                "the {} gives no end of {name}: {}",
+                cluster.side(),
+                chain(&error)
+            )
+        })?;
+        found.insert(name, offset);
     }
     Ok(found)
 }

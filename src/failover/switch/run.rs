@@ -18,7 +18,8 @@ use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::offsets::OffsetKind;
-use truemirror_verify::alignment::writer_at;
+use truemirror_kafka::records::log::Log;
+use truemirror_verify::bounds::TIMEOUT;
 use truemirror_wire::mirror_rpc::ALL_TOPICS;
 
 use super::context::Switcher;
@@ -313,9 +314,10 @@ impl Run<'_> {
             let record = context.states.model().topic(&context.mirror, &name.topic);
             let topic_id = record.unwrap_or_default().source_topic_id;
             reads.push(async move {
+                let log = Log::new(&context.source, &name, topic_id).with_patience(TIMEOUT);
                 let writer = match is_ahead {
                     true => Ok(None),
-                    false => Box::pin(writer_at(&context.source, &name, topic_id, new.start)).await,
+                    false => log.writer_at(new.start).await,
                 };
                 (name, new.start, writer)
             });

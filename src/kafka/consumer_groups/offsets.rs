@@ -15,7 +15,7 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest};
 use kafka_protocol::protocol::StrBytes;
 use truemirror_domain::groups::{GroupKind, group_kind};
-use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition, by_topic};
+use truemirror_domain::types::{BrokerId, TopicPartition, by_topic};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::api::groups::{FindCoordinatorRequest, FindCoordinatorResponse};
 use truemirror_wire::error_code::ErrorCode;
@@ -28,7 +28,8 @@ use crate::consumer_groups::share_offsets::{
 };
 use crate::network::connect::ConnectError;
 use crate::network::connection::{Connection, RequestError};
-use crate::offsets::{OffsetKind, list_offsets};
+use crate::offsets::OffsetKind;
+use crate::offsets::log_ends::{EndsError, LogEnds};
 
 /// `FindCoordinatorRequest.CoordinatorType.GROUP`.
 const GROUP: i8 = 0;
@@ -198,34 +199,19 @@ pub async fn logs(
     names: impl IntoIterator<Item = TopicPartition>,
     timeout: Duration,
 ) -> (Logs, Vec<(BrokerId, GroupCallError)>) {
-    let mut by_leader: BTreeMap<BrokerId, Vec<(TopicPartition, LeaderEpoch)>> = BTreeMap::new();
-    for name in names {
-        if let Some((leader, epoch)) = cluster.leader(&name) {
-            by_leader.entry(leader).or_default().push((name, epoch));
+    let names: Vec<_> = names.into_iter().collect();
+    let kinds = [OffsetKind::LogStart, OffsetKind::HighWatermark];
+    let ends = LogEnds::new(cluster, Lane::Groups, timeout, kinds);
+    let (mut logs, mut silent) = (Logs::new(), BTreeMap::new());
+    for (name, found) in ends.of_all(&names).await {
+        match found {
+            Ok([start, end]) => logs.extend([(name, start..=end)]),
+            Err(EndsError::Connect(_, leader, error)) => silent.extend([(leader, error.into())]),
+            Err(EndsError::Request(_, leader, error)) => silent.extend([(leader, error.into())]),
+            Err(EndsError::NoLeader(_) | EndsError::Partition(_)) => {}
         }
     }
-    let requested = by_leader.iter().map(async |(leader, parts)| {
-        let connection = cluster.broker(*leader, Lane::Groups).await?;
-        let (starts, ends) = tokio::join!(
-            list_offsets(&connection, OffsetKind::LogStart, parts, timeout),
-            list_offsets(&connection, OffsetKind::HighWatermark, parts, timeout),
-        );
-        Ok::<_, GroupCallError>((starts?, ends?))
-    });
-    let (mut logs, mut silent) = (Logs::new(), Vec::new());
-    for (leader, response) in by_leader.keys().zip(join_all(requested).await) {
-        match response {
-            Ok((starts, ends)) => {
-                for ((name, start), (_, end)) in starts.into_iter().zip(ends) {
-                    if let (Ok(start), Ok(end)) = (start, end) {
-                        logs.insert(name, start.offset..=end.offset);
-                    }
-                }
-            }
-            Err(error) => silent.push((*leader, error)),
-        }
-    }
-    (logs, silent)
+    (logs, silent.into_iter().collect())
 }
 
 /// Asks the coordinator of these groups for their committed offsets. A partition with an open transactional commit has the offset

@@ -2,6 +2,7 @@
 //! connection must lead to it.
 
 pub mod epoch_ends;
+pub mod log_ends;
 pub mod times;
 pub mod transactions;
 
@@ -139,20 +140,6 @@ pub async fn list_offsets(
         }
     }
     Ok(in_order(parts.iter().map(|(tp, _)| tp), results))
-}
-
-/// Like [`list_offsets`], for one partition.
-pub async fn list_offset(
-    connection: &Connection,
-    kind: OffsetKind,
-    (partition, epoch): (&TopicPartition, LeaderEpoch),
-    timeout: Duration,
-) -> Result<Result<i64, PartitionError>, RequestError> {
-    let mut all = list_offsets(connection, kind, &[(partition.clone(), epoch)], timeout).await?;
-    let listed = all
-        .pop()
-        .map_or(Err(PartitionError::LeftOut), |(_, listed)| listed);
-    Ok(listed.map(|listed| listed.offset))
 }
 
 /// Asks which producers the logs of the partitions know. Followers answer too, from their own logs, so the connection must lead to

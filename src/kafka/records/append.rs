@@ -26,7 +26,8 @@ use truemirror_wire::schema::RecordSlices;
 
 use crate::cluster::{Cluster, Lane};
 use crate::network::connection::Connection;
-use crate::offsets::{OffsetKind, describe_producers, list_offset};
+use crate::offsets::log_ends::LogEnds;
+use crate::offsets::{OffsetKind, describe_producers};
 
 /// The longest wait for a leader before the next check.
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
@@ -343,23 +344,21 @@ impl LogAppender {
     }
 
     async fn read_end(&self) -> Option<EndRead> {
-        let (leader_epoch, connection) = self.leader().await?;
-        let part = (&self.partition, leader_epoch);
-        let read = |kind| list_offset(&connection, kind, part, self.request_timeout);
-        // The log end is requested first, and both requests are queued at once. So the high watermark is not older than the log end.
-        let found = match futures::join!(read(OffsetKind::LogEnd), read(OffsetKind::HighWatermark))
-        {
-            (Ok(Ok(log_end_offset)), Ok(Ok(high_watermark))) => Some(EndRead {
-                leader_epoch,
-                log_end_offset,
-                high_watermark,
-            }),
-            _ => None,
-        };
-        if found.is_none() {
-            self.cluster.request_refresh();
-        }
-        found
+        // Waits for a leader, and connects.
+        self.leader().await?;
+        let (broker, leader_epoch) = self.known_leader()?;
+        let kinds = [OffsetKind::LogEnd, OffsetKind::HighWatermark];
+        let ends = LogEnds::new(&self.cluster, Lane::State, self.request_timeout, kinds);
+        let found = ends
+            .one_at(broker, (self.partition.clone(), leader_epoch))
+            .await;
+        let [log_end_offset, high_watermark] =
+            found.inspect_err(|_| self.cluster.request_refresh()).ok()?;
+        Some(EndRead {
+            leader_epoch,
+            log_end_offset,
+            high_watermark,
+        })
     }
 
     async fn read_producer(&self) -> Option<Option<ProducerEntry>> {

@@ -2,9 +2,10 @@
 
 pub mod append;
 pub mod cleaner;
-pub mod cursor;
+
 pub mod fetch_session;
 pub mod fetcher;
+pub mod log;
 pub mod read_error;
 pub mod reader;
 pub mod replica;

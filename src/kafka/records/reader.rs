@@ -23,8 +23,8 @@ use truemirror_wire::records::{Record, Records, RecordsError, is_abort_marker};
 
 use crate::cluster::{Cluster, Lane, Topics};
 use crate::network::backoff::Backoff;
-use crate::network::connection::Connection;
-use crate::offsets::{OffsetKind, list_offset};
+use crate::offsets::OffsetKind;
+use crate::offsets::log_ends::{EndsError, LogEnds};
 pub use crate::records::read_error::{ReadError, TransientError, may_pass};
 
 /// How long a broker may wait with its response until the log has grown.
@@ -299,6 +299,7 @@ impl VisibleReader {
     }
 
     /// Gets a response with batches; `None` if the next batch of the log begins behind the range.
+    #[truemirror_host::boxed]
     async fn fetch(&self, deadline: Instant) -> Result<Option<FetchedBatches>, ReadError> {
         let backoff = Backoff::default();
         let mut failures = 0;
@@ -455,7 +456,7 @@ impl VisibleReader {
             .find(|data| data.partition_index == self.partition.partition)
             .ok_or(TransientError::LeftOut)?;
         if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
-            return Err(self.out_of_range(&connection, current_leader_epoch).await);
+            return Err(self.out_of_range(broker, current_leader_epoch).await);
         }
         self.check(data.error_code)?;
         Ok(data)
@@ -474,20 +475,16 @@ impl VisibleReader {
     }
 
     /// Requests the ends of the log, which the refusal of an offset does not contain.
-    async fn out_of_range(&self, connection: &Connection, epoch: LeaderEpoch) -> AttemptError {
-        let mut ends = [0; 2];
-        for (end, kind) in ends
-            .iter_mut()
-            .zip([OffsetKind::LogStart, OffsetKind::HighWatermark])
-        {
-            let part = (&self.partition, epoch);
-            match list_offset(connection, kind, part, self.options.request_timeout).await {
-                Ok(Ok(offset)) => *end = offset,
-                Ok(Err(_)) => return AttemptError::Retriable(TransientError::LeftOut),
-                Err(error) => return error.into(),
-            }
-        }
-        let [log_start, high_watermark] = ends;
+    async fn out_of_range(&self, broker: BrokerId, epoch: LeaderEpoch) -> AttemptError {
+        let (lane, limit) = (self.options.lane, self.options.request_timeout);
+        let kinds = [OffsetKind::LogStart, OffsetKind::HighWatermark];
+        let ends = LogEnds::new(&self.cluster, lane, limit, kinds);
+        let [log_start, high_watermark] =
+            match ends.one_at(broker, (self.partition.clone(), epoch)).await {
+                Ok(ends) => ends,
+                Err(EndsError::Request(_, _, error)) => return error.into(),
+                Err(_) => return TransientError::LeftOut.into(),
+            };
         if (log_start..=high_watermark).contains(&self.position) {
             // The offset was out of range for a moment, while the leader changed.
             return TransientError::Refused(ErrorCode::OFFSET_OUT_OF_RANGE).into();

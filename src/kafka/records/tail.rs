@@ -2,11 +2,10 @@
 
 use std::ops::Range;
 
-use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_wire::records::Record;
 
-use crate::cluster::Cluster;
-use crate::records::reader::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
+use super::log::Log;
+use crate::records::reader::{ReadError, VisibleBatch, VisibleReader};
 
 /// The largest window that [`tail`] returns, in bytes. The last offset is returned whatever its size.
 const TAIL_BYTES: usize = 1 << 20;
@@ -44,31 +43,17 @@ impl Tail {
 /// # Errors
 /// See [`ReadError`].
 pub async fn tail(
-    cluster: &Cluster,
-    partition: &TopicPartition,
-    topic_id: TopicId,
+    log: &Log,
     range: Range<i64>,
     enough_bytes: usize,
-    options: ReadOptions,
+    read_committed: bool,
 ) -> Result<Tail, ReadError> {
     let (floor, end) = (range.start, range.end);
-    let most_bytes = i32::try_from(TAIL_BYTES).unwrap_or(i32::MAX);
-    let options = ReadOptions {
-        fetch_bytes: options.fetch_bytes.min(most_bytes),
-        ..options
-    };
     let last = |offsets: i64| async move {
         let mut from = end.saturating_sub(offsets).max(floor).min(end);
         let any_size = offsets == 1;
         loop {
-            let reader = VisibleReader::new(
-                cluster.clone(),
-                partition.clone(),
-                topic_id,
-                from..end,
-                options,
-            );
-            match window(reader, any_size).await {
+            match window(log.read(from..end, read_committed), any_size).await {
                 // The log was trimmed meanwhile. The window begins higher in every round, so the loop ends.
                 Err(ReadError::OutOfRange { log_start, .. }) if log_start > from => {
                     from = log_start.min(end);

@@ -8,11 +8,12 @@ use truemirror_domain::append::AppendFailure;
 use truemirror_domain::partition::{Cause, Event};
 use truemirror_domain::types::ProducerId;
 use truemirror_kafka::cluster::tools::Tools;
-use truemirror_verify::alignment::writer_at;
+use truemirror_kafka::records::log::Log;
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::context::Context;
 use crate::effects::Effects;
+use crate::offsets::READ_TIMEOUT;
 use crate::partition::Partition;
 use crate::response::PartitionResponse;
 
@@ -40,16 +41,10 @@ pub(crate) fn failed(
             );
         }
         AppendFailure::ForeignWriter { expected, .. } => {
-            let (cluster, topic_id, offset) = (
-                cx.parts.destination.clone(),
-                partition.destination_topic_id(),
-                *expected,
-            );
+            let (topic_id, offset) = (partition.destination_topic_id(), *expected);
+            let log = Log::new(&cx.parts.destination, &name, topic_id).with_patience(READ_TIMEOUT);
             return effects.send_for(tag, async move {
-                let producer_id = writer_at(&cluster, &name, topic_id, offset)
-                    .await
-                    .ok()
-                    .flatten();
+                let producer_id = log.writer_at(offset).await.ok().flatten();
                 PartitionResponse::ForeignWriter {
                     offset,
                     reason,

@@ -10,7 +10,8 @@ use truemirror_domain::append::{AppendMachine, Effect, EndRead};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicPartition};
 use truemirror_kafka::admin::{AdminError, describe_broker_configs};
 use truemirror_kafka::cluster::{Cluster, Lane, Topics};
-use truemirror_kafka::offsets::{OffsetKind, describe_producers, list_offsets};
+use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_kafka::offsets::{OffsetKind, describe_producers};
 use truemirror_kafka::records::append::entry_of;
 
 use crate::context::Context;
@@ -156,22 +157,16 @@ async fn read_ends(
     (tags, partitions): (Vec<Tag>, Vec<(TopicPartition, LeaderEpoch)>),
     timeout: Duration,
 ) -> Response {
-    let read = async {
-        let connection = cluster.broker(broker, Lane::Control).await.ok()?;
-        // Both requests are sent at once, first the request for the log end. So the high watermark is not older than the log end.
-        let (ends, marks) = futures::join!(
-            list_offsets(&connection, OffsetKind::LogEnd, &partitions, timeout),
-            list_offsets(&connection, OffsetKind::HighWatermark, &partitions, timeout),
-        );
-        Some(ends.ok()?.into_iter().zip(marks.ok()?))
-    };
-    let mut found = read.await;
+    // The log end comes first, so the high watermark is not older.
+    let kinds = [OffsetKind::LogEnd, OffsetKind::HighWatermark];
+    let ends = LogEnds::new(&cluster, Lane::Control, timeout, kinds);
+    let mut found = ends.at(broker, &partitions).await.into_iter();
     let mut next = |leader_epoch| {
-        let ((_, end), (_, mark)) = found.as_mut()?.next()?;
+        let [log_end_offset, high_watermark] = found.next()?.ok()?;
         Some(EndRead {
             leader_epoch,
-            log_end_offset: end.ok()?.offset,
-            high_watermark: mark.ok()?.offset,
+            log_end_offset,
+            high_watermark,
         })
     };
     let ends: Vec<_> = tags

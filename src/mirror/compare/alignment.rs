@@ -9,7 +9,8 @@ use tokio::time::Instant;
 use tracing::debug;
 use truemirror_domain::append::{Comparison, producer_id};
 use truemirror_domain::partition::{Event, Incomparable};
-use truemirror_verify::alignment::{Alignment, Request, align_within};
+use truemirror_verify::BothTopics;
+use truemirror_verify::alignment::{Alignment, Request, align};
 use truemirror_verify::bounds::read_bounds;
 
 use crate::context::Context;
@@ -147,7 +148,9 @@ fn send_together(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let names = requests.iter().map(|(_, one)| one.partition.clone());
+    let names = requests
+        .iter()
+        .map(|(_, one)| one.sides.partition().clone());
     let (names, source) = (names.collect::<Vec<_>>(), cx.parts.source.clone());
     let (destination, timeout) = cx.destination();
     let read = async move { Arc::new(read_bounds(&source, &destination, &names, timeout).await) };
@@ -155,8 +158,8 @@ fn send_together(
     for (tag, request) in requests {
         let read = read.clone();
         effects.send(async move {
-            let bounds = read.await.of(&request.partition);
-            Response::Aligned(pair, tag, Box::pin(align_within(request, bounds)).await)
+            let bounds = read.await(request.sides.partition());
+            Response::Aligned(pair, tag, align(request, bounds).await)
         });
     }
 }
@@ -166,12 +169,14 @@ fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
         partition.shared(cx),
         0..=partition.recorded().value().producer_generation,
     );
+    let both = BothTopics {
+        source: &cx.parts.source,
+        destination: &cx.parts.destination,
+        source_id: partition.source_topic_id(),
+        destination_id: partition.destination_topic_id(),
+    };
     Request {
-        source: cx.parts.source.clone(),
-        destination: cx.parts.destination.clone(),
-        partition: partition.name().clone(),
-        source_topic_id: partition.source_topic_id(),
-        destination_topic_id: partition.destination_topic_id(),
+        sides: both.to_align(partition.name(), cx.parts.request_timeout),
         ours: generations
             .map(|generation| producer_id(&cx.name, partition.name(), generation))
             .collect(),
@@ -181,7 +186,6 @@ fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
         stopped_ends: partition.stopped_ends(shared.stopped_end() == Some(end), cx),
         stops: partition.state().stop().is_some(),
         has_bulk_fillers: partition.fill_stage().needs_cleaner(),
-        timeout: cx.parts.request_timeout,
     }
 }
 

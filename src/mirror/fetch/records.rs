@@ -8,9 +8,8 @@ use tracing::debug;
 use truemirror_domain::append::AppendMachine;
 use truemirror_domain::partition::{Cause, Event, SourceEnds};
 use truemirror_domain::types::LeaderEpoch;
-use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::records::fetcher::Fetched;
-use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_kafka::records::log::Log;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::fillers::has_fillers;
 
@@ -247,18 +246,9 @@ pub(super) fn check_progress(
     }
     // A fetch of decided records leaves out open transactions, but the batch that proves the hole may belong to such a transaction.
     if reading.is_silent(ends.high_watermark > readable && undecided_end.is_none()) {
-        let options = ReadOptions {
-            patience: READ_TIMEOUT,
-            ..ReadOptions::new(Lane::Compare, true)
-        };
-        let ((tag, name), topic_id) = (partition.target(), partition.source_topic_id());
-        let mut reader = VisibleReader::new(
-            cx.parts.source.clone(),
-            name,
-            topic_id,
-            offset..readable,
-            options,
-        );
+        let (tag, name) = partition.target();
+        let log = Log::new(&cx.parts.source, &name, partition.source_topic_id());
+        let mut reader = log.with_patience(READ_TIMEOUT).read(offset..readable, true);
         effects.send_for(tag, async move {
             let end = match reader.next().await {
                 Ok(Some(batch)) => batch.base_offset.clamp(offset, readable),

@@ -10,7 +10,7 @@ use truemirror_domain::status::OpenTransaction;
 use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::offsets::describe_producers;
-use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_kafka::records::log::Log;
 
 use crate::context::Context;
 use crate::effects::Effects;
@@ -158,17 +158,7 @@ async fn read(cluster: Cluster, broker: BrokerId, wanted: Vec<Wanted>) -> Respon
 
 /// The time of the transaction's first record.
 async fn first_timestamp(cluster: &Cluster, one: Wanted) -> Option<i64> {
-    let offsets = one.last_stable_offset..one.last_stable_offset.saturating_add(1);
-    let options = ReadOptions {
-        patience: READ_TIMEOUT,
-        ..ReadOptions::new(Lane::Compare, false)
-    };
-    let mut reader = VisibleReader::new(
-        cluster.clone(),
-        one.partition,
-        one.topic_id,
-        offsets,
-        options,
-    );
-    Some(reader.next().await.ok()??.records.first()?.timestamp)
+    let log = Log::new(cluster, &one.partition, one.topic_id).with_patience(READ_TIMEOUT);
+    let batch = log.batch_at(one.last_stable_offset).await.ok()??;
+    Some(batch.records.first()?.timestamp)
 }

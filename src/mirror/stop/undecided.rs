@@ -9,8 +9,7 @@ use futures::FutureExt;
 use tracing::warn;
 use truemirror_domain::failover::source_liveness::RECORDS;
 use truemirror_domain::partition::{Event, Shortfall, Stop, Transactions, Undecided};
-use truemirror_kafka::cluster::Lane;
-use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
+use truemirror_kafka::records::log::Log;
 
 use super::source_liveness::is_dead;
 use crate::context::Context;
@@ -26,18 +25,9 @@ pub(crate) fn read_undecided(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let options = ReadOptions {
-        patience: READ_TIMEOUT,
-        ..ReadOptions::new(Lane::Compare, false)
-    };
     let ((tag, name), end_offset) = (partition.target(), range.end);
-    let mut reader = VisibleReader::new(
-        cx.parts.source.clone(),
-        name,
-        partition.source_topic_id(),
-        range,
-        options,
-    );
+    let log = Log::new(&cx.parts.source, &name, partition.source_topic_id());
+    let mut reader = log.with_patience(READ_TIMEOUT).read(range, false);
     let read = async move {
         let mut transactions = Transactions::default();
         while let Some(batch) = reader.next().await.ok()? {

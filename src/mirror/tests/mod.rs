@@ -12,12 +12,9 @@ mod stop;
 mod turns;
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
 
 use futures::future::BoxFuture;
-use tokio::sync::mpsc;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 use truemirror_config::Config;
 use truemirror_coordinator::Handle;
 use truemirror_coordinator::WriteResponse;
@@ -27,7 +24,7 @@ use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::status::PartitionStatus;
-use truemirror_domain::topics::desired::{Hold, TopicEntry, TopicGate, TopicSet};
+use truemirror_domain::topics::desired::TopicGate;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{
@@ -47,7 +44,7 @@ use super::keys::{LaneKey, MarkerLane};
 use super::partition::{Partition, Queued};
 use super::response::{FetchEnd, Requested};
 use super::*;
-use crate::example::{Channels, DESTINATION_TOPIC_ID, SOURCE_TOPIC_ID, parts};
+use crate::example::{Channels, parts};
 
 /// A connector that reaches no broker.
 struct Nowhere;

@@ -151,7 +151,7 @@ async fn a_prefix_above_the_limit_jumps_or_waits() {
         harness.on(key, Event::Compared { unread: true });
         harness.partition(key).logs_mut().compared(START, 0);
         harness.step(key, Step::Begin);
-        assert!(harness.with(key, crate::takeovers::takes));
+        assert!(harness.with(key, takeovers::takes));
     };
     find_prefix(&mut harness);
     let job = harness.partition(key).turn().waiting().unwrap();

@@ -17,7 +17,7 @@ pub(super) const UNCHECKED: &str = "the stop cannot make sure that each group ha
     auto.offset.reset=earliest, or they can skip to the end";
 
 /// A topic that is being stopped, and the sender that reports the end of its last round.
-pub type Wanted = (Arc<str>, oneshot::Sender<()>);
+pub(super) type Wanted = (Arc<str>, oneshot::Sender<()>);
 
 /// Requests a last round of a topic that is being stopped.
 #[derive(Clone, Debug)]

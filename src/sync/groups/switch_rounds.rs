@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::jobs::RoundError;
 
 /// The topics of a switch, and the sender of the result.
-pub type SwitchRound = (BTreeSet<Arc<str>>, oneshot::Sender<Result<(), RoundError>>);
+pub(super) type SwitchRound = (BTreeSet<Arc<str>>, oneshot::Sender<Result<(), RoundError>>);
 
 /// Requests rounds that succeed only if every commit has arrived.
 #[derive(Clone, Debug)]

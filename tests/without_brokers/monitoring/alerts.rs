@@ -348,7 +348,7 @@ fn alerts_speak_of_metrics_and_labels_that_there_are() {
     // The labels of each metric: those of a series, once each has one.
     let metrics = healthy();
     let exposed = exposed(&metrics);
-    let source = include_str!("../../../src/metrics/mod.rs");
+    let source = include_str!("../../../src/metrics/lib.rs");
     let name = Regex::new("truemirror_[a-z_]+").unwrap();
     let label = Regex::new(r"\$labels\.([a-z_]+)").unwrap();
     for rule in rules() {

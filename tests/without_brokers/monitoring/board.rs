@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// The labels of each metric, as the program declares them.
 fn declared() -> BTreeMap<String, BTreeSet<String>> {
-    let source = include_str!("../../../src/metrics/mod.rs");
+    let source = include_str!("../../../src/metrics/lib.rs");
     let metric = Regex::new(
         r#"(?s)"(truemirror_\w+)",\s*"(?:[^"\\]|\\.)*",\s*&?(PARTITION|\|of\||\[[^\]]*\])"#,
     );

@@ -1,8 +1,14 @@
-//! Goes through a log record by record. Must not hold more than one batch.
+//! The released ways to read and compare logs.
 
+use std::ops::Range;
+
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::records::log::Log;
+use truemirror_kafka::records::reader::ReadOptions;
+use truemirror_kafka::records::reader::{ReadError, VisibleReader};
+use truemirror_kafka::records::tail::Tail;
 use truemirror_wire::records::Record;
-
-use crate::records::reader::{ReadError, VisibleReader};
 
 /// A place in a log.
 #[derive(Debug)]
@@ -63,4 +69,33 @@ impl Cursor {
     pub const fn batch_end(&self) -> Option<i64> {
         self.batch_end
     }
+}
+
+/// Reads the last 100 offsets of `range`, or the last 1,000 if those records have fewer than `enough_bytes`, but at most about 1 MiB.
+pub async fn tail(
+    cluster: &Cluster,
+    partition: &TopicPartition,
+    topic_id: TopicId,
+    range: Range<i64>,
+    enough_bytes: usize,
+    options: ReadOptions,
+) -> Result<Tail, ReadError> {
+    let mut log = Log::new(cluster, partition, topic_id);
+    log.options = options;
+    log.options.fetch_bytes = options.fetch_bytes.min(1 << 20);
+    truemirror_kafka::records::tail::tail(&log, range, enough_bytes, options.read_committed).await
+}
+
+/// The first difference between two lists of visible records in log order, as positions in both lists.
+pub fn first_difference<R>(
+    source: &[R],
+    destination: &[R],
+    same: impl Fn(&R, &R) -> bool,
+) -> Option<usize> {
+    let shorter = source.len().min(destination.len());
+    let differing = source
+        .iter()
+        .zip(destination)
+        .position(|(ours, theirs)| !same(ours, theirs));
+    differing.or_else(|| (source.len() != destination.len()).then_some(shorter))
 }

@@ -1,0 +1,106 @@
+//! Reads where logs start and end, with one request for each leader and kind of offset. Must not retry, nor interpret the offsets.
+//!
+//! The caller names the kinds, and the broker reads them in this order. Several proofs depend on it: a later offset is not older.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+
+use super::{ListedOffset, OffsetKind, PartitionError, PerPartition, list_offsets};
+use crate::cluster::{Cluster, Lane, Side};
+use crate::network::errors::{ConnectError, RequestError};
+
+/// Why the ends of a log are unknown.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum EndsError {
+    #[error("the partition has no leader at the {0}")]
+    NoLeader(Side),
+    #[error("{0} broker {1} does not respond")]
+    Connect(Side, BrokerId, #[source] ConnectError),
+    #[error("{0} broker {1} does not respond")]
+    Request(Side, BrokerId, #[source] RequestError),
+    #[error(transparent)]
+    Partition(#[from] PartitionError),
+}
+
+/// An offset for each kind.
+pub type Found<const N: usize> = Result<[i64; N], EndsError>;
+
+/// A partition with the leader epoch that the caller knows, so that a former leader refuses. [`LeaderEpoch::NONE`] checks nothing.
+pub type InEpoch = (TopicPartition, LeaderEpoch);
+
+/// The partitions of each leader. Leaves out partitions without a leader.
+pub fn by_leader(cluster: &Cluster, names: &[TopicPartition]) -> BTreeMap<BrokerId, Vec<InEpoch>> {
+    let (known, mut found) = (cluster.leaders(), BTreeMap::<_, Vec<_>>::new());
+    for name in names {
+        if let Some((leader, epoch)) = known.leader(name) {
+            found.entry(leader).or_default().push((name.clone(), epoch));
+        }
+    }
+    found
+}
+
+/// A cluster, the lane and the time limit of the requests, and the kinds of offsets.
+#[derive(Clone, Copy, Debug)]
+pub struct LogEnds<'c, const N: usize>(&'c Cluster, Lane, Duration, [OffsetKind; N]);
+
+impl<'c, const N: usize> LogEnds<'c, N> {
+    pub fn new(cluster: &'c Cluster, lane: Lane, limit: Duration, kinds: [OffsetKind; N]) -> Self {
+        Self(cluster, lane, limit, kinds)
+    }
+
+    /// The ends of each partition at its leader.
+    pub async fn of_all(self, names: &[TopicPartition]) -> BTreeMap<TopicPartition, Found<N>> {
+        let leaders = by_leader(self.0, names);
+        let found = join_all(leaders.iter().map(|(id, parts)| self.at(*id, parts))).await;
+        let no_leader = std::iter::repeat(Err(EndsError::NoLeader(self.0.side())));
+        let mut all: BTreeMap<_, _> = names.iter().cloned().zip(no_leader).collect();
+        let led = leaders.into_values().flatten().map(|(name, _)| name);
+        all.extend(led.zip(found.into_iter().flatten()));
+        all
+    }
+
+    /// The ends of one partition at its leader.
+    pub async fn of(self, name: &TopicPartition) -> Found<N> {
+        let no_leader = EndsError::NoLeader(self.0.side());
+        let (leader, epoch) = self.0.leader(name).ok_or(no_leader)?;
+        self.one_at(leader, (name.clone(), epoch)).await
+    }
+
+    pub async fn one_at(self, broker: BrokerId, part: InEpoch) -> Found<N> {
+        let found = self.at(broker, &[part]).await.pop();
+        found.ok_or(PartitionError::LeftOut)?
+    }
+
+    /// The ends of the logs that `broker` leads, in the order of `parts`.
+    pub async fn at(self, broker: BrokerId, parts: &[InEpoch]) -> Vec<Found<N>> {
+        let Self(cluster, lane, limit, kinds) = self;
+        let responses = request(cluster, (broker, lane, limit), &kinds, parts).await;
+        let ends_at = |index: usize| {
+            let (mut ends, responses) = ([0; N], responses.as_ref().map_err(Clone::clone)?);
+            for (end, response) in ends.iter_mut().zip(responses) {
+                let (_, listed) = response.get(index).ok_or(PartitionError::LeftOut)?;
+                *end = listed.clone()?.offset;
+            }
+            Ok(ends)
+        };
+        (0..parts.len()).map(ends_at).collect()
+    }
+}
+
+/// Queues all requests at once on one connection, which keeps their order.
+#[truemirror_host::boxed]
+async fn request(
+    cluster: &Cluster,
+    (broker, lane, limit): (BrokerId, Lane, Duration),
+    kinds: &[OffsetKind],
+    parts: &[InEpoch],
+) -> Result<Vec<PerPartition<ListedOffset>>, EndsError> {
+    let (side, connection) = (cluster.side(), cluster.broker(broker, lane).await);
+    let connection = connection.map_err(|error| EndsError::Connect(side, broker, error))?;
+    let send = |kind: &OffsetKind| list_offsets(&connection, *kind, parts, limit);
+    let responses: Result<_, _> = join_all(kinds.iter().map(send)).await.into_iter().collect();
+    responses.map_err(|error| EndsError::Request(side, broker, error))
+}

@@ -1,0 +1,65 @@
+//! The log of a partition at one cluster, as a value that opens readers. Must not keep a position.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use truemirror_domain::types::{ProducerId, TopicId, TopicPartition};
+
+use super::reader::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
+use crate::cluster::{Cluster, Lane};
+
+#[derive(Clone, Debug)]
+pub struct Log {
+    pub cluster: Cluster,
+    pub partition: TopicPartition,
+    pub topic_id: TopicId,
+    /// Each reader sets `read_committed` itself.
+    pub options: ReadOptions,
+}
+
+impl Log {
+    /// A log with the usual limits, on the lane of comparisons.
+    pub fn new(cluster: &Cluster, partition: &TopicPartition, topic_id: TopicId) -> Self {
+        Self {
+            cluster: cluster.clone(),
+            partition: partition.clone(),
+            topic_id,
+            options: ReadOptions::new(Lane::Compare, false),
+        }
+    }
+
+    /// Sets the time limit of each response.
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.options.request_timeout = timeout;
+        self
+    }
+
+    /// Sets the time limit of each batch, with all retries.
+    pub fn with_patience(mut self, patience: Duration) -> Self {
+        self.options.patience = patience;
+        self
+    }
+
+    /// Sets both time limits.
+    pub fn within(self, limit: Duration) -> Self {
+        self.with_timeout(limit).with_patience(limit)
+    }
+
+    /// Sends no request yet.
+    pub fn read(&self, range: Range<i64>, read_committed: bool) -> VisibleReader {
+        let (log, mut options) = (self.clone(), self.options);
+        options.read_committed = read_committed;
+        VisibleReader::new(log.cluster, log.partition, log.topic_id, range, options)
+    }
+
+    /// The batch at `offset` with the record there, also of an open or aborted transaction. `None` for a hole.
+    pub async fn batch_at(&self, offset: i64) -> Result<Option<VisibleBatch>, ReadError> {
+        let reader = self.read(offset..offset.saturating_add(1), false);
+        reader.sparing().next().await
+    }
+
+    /// The producer of the batch at `offset`.
+    pub async fn writer_at(&self, offset: i64) -> Result<Option<ProducerId>, ReadError> {
+        Ok(self.batch_at(offset).await?.map(|batch| batch.producer_id))
+    }
+}

@@ -1,0 +1,271 @@
+//! The rules by which two logs are equal or not. One pass gives the verdict of an alignment, the cut of a truncation and the start of a
+//! rescue, so they cannot disagree. Must not read.
+
+mod tests;
+
+use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::partition::Hidden;
+use truemirror_domain::records::align::{AlignFailure, Shared};
+use truemirror_domain::types::{LeaderEpoch, ProducerId};
+use truemirror_kafka::cluster::Side;
+use truemirror_kafka::record_format::describe;
+use truemirror_kafka::records::reader::VisibleBatch;
+use truemirror_wire::fillers::is_filler;
+use truemirror_wire::records::Record;
+
+use super::comparer::Comparer;
+use super::zip::{DESTINATION, Pair, SOURCE, Step, Zip};
+
+/// The facts that both logs do not show.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Rules {
+    pub(super) shared: Shared,
+    /// The source compacts the topic, so each log can lack records that the other still has.
+    pub(super) is_compacted: bool,
+    /// Both logs had the same records below this offset.
+    pub(super) common_end: i64,
+    /// A stop reads uncommitted records at the source, and may have left transactions out.
+    pub(super) stops: bool,
+    /// The destination may have the fillers of a bulk fill, which count as no records.
+    pub(super) has_bulk_fillers: bool,
+}
+
+/// The relation of both logs at one offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Finding {
+    Equal,
+    /// A cleaner can have removed the record of one log.
+    Cleaned,
+    /// The source may never have had the destination's record. A later equal record shows that it had. With `by_key`, a later record of
+    /// the same key is enough for the verdict.
+    Doubtful {
+        by_key: bool,
+    },
+    /// One log has the control record of its stop, and the other has a record.
+    AtStop,
+    Different,
+}
+
+impl Rules {
+    fn find(self, pair: Pair<'_>) -> Finding {
+        let (lacking, batch) = match pair.records() {
+            _ if pair.is_equal() => return Finding::Equal,
+            (None, _) if self.is_compacted => (Side::Source, pair.source.batch),
+            (_, None) if self.is_compacted => (Side::Destination, pair.destination.batch),
+            _ => return Finding::Different,
+        };
+        let (shared, offset) = (self.shared, pair.offset);
+        let was_stopped = shared.from_destination == (lacking == Side::Source);
+        let marker = batch.filter(|batch| batch.aborts.is_some());
+        // An owner that never compared the logs can have counted the control record of an earlier owner's stop as copied.
+        let is_unproved = shared.from_destination && self.copied_epoch().is_none();
+        match marker {
+            // No cleaner leaves an aborted batch or a client's control record in place of a record.
+            _ if batch.is_some_and(|batch| batch.is_aborted) => Finding::Different,
+            Some(marker) if !is_of_truemirror(marker.producer_id) => Finding::Different,
+            Some(_) if was_stopped && shared.is_of_stop(offset) => Finding::AtStop,
+            _ if lacking == Side::Destination => Finding::Cleaned,
+            _ if shared.is_behind_reverse_stop(offset) => Finding::Doubtful { by_key: false },
+            Some(_) if is_unproved => Finding::Doubtful { by_key: false },
+            Some(filler) if !self.was_copied(filler) => Finding::Doubtful { by_key: true },
+            _ => Finding::Cleaned,
+        }
+    }
+
+    fn copied_epoch(self) -> Option<LeaderEpoch> {
+        Some(self.shared.fact?.history.source_epoch).filter(|epoch| *epoch != LeaderEpoch::NONE)
+    }
+
+    /// True if the newest round has seen this filler of the source. Otherwise another mirror has replaced the source's log since: the
+    /// filler has a later epoch, or the round has copied a record from its offset.
+    fn was_copied(self, filler: &VisibleBatch) -> bool {
+        let (shared, offset) = (self.shared, filler.base_offset);
+        let epoch = self.copied_epoch().filter(|_| !shared.from_destination);
+        offset < shared.below
+            && epoch.is_none_or(|epoch| filler.leader_epoch <= epoch)
+            && shared.running().is_none_or(|own| offset < own.written_from)
+    }
+}
+
+/// The records of both logs at an offset at which they differ.
+#[derive(Clone, Debug)]
+pub(super) struct Mismatch {
+    offset: i64,
+    records: [Option<Record>; 2],
+    producer_id: ProducerId,
+    finding: Finding,
+}
+
+impl Mismatch {
+    pub(super) fn is_one_sided(&self) -> bool {
+        self.records.iter().any(Option::is_none)
+    }
+
+    pub(super) fn failure(&self) -> AlignFailure {
+        let words = |one: &Option<_>| one.as_ref().map_or_else(|| "no record".into(), describe);
+        let [source_has, destination_has] = self.records.each_ref().map(words);
+        AlignFailure::Differs {
+            offset: self.offset,
+            source_has,
+            destination_has,
+            producer_id: self.producer_id,
+        }
+    }
+}
+
+/// The results so far.
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    /// The first offset at which the logs are not known to have one origin. A truncation cuts here, and a rescue begins here.
+    pub(super) cut: Option<i64>,
+    /// The first control record of a stop in place of a record. Later records can be equal again, so it can lie below the cut.
+    pub(super) at_stop: Option<i64>,
+    /// The first record behind the last equal record that the way back cannot have copied: the source has a control record there.
+    pub(super) uncopied: Option<i64>,
+    /// Both logs have an equal record, so they have a common beginning.
+    pub(super) is_proved: bool,
+    /// The destination has a filler in place of a record of the source.
+    pub(super) has_filled_record: bool,
+    /// The transactions that a stop has left out, and whose end was not read.
+    pub(super) left_out: Vec<Hidden>,
+    /// The end and the leader epoch of the source's last batch.
+    pub(super) source_end: Option<(i64, LeaderEpoch)>,
+}
+
+#[derive(Debug)]
+pub(super) struct Comparison {
+    rules: Rules,
+    difference: Option<Mismatch>,
+    /// The first doubt behind the last equal record.
+    doubt: Option<Mismatch>,
+    /// Later offsets change neither the verdict nor the cut.
+    is_over: bool,
+    outcome: Outcome,
+    /// The keys that a log lacks. Records behind the compared range can still explain them.
+    pub(super) keys: Comparer,
+}
+
+impl Comparison {
+    pub(super) fn new(rules: Rules) -> Self {
+        Self {
+            rules,
+            difference: None,
+            doubt: None,
+            is_over: false,
+            outcome: Outcome::default(),
+            keys: Comparer::new(rules.is_compacted),
+        }
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over
+    }
+
+    /// The verdict, if the logs end here.
+    pub(super) fn mismatch(&self) -> Option<&Mismatch> {
+        self.difference.as_ref().or(self.doubt.as_ref())
+    }
+
+    pub(super) fn outcome(&self) -> &Outcome {
+        &self.outcome
+    }
+
+    pub(super) fn take(&mut self, zip: &Zip, step: Step) {
+        match (step, zip.batch(SOURCE)) {
+            (Step::Batch(SOURCE), Some(batch)) => {
+                self.outcome.source_end = Some((batch.end_offset, batch.leader_epoch));
+                let ended = batch.aborts.map(|_| batch.producer_id);
+                (self.outcome.left_out).retain(|one| Some(one.producer_id) != ended);
+            }
+            (Step::Pair, _) => {
+                let writer = zip.batch(DESTINATION).filter(|one| !one.records.is_empty());
+                self.take_pair(zip.pair(DESTINATION), writer);
+            }
+            _ => {}
+        }
+    }
+
+    fn take_pair(&mut self, mut pair: Pair<'_>, writer: Option<&VisibleBatch>) {
+        let (rules, offset, here) = (self.rules, pair.offset, &mut pair.destination);
+        let bulk = (here.record).take_if(|one| rules.has_bulk_fillers && is_filler(one));
+        let is_filled = bulk.is_some() || here.batch.is_some_and(|one| one.aborts.is_some());
+        let (theirs, ours) = pair.records();
+        if theirs.or(ours).is_none() || self.leaves_out(pair) {
+            return;
+        }
+        let (finding, outcome) = (rules.find(pair), &mut self.outcome);
+        self.keys.compare(theirs, ours);
+        if finding == Finding::Equal {
+            // truemirror joins batches, so the rest of one side's batch can be records that the other side has lost.
+            let batches = pair.source.batch.into_iter().chain(pair.destination.batch);
+            let end = batches.map(|batch| batch.end_offset).min();
+            self.rules.common_end = rules.common_end.max(end.unwrap_or(offset));
+            (outcome.is_proved, outcome.cut, outcome.uncopied) = (true, None, None);
+            self.doubt = None;
+            return;
+        }
+        if finding != Finding::Cleaned || offset >= rules.common_end {
+            outcome.cut.get_or_insert(offset);
+        }
+        if rules.shared.from_destination
+            && pair.source.batch.is_some_and(|one| one.aborts.is_some())
+        {
+            outcome.uncopied.get_or_insert(offset);
+        }
+        outcome.has_filled_record |= is_filled;
+        // Outside of all known rounds, the filler can be the control record of a stop.
+        let may_be_stop = offset >= rules.shared.below && rules.shared.running().is_none();
+        if let Some(record) = theirs.filter(|_| is_filled && may_be_stop) {
+            self.keys.demand(record);
+        }
+        self.doubt.take_if(
+            |Mismatch {
+                 records: [_, earlier],
+                 finding,
+                 ..
+             }| {
+                let is_same_key = earlier.as_ref().map(|one| &one.key) == ours.map(|one| &one.key);
+                is_same_key && *finding == Finding::Doubtful { by_key: true }
+            },
+        );
+        let first = match finding {
+            Finding::Equal | Finding::Cleaned => return,
+            Finding::Doubtful { .. } => &mut self.doubt,
+            Finding::AtStop | Finding::Different => &mut self.difference,
+        };
+        let writer = writer.filter(|batch| batch.end_offset > offset);
+        first.get_or_insert_with(|| Mismatch {
+            offset,
+            records: [theirs.cloned(), ours.cloned()],
+            producer_id: writer.map_or(ProducerId::NONE, |batch| batch.producer_id),
+            finding,
+        });
+        if finding == Finding::AtStop {
+            outcome.at_stop.get_or_insert(offset);
+        }
+        self.is_over = finding == Finding::Different;
+    }
+
+    /// True for a record of a transaction in whose place a stop finds a control record, or a hole that a takeover has left.
+    fn leaves_out(&mut self, pair: Pair<'_>) -> bool {
+        let is_hidden = |batch: &VisibleBatch| batch.transactional && batch.records.is_empty();
+        let is_left_out = self.rules.stops
+            && pair.destination.record.is_none()
+            && (!self.rules.is_compacted || pair.destination.batch.is_some_and(is_hidden));
+        let batch = pair
+            .source
+            .batch
+            .filter(|one| is_left_out && one.transactional);
+        let left_out = &mut self.outcome.left_out;
+        if let Some(&VisibleBatch { producer_id, .. }) = batch
+            && left_out.iter().all(|one| one.producer_id != producer_id)
+        {
+            left_out.push(Hidden {
+                producer_id,
+                first_offset: pair.offset,
+                end_offset: None,
+            });
+        }
+        batch.is_some()
+    }
+}

@@ -1,0 +1,447 @@
+//! Single cases of the comparison, and its properties over all small pairs of logs.
+
+#![cfg(test)]
+
+use truemirror_domain::state_topic::round::{Author, Fact, History};
+use truemirror_domain::types::TopicId;
+
+use super::*;
+
+const CLIENT: ProducerId = ProducerId(1);
+const TRUEMIRROR: ProducerId = ProducerId(i64::MAX);
+
+fn emptied(offset: i64) -> VisibleBatch {
+    VisibleBatch {
+        base_offset: offset,
+        end_offset: offset + 1,
+        producer_id: CLIENT,
+        leader_epoch: LeaderEpoch(0),
+        transactional: true,
+        aborts: None,
+        is_aborted: false,
+        size_bytes: 0,
+        records: Vec::new(),
+    }
+}
+
+fn aborted(offset: i64) -> VisibleBatch {
+    VisibleBatch {
+        is_aborted: true,
+        ..emptied(offset)
+    }
+}
+
+fn control(offset: i64, producer_id: ProducerId) -> VisibleBatch {
+    VisibleBatch {
+        producer_id,
+        aborts: Some(true),
+        ..emptied(offset)
+    }
+}
+
+fn record(offset: i64, key: &'static str) -> VisibleBatch {
+    let record = Record {
+        offset,
+        timestamp: 0,
+        key: Some(key.into()),
+        value: None,
+        headers: Vec::new(),
+    };
+    VisibleBatch {
+        records: vec![record],
+        ..emptied(offset)
+    }
+}
+
+/// The first offset at which two compacted logs differ.
+fn difference(
+    shared: Shared,
+    source: &[VisibleBatch],
+    destination: &[VisibleBatch],
+) -> Option<i64> {
+    verdict(&compare(compacted(shared), source, destination))
+}
+
+fn compacted(shared: Shared) -> Rules {
+    Rules {
+        shared,
+        is_compacted: true,
+        common_end: shared.below,
+        ..Rules::default()
+    }
+}
+
+fn verdict(compared: &Comparison) -> Option<i64> {
+    compared.mismatch()?.failure().diverged_at()
+}
+
+fn zip(source: &[VisibleBatch], destination: &[VisibleBatch]) -> Zip {
+    let mut zip = Zip::new(2);
+    zip.fill(SOURCE, source.to_vec());
+    zip.fill(DESTINATION, destination.to_vec());
+    zip
+}
+
+fn compare(rules: Rules, source: &[VisibleBatch], destination: &[VisibleBatch]) -> Comparison {
+    let (mut zip, mut compared) = (zip(source, destination), Comparison::new(rules));
+    while !compared.is_over()
+        && let step @ (Step::Batch(_) | Step::Pair) = zip.step()
+    {
+        compared.take(&zip, step);
+    }
+    compared
+}
+
+/// A round that copied the offsets below `copied_end`. It still runs without a `log_end`.
+fn round(author: Author, copied_end: i64, log_end: Option<i64>) -> Shared {
+    let history = History {
+        copied_end,
+        log_end,
+        source_epoch: LeaderEpoch(0),
+        ..History::unknown((TopicId::default(), TopicId::default()))
+    };
+    Shared::of([Fact { history, author }])
+}
+
+#[test]
+fn the_fillers_of_a_bulk_fill_are_no_records() {
+    for (has_bulk_fillers, expected) in [(true, None), (false, Some(0))] {
+        let mut filler = record(0, "a");
+        filler.records[0].key = None;
+        let rules = Rules {
+            has_bulk_fillers,
+            ..Rules::default()
+        };
+        let compared = compare(
+            rules,
+            &[aborted(0), record(1, "a")],
+            &[filler, record(1, "a")],
+        );
+        assert_eq!(verdict(&compared), expected);
+    }
+}
+
+#[test]
+fn a_stop_takes_only_a_transaction_in_a_hole_for_left_out() {
+    for (transactional, expected) in [(true, None), (false, Some(0))] {
+        let rules = Rules {
+            stops: true,
+            ..Rules::default()
+        };
+        let missing = VisibleBatch {
+            transactional,
+            ..record(0, "a")
+        };
+        let source = [missing, control(1, CLIENT), record(2, "b")];
+        let compared = compare(rules, &source, &[record(2, "b")]);
+        assert_eq!(verdict(&compared), expected);
+        assert!(compared.outcome().left_out.is_empty());
+    }
+}
+
+#[test]
+fn compaction_does_not_explain_an_aborted_record_or_a_control_record() {
+    let at = |source| difference(Shared::default(), &[source], &[record(0, "a")]);
+    assert_eq!(at(emptied(0)), None);
+    assert_eq!(at(aborted(0)), Some(0));
+    assert_eq!(at(control(0, CLIENT)), Some(0));
+    assert_eq!(at(control(0, TRUEMIRROR)), Some(0));
+}
+
+#[test]
+fn a_later_equal_record_does_not_explain_an_abort_at_the_source() {
+    let destination = [record(0, "a"), record(1, "b"), record(2, "c")];
+    let at = |source| {
+        let source = [control(0, TRUEMIRROR), source, record(2, "c")];
+        difference(Shared::default(), &source, &destination)
+    };
+    assert_eq!(at(emptied(1)), None);
+    assert_eq!(at(control(1, TRUEMIRROR)), None);
+    assert_eq!(at(aborted(1)), Some(1));
+    assert_eq!(at(control(1, CLIENT)), Some(1));
+}
+
+#[test]
+fn compaction_does_not_explain_an_abort_at_the_destination() {
+    let at = |destination| difference(Shared::default(), &[record(0, "a")], &[destination]);
+    assert_eq!(at(emptied(0)), None);
+    assert_eq!(at(control(0, TRUEMIRROR)), None);
+    assert_eq!(at(aborted(0)), Some(0));
+    assert_eq!(at(control(0, CLIENT)), Some(0));
+}
+
+#[test]
+fn a_filler_in_place_of_the_last_record_of_a_key_is_doubtful() {
+    let is_doubtful = |first, later_key| {
+        let valued = |offset, key| {
+            let mut batch = record(offset, key);
+            batch.records[0].value = Some("value".into());
+            batch
+        };
+        let source = [valued(0, "a"), valued(1, later_key)];
+        let compared = compare(
+            compacted(Shared::default()),
+            &source,
+            &[first, valued(1, later_key)],
+        );
+        assert_eq!(verdict(&compared), None);
+        compared.outcome().has_filled_record && compared.keys.lacks(Side::Destination)
+    };
+    assert!(is_doubtful(control(0, TRUEMIRROR), "b"));
+    assert!(!is_doubtful(control(0, TRUEMIRROR), "a"));
+    assert!(!is_doubtful(emptied(0), "b"));
+}
+
+#[test]
+fn a_later_record_explains_a_filler() {
+    let at = |source, key| {
+        let source = [control(0, TRUEMIRROR), source];
+        difference(
+            Shared::default(),
+            &source,
+            &[record(0, "a"), record(1, key)],
+        )
+    };
+    assert_eq!(at(emptied(1), "a"), None);
+    assert_eq!(at(record(1, "b"), "b"), None);
+    assert_eq!(at(emptied(1), "b"), Some(0));
+}
+
+#[test]
+fn the_history_does_not_explain_a_filler_of_a_later_epoch() {
+    let history = History {
+        copied_end: 1,
+        source_epoch: LeaderEpoch(3),
+        log_end: Some(2),
+        ..History::unknown((TopicId::default(), TopicId::default()))
+    };
+    let at = |author, epoch| {
+        let filler = VisibleBatch {
+            leader_epoch: LeaderEpoch(epoch),
+            ..control(0, TRUEMIRROR)
+        };
+        let shared = Shared::of([Fact { history, author }]);
+        difference(shared, &[filler], &[record(0, "a")])
+    };
+    assert_eq!(at(Author::Itself, 3), None);
+    assert_eq!(at(Author::Itself, 4), Some(0));
+    assert_eq!(at(Author::Reverse, 4), None);
+}
+
+#[test]
+fn an_unproved_end_of_the_other_direction_explains_no_filler() {
+    let history = History {
+        copied_end: 1,
+        log_end: Some(2),
+        ..History::unknown((TopicId::default(), TopicId::default()))
+    };
+    let author = Author::Reverse;
+    let shared = Shared::of([Fact { history, author }]);
+    assert_eq!(
+        difference(shared, &[control(0, TRUEMIRROR)], &[record(0, "a")]),
+        Some(0)
+    );
+}
+
+#[test]
+fn the_way_back_knows_a_stop_whose_control_record_is_cleaned() {
+    let history = History {
+        copied_end: 1,
+        log_end: Some(2),
+        ..History::unknown((TopicId::default(), TopicId::default()))
+    };
+    let shared = Shared::of([Fact {
+        author: Author::Reverse,
+        history,
+    }]);
+    assert_eq!(difference(shared, &[], &[record(0, "a")]), None);
+    assert_eq!(
+        difference(shared, &[], &[record(0, "a"), record(1, "b")]),
+        Some(1)
+    );
+}
+
+#[test]
+fn an_unknown_control_record_does_not_stand_for_a_tombstone() {
+    for (at_destination, lacking) in [
+        (control(7, TRUEMIRROR), Some((7, Side::Destination))),
+        (emptied(7), None),
+    ] {
+        let compared = compare(
+            compacted(Shared::default()),
+            &[record(7, "a")],
+            &[at_destination],
+        );
+        assert_eq!(verdict(&compared), None);
+        assert_eq!(compared.keys.lacking(), lacking);
+    }
+}
+
+#[test]
+fn only_the_stopped_log_has_control_records_of_a_stop() {
+    for author in [Author::Itself, Author::Reverse] {
+        let is_at_stop = |stopped, other| {
+            let (source, destination) = if author == Author::Reverse {
+                (stopped, other)
+            } else {
+                (other, stopped)
+            };
+            compare(
+                compacted(round(author, 2, Some(4))),
+                &[source],
+                &[destination],
+            )
+            .outcome()
+            .at_stop
+            .is_some()
+        };
+        let at = |offset| is_at_stop(control(offset, TRUEMIRROR), record(offset, "a"));
+        assert_eq!([1, 2, 3, 4].map(at), [false, true, true, false]);
+        assert!(!is_at_stop(emptied(2), record(2, "a")));
+        assert!(!is_at_stop(record(2, "a"), control(2, TRUEMIRROR)));
+    }
+}
+
+#[test]
+fn a_control_record_is_no_copy_of_a_record() {
+    let uncopied = |author, source| {
+        compare(
+            compacted(round(author, 2, Some(4))),
+            &[source],
+            &[record(1, "a")],
+        )
+        .outcome()
+        .uncopied
+    };
+    assert_eq!(uncopied(Author::Reverse, control(1, TRUEMIRROR)), Some(1));
+    assert_eq!(uncopied(Author::Reverse, emptied(1)), None);
+    // The source can have got a filler from another mirror, in place of a cleaned record.
+    assert_eq!(uncopied(Author::Itself, control(1, TRUEMIRROR)), None);
+}
+
+#[test]
+fn a_commit_marker_contradicts_only_the_record_at_its_offset() {
+    let source = [VisibleBatch {
+        aborts: Some(false),
+        ..emptied(6)
+    }];
+    let at = |offset| difference(Shared::default(), &source, &[record(offset, "a")]);
+    assert_eq!([5, 6].map(at), [None, Some(6)]);
+}
+
+const OFFSETS: i64 = 3;
+
+/// All logs with a hole, one of two records, an aborted record, a client's marker or a filler at each offset. Also each log with
+/// one batch for all of its records, if it has nothing else.
+fn small_logs() -> Vec<Vec<VisibleBatch>> {
+    let mut logs = vec![Vec::new()];
+    for at in 0..OFFSETS {
+        let batches = [
+            record(at, "a"),
+            record(at, "b"),
+            aborted(at),
+            control(at, CLIENT),
+            control(at, TRUEMIRROR),
+        ];
+        for log in logs.clone() {
+            logs.extend(
+                batches
+                    .clone()
+                    .map(|batch| [log.clone(), vec![batch]].concat()),
+            );
+        }
+    }
+    for log in logs.clone() {
+        let records: Vec<_> = log.iter().flat_map(|batch| batch.records.clone()).collect();
+        if records.len() == log.len() {
+            logs.push(vec![VisibleBatch {
+                end_offset: OFFSETS,
+                records,
+                ..emptied(0)
+            }]);
+        }
+    }
+    logs
+}
+
+fn for_all_pairs(check: impl Fn(&[VisibleBatch], &[VisibleBatch])) {
+    let logs = small_logs();
+    assert_eq!(logs.len(), 243);
+    for source in &logs {
+        logs.iter()
+            .for_each(|destination| check(source, destination));
+    }
+}
+
+fn consumed(log: &[VisibleBatch], offset: i64) -> Option<&Record> {
+    log.iter()
+        .flat_map(|batch| &batch.records)
+        .find(|record| record.offset == offset)
+}
+
+/// The log as a reader of the offsets below `end` gets it.
+fn below(log: &[VisibleBatch], end: i64) -> Vec<VisibleBatch> {
+    let mut log = log.to_vec();
+    log.retain_mut(|batch| {
+        batch.records.retain(|record| record.offset < end);
+        batch.base_offset < end
+    });
+    log
+}
+
+#[test]
+fn a_plain_log_is_cut_where_consumers_see_a_difference_and_no_record_is_lost() {
+    for_all_pairs(|source, destination| {
+        let different: Vec<_> = (0..OFFSETS)
+            .filter(|at| consumed(source, *at) != consumed(destination, *at))
+            .collect();
+        let compared = compare(Rules::default(), source, destination);
+        assert_eq!(
+            [verdict(&compared), compared.outcome().cut],
+            [different.first().copied(); 2],
+            "{source:?} {destination:?}"
+        );
+        let (mut zip, mut rescued) = (zip(source, destination), Vec::new());
+        while let step @ (Step::Batch(_) | Step::Pair) = zip.step() {
+            rescued.extend(
+                zip.pair(DESTINATION)
+                    .to_rescue()
+                    .filter(|_| step == Step::Pair)
+                    .cloned(),
+            );
+        }
+        let own = different.iter().filter_map(|at| consumed(destination, *at));
+        assert!(own.eq(&rescued), "{source:?} {destination:?}");
+    });
+}
+
+#[test]
+fn each_refused_compacted_log_has_a_cut_after_which_the_logs_agree() {
+    for shared in [
+        Shared::default(),
+        round(Author::Itself, 2, None),
+        round(Author::Itself, 1, Some(2)),
+        round(Author::Reverse, 1, Some(2)),
+        round(Author::Reverse, 2, Some(2)),
+    ] {
+        for_all_pairs(|source, destination| {
+            let compared = compare(compacted(shared), source, destination);
+            let Outcome { cut, at_stop, .. } = *compared.outcome();
+            let cut = cut.unwrap_or(OFFSETS);
+            // Then the whole log goes.
+            let cut = if at_stop.is_some_and(|at| at < cut) {
+                0
+            } else {
+                cut
+            };
+            let case = || format!("{shared:?} {source:?} {destination:?}");
+            assert!(verdict(&compared).is_none_or(|at| cut <= at), "{}", case());
+            assert!(source != destination || cut == OFFSETS, "{}", case());
+            let after = difference(shared, &below(source, cut), &below(destination, cut));
+            assert_eq!(after, None, "{}", case());
+            let mut kept =
+                (0..cut).filter_map(|at| consumed(source, at).zip(consumed(destination, at)));
+            assert!(kept.all(|(theirs, ours)| theirs == ours), "{}", case());
+        });
+    }
+}

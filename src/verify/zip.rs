@@ -1,0 +1,199 @@
+//! Puts the log of a source and its copies side by side, offset by offset. Every comparison reads its logs in this way. Must not judge a
+//! difference.
+
+use std::collections::VecDeque;
+
+use futures::future::try_join_all;
+use truemirror_kafka::cluster::Side;
+use truemirror_kafka::records::reader::{VisibleBatch, VisibleReader};
+use truemirror_wire::records::Record;
+
+use super::sides::Unread;
+
+/// The index of each log. Further replicas of the destination follow.
+pub(crate) const SOURCE: usize = 0;
+pub(crate) const DESTINATION: usize = 1;
+
+/// The content of one log at an offset. A hole has no batch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Entry<'z> {
+    pub(crate) batch: Option<&'z VisibleBatch>,
+    pub(crate) record: Option<&'z Record>,
+}
+
+/// The source and a copy at an offset at which some log has a record.
+#[derive(Clone, Copy, Debug)]
+pub struct Pair<'z> {
+    pub(crate) offset: i64,
+    pub(crate) source: Entry<'z>,
+    pub(crate) destination: Entry<'z>,
+}
+
+impl<'z> Pair<'z> {
+    pub fn records(self) -> (Option<&'z Record>, Option<&'z Record>) {
+        (self.source.record, self.destination.record)
+    }
+
+    pub fn is_equal(self) -> bool {
+        self.source.record == self.destination.record
+    }
+
+    /// The record that a cut would remove for good.
+    pub fn to_rescue(self) -> Option<&'z Record> {
+        self.destination.record.filter(|_| !self.is_equal())
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// This log has gone on to its next batch.
+    Batch(usize),
+    /// All logs have gone on to the next record.
+    Pair,
+    /// A log needs its next batch first.
+    Starved,
+    End,
+}
+
+#[derive(Debug, Default)]
+struct Position {
+    batch: Option<VisibleBatch>,
+    /// The number of records of the batch that the walk has reached.
+    reached: usize,
+    later: VecDeque<VisibleBatch>,
+    is_complete: bool,
+}
+
+impl Position {
+    fn record(&self) -> Option<&Record> {
+        self.batch.as_ref()?.records.get(self.reached)
+    }
+
+    /// The offset of the next step, and whether it is a record. So at one offset, batches come before records.
+    fn next(&self) -> Option<(i64, bool)> {
+        match self.record() {
+            Some(record) => Some((record.offset, true)),
+            None if self.is_complete && self.later.is_empty() => None,
+            None => Some((self.batch.as_ref().map_or(-1, |one| one.end_offset), false)),
+        }
+    }
+}
+
+/// The pure part: batches go in, and steps come out.
+#[derive(Debug)]
+pub(crate) struct Zip {
+    logs: Vec<Position>,
+    offset: i64,
+}
+
+impl Zip {
+    pub(crate) fn new(logs: usize) -> Self {
+        let logs = (0..logs).map(|_| Position::default()).collect();
+        Self { logs, offset: -1 }
+    }
+
+    /// Gives a log all of its batches at once.
+    pub(crate) fn fill(&mut self, log: usize, batches: Vec<VisibleBatch>) {
+        if let Some(log) = self.logs.get_mut(log) {
+            (log.later, log.is_complete) = (batches.into(), true);
+        }
+    }
+
+    pub(crate) fn step(&mut self) -> Step {
+        let Some(next) = self.logs.iter().filter_map(Position::next).min() else {
+            return Step::End;
+        };
+        let logs = self.logs.iter_mut().enumerate();
+        for (index, log) in logs.filter(|(_, log)| log.next() == Some(next)) {
+            if let (offset, true) = next {
+                (log.reached, self.offset) = (log.reached + 1, offset);
+            } else if let Some(batch) = log.later.pop_front() {
+                (log.batch, log.reached) = (Some(batch), 0);
+                return Step::Batch(index);
+            } else {
+                return Step::Starved;
+            }
+        }
+        Step::Pair
+    }
+
+    /// The batch that a log has reached. It can begin behind the offset.
+    pub(crate) fn batch(&self, log: usize) -> Option<&VisibleBatch> {
+        self.logs.get(log)?.batch.as_ref()
+    }
+
+    /// The source and this copy at the offset of the last [`Step::Pair`].
+    pub(crate) fn pair(&self, copy: usize) -> Pair<'_> {
+        let offset = self.offset;
+        let entry = |log: usize| {
+            let batch = self.batch(log);
+            let last = || {
+                batch?
+                    .records
+                    .get(self.logs.get(log)?.reached.checked_sub(1)?)
+            };
+            Entry {
+                batch: batch.filter(|one| (one.base_offset..one.end_offset).contains(&offset)),
+                record: last().filter(|record| record.offset == offset),
+            }
+        };
+        Pair {
+            offset,
+            source: entry(SOURCE),
+            destination: entry(copy),
+        }
+    }
+}
+
+/// A [`Zip`] that reads its batches from the brokers.
+#[derive(Debug)]
+pub struct ZipReader {
+    pub(crate) zip: Zip,
+    readers: Vec<VisibleReader>,
+}
+
+impl ZipReader {
+    pub fn new(source: VisibleReader, copies: impl IntoIterator<Item = VisibleReader>) -> Self {
+        let readers: Vec<_> = [source].into_iter().chain(copies).collect();
+        let zip = Zip::new(readers.len());
+        Self { zip, readers }
+    }
+
+    /// The next batch or pair; `None` at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Step>, Unread> {
+        loop {
+            match self.zip.step() {
+                Step::Starved => self.read().await?,
+                step => return Ok((step != Step::End).then_some(step)),
+            }
+        }
+    }
+
+    pub async fn next_pair(&mut self) -> Result<Option<Pair<'_>>, Unread> {
+        while let Some(step) = self.next().await? {
+            if step == Step::Pair {
+                return Ok(Some(self.zip.pair(DESTINATION)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the next batch of all logs that are used up, at the same time.
+    #[truemirror_host::boxed]
+    async fn read(&mut self) -> Result<(), Unread> {
+        let (mut reads, mut side) = (Vec::new(), Side::Source);
+        for (log, reader) in self.zip.logs.iter_mut().zip(&mut self.readers) {
+            if log.record().is_none() && log.later.is_empty() && !log.is_complete {
+                reads.push(async move {
+                    let batch = reader.next().await;
+                    log.later
+                        .extend(batch.map_err(|error| Unread { side, error })?);
+                    log.is_complete = log.later.is_empty();
+                    Ok(())
+                });
+            }
+            side = Side::Destination;
+        }
+        try_join_all(reads).await.map(drop)
+    }
+}
