@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn the_fingerprint_of_a_file_is_the_same_in_every_version() {
-        assert_eq!(config("").fingerprint(), 0);
+        assert_eq!(config("").fingerprint(), 0x746d_0001_3fae_dfab);
         assert_eq!(
             config("groups.sync = true").fingerprint(),
             config("").fingerprint()

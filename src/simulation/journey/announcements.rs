@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use tracing::info;
 
-use super::kafka::Destruction;
+use crate::kafka::Destruction;
 
 #[derive(Debug, Default)]
 pub(super) struct Announcements {

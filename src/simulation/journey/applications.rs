@@ -10,9 +10,9 @@ use truemirror_domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId, To
 use truemirror_wire::encode::{BatchOptions, encode_batch};
 use truemirror_wire::records::{Header, Record};
 
-use super::chance::{below, chance, offset_between, one_of};
-use super::kafka::log::Log;
-use super::kafka::{APPLICATIONS, Commit, Configs, Kafka, State};
+use crate::chance::{below, chance, offset_between, one_of};
+use crate::kafka::log::Log;
+use crate::kafka::{APPLICATIONS, Commit, Configs, Kafka, State};
 
 /// The numbers of records.
 pub(super) type Numbers = BTreeSet<u64>;
@@ -162,7 +162,7 @@ impl Applications {
                 let mut own = topic.configs.clone();
                 own.retain(|key, value| state.defaults[key] != *value);
                 state.create_topic(name, topic.partitions, own);
-                state.topics.get_mut(name).unwrap().widen(topic.partitions);
+                state.widen(name, topic.partitions);
             }
             for group in GROUPS {
                 state.group(group).has_consumers = true;
@@ -224,7 +224,7 @@ impl Applications {
         topic.partitions += 1;
         info!(topic = %name, topic.partitions, "the applications add a partition");
         self.cluster
-            .change(|state| state.topics.get_mut(&name).unwrap().widen(topic.partitions));
+            .change(|state| state.widen(&name, topic.partitions));
     }
 
     /// A producer writes a batch, or ends its transaction.

@@ -18,8 +18,8 @@ use truemirror_config::FullConfig;
 use truemirror_host::simulated::Output;
 use truemirror_metrics::Metrics;
 
-use super::chance::{below, chance, one_of};
-use super::kafka::Kafka;
+use crate::chance::{below, chance, one_of};
+use crate::kafka::Kafka;
 
 pub(super) const STATE_PARTITIONS: i32 = 2;
 
@@ -102,7 +102,11 @@ impl Deployment {
             rescue,
             has_pair,
         } = self.settings;
-        let (source, destination) = (self.source.address(), self.destination.address());
+        let (source, destination) = (
+            self.source.bootstrap_servers(),
+            self.destination.bootstrap_servers(),
+        );
+        let controller = self.destination.address();
         let takeover_port = port + 1_000;
         let (from, to) = (self.source.state().name, self.destination.state().name);
         let pair = match has_pair {
@@ -120,14 +124,14 @@ impl Deployment {
             state.partitions = {STATE_PARTITIONS}
 
             [destination]
-            bootstrap_servers = ["{destination}"]
-            takeover = {{ controllers = ["{destination}"], broker_id = 900, bind = "127.0.0.1:{takeover_port}" }}
+            bootstrap_servers = {destination:?}
+            takeover = {{ controllers = ["{controller}"], broker_id = 900, bind = "127.0.0.1:{takeover_port}" }}
 
             [[mirror]]
             name = "{name}"
             {pair}
             metadata_refresh_interval = "{refresh_interval}"
-            source.bootstrap_servers = ["{source}"]
+            source.bootstrap_servers = {source:?}
             topics = {{ include = ["{include}"], on_unselected = "keep" }}
             groups.interval = "2s"
             {fill}

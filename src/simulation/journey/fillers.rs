@@ -14,8 +14,8 @@ use truemirror_wire::batch::Batches;
 use truemirror_wire::state_record::decode;
 
 use super::applications::number;
-use super::kafka::log::records;
-use super::kafka::{Kafka, State};
+use crate::kafka::log::records;
+use crate::kafka::{Kafka, State};
 
 const STATE_TOPIC: &str = "__mirror_state";
 

@@ -14,16 +14,16 @@
 //! | `fillers` | the check that no consumer sees a filler |
 //! | `announcements` | the deletions and truncations that `plan` and dry runs show |
 //! | `deployment` | the processes of a mirror, and the commands |
-//! | `kafka` | a cluster |
+//! | `broker_faults` | elections, and brokers that go down |
 
 #![expect(clippy::future_not_send, reason = "a journey runs on one thread")]
 
 mod announcements;
 mod applications;
-mod chance;
+mod broker_faults;
 mod deployment;
 mod fillers;
-mod kafka;
+
 mod promises;
 mod runbook;
 mod story;
@@ -31,14 +31,14 @@ mod world;
 
 use std::sync::Mutex;
 
-use futures::future::join4;
+use futures::future::join5;
 use truemirror_host::simulated;
 
-use self::kafka::{Cleaner, Fill};
 use self::runbook::Operator;
 use self::runbook::old_sources::{Phase, Ways};
 use self::story::Story;
 use self::world::World;
+use crate::kafka::{Cleaner, Fill};
 use crate::seeds;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,8 @@ const FILLS: [(&str, Cleaner); 8] = [
 async fn copy_old_sources(story: Story, seed: u64) -> Ways {
     let (method, cleaner) = FILLS[usize::try_from(seed).unwrap() % FILLS.len()];
     let world = World::with_fills(story, method, cleaner);
-    let without_end = join4(
+    let without_end = join5(
+        broker_faults::cause(&world),
         world.go_on(),
         world.clean_logs(),
         fillers::watch(&world.clusters[0]),
@@ -91,6 +92,7 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
         let world = World::new(story.clone(), kind == Kind::Switches);
         tokio::select! {
             () = world.go_on() => {}
+            () = broker_faults::cause(&world) => {}
             () = Box::pin(Operator::travel(&world)), if kind == Kind::WaysBack => {}
             () = Box::pin(Operator::switch_back_and_forth(&world)), if kind == Kind::Switches => {}
         }

@@ -8,8 +8,8 @@ use truemirror_domain::types::{BatchHeader, Codec, TopicPartition};
 use truemirror_wire::records::Record;
 
 use super::applications::{Applications, GROUPS, Numbers, number, numbers};
-use super::kafka::Kafka;
-use super::kafka::log::Log;
+use crate::kafka::Kafka;
+use crate::kafka::log::Log;
 
 /// A source and its copy.
 pub(super) struct Pair<'a> {

@@ -12,18 +12,21 @@ use truemirror_domain::types::{ProducerEpoch, TopicPartition};
 use truemirror_wire::records::Record;
 
 use super::applications::{Applications, Numbers, number, numbers};
-use super::chance::{below, chance, millis_below, offset_between, one_of};
 use super::deployment::{Deployment, STATE_PARTITIONS, Settings};
-use super::kafka::log::Log;
-use super::kafka::{Cleaner, Configs, Kafka, State};
 use super::story::Story;
+use crate::chance::{below, chance, millis_below, offset_between, one_of};
+use crate::kafka::log::Log;
+use crate::kafka::{Cleaner, Configs, Kafka, State};
+
+/// The number of brokers of a cluster.
+const BROKERS: [i32; 5] = [1, 1, 1, 2, 3];
 
 /// The events that may happen now, beside the work of the applications.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Events {
     /// None, and the applications wait too.
     None,
-    /// Kills of truemirror. The logs change only at their ends.
+    /// Kills of truemirror and of single brokers, and elections. The logs change only at their ends.
     Kills,
     /// Also retention, compaction, new topics and partitions, and resets of groups.
     All,
@@ -54,11 +57,11 @@ impl World {
         let names = &["a", "b", "c"][..if !has_pair && chance(20) { 3 } else { 2 }];
         let clusters: Vec<Kafka> = (9_092..)
             .zip(names)
-            .map(|(port, name)| Kafka::new(name, port))
+            .map(|(port, name)| Kafka::new(name, port, one_of(&BROKERS)))
             .collect();
         let (clock_behind_ms, failing) = (
             if chance(5) { 7_200_000 } else { 0 },
-            if chance(20) { 0.01 } else { 0.0 },
+            if chance(20) { 0.5 } else { 0.0 },
         );
         let has_authorizer = has_pair && chance(85);
         for cluster in &clusters {
@@ -66,7 +69,8 @@ impl World {
             if has_authorizer {
                 state.add_authorizer();
             }
-            (state.clock_behind_ms, state.failing) = (clock_behind_ms, failing);
+            state.clock_behind_ms = clock_behind_ms;
+            (state.faults.closed, state.faults.lost) = (failing, failing);
             if chance(20) {
                 state
                     .defaults
@@ -137,12 +141,15 @@ impl World {
 
     /// Two clusters whose mirrors fill with `method`. The second cluster has this `cleaner`.
     pub(super) fn with_fills(story: Story, method: &'static str, cleaner: Cleaner) -> Self {
-        let clusters = vec![Kafka::new("a", 9_092), Kafka::new("b", 9_093)];
-        let failing = if chance(20) { 0.01 } else { 0.0 };
+        let clusters = vec![
+            Kafka::new("a", 9_092, one_of(&BROKERS)),
+            Kafka::new("b", 9_093, one_of(&BROKERS)),
+        ];
+        let failing = if chance(20) { 0.5 } else { 0.0 };
         for (cluster, cleaner) in clusters.iter().zip([Cleaner::On, cleaner]) {
             let mut state = cluster.state();
             state.add_cleaner(cleaner);
-            state.failing = failing;
+            (state.faults.closed, state.faults.lost) = (failing, failing);
         }
         let settings = Settings {
             include: "t.*",

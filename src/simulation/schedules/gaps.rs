@@ -21,7 +21,7 @@ const BEGIN: Duration = Duration::from_secs(5);
 /// Returns the number of elections in the middle of a fill.
 async fn schedule(world: &mut World) -> u32 {
     world.heal().await;
-    world.exceptions.mirrored_from = Some(world.destination.state().log.end());
+    world.exceptions.mirrored_from = Some(world.destination.state().log().end());
     let mut elections = 0;
     for _ in 0..world.rng.random_range(1..4) {
         // A new gap is joined with a recorded gap, which would hide its loss.

@@ -7,10 +7,9 @@
 //!
 //! This file has the events, `schedule` and `gaps` their order, and `promises` the invariants.
 
-mod configs;
+mod clusters;
 mod gaps;
-mod kafka;
-mod log;
+
 mod process;
 mod promises;
 mod schedule;
@@ -33,9 +32,10 @@ use truemirror_domain::types::ProducerId;
 use truemirror_kafka::cluster::Side;
 use truemirror_metrics::Metrics;
 
-use self::kafka::{BROKERS, Faults, Kafka};
+use self::clusters::{BROKERS, cluster};
 use self::process::{Process, States, key};
 use self::promises::Exceptions;
+use crate::kafka::{Faults, Kafka};
 
 struct World {
     rng: StdRng,
@@ -56,10 +56,11 @@ struct World {
 impl World {
     async fn new(seed: u64, threshold: Option<Duration>) -> Self {
         warnings::take();
+        truemirror_host::simulated::start();
         let mut rng = StdRng::seed_from_u64(seed);
         let neighbours = [0, 0, 1, 2][rng.random_range(0..4)];
-        let source = Kafka::new(Side::Source, neighbours, rng.random());
-        let destination = Kafka::new(Side::Destination, neighbours, rng.random());
+        let source = cluster(Side::Source, neighbours);
+        let destination = cluster(Side::Destination, neighbours);
         let states = Arc::new(States::default());
         let mut processes = Vec::new();
         for _ in 0..2 {
@@ -105,7 +106,7 @@ impl World {
             world.retain();
         }
         if !is_added {
-            world.exceptions.prefix_end = world.source.state().log.start;
+            world.exceptions.prefix_end = world.source.state().log().start();
         }
         world.processes[0].assign(true);
         world
@@ -135,17 +136,17 @@ impl World {
         let hole = if self.chance(30) { count / 2 } else { count };
         let is_shared = self.chance(60);
         let end = self.source.change(|state| {
-            let epoch = state.epoch;
-            for log in state.neighbours.iter_mut().filter(|_| is_shared) {
-                log.write(epoch, count, |delta| delta != hole, None);
+            let partitions = &mut state.topics.get_mut("t").unwrap().partitions;
+            for other in partitions[1..].iter_mut().filter(|_| is_shared) {
+                other.log.write(count, |delta| delta != hole, None);
             }
             match by {
-                Some(by) if ends && state.log.open.contains_key(&by) => {
-                    state.log.end_transaction(epoch, by, commits);
+                Some(by) if ends && state.log().open().contains(&by) => {
+                    state.log_mut().decide(by, commits);
                 }
-                _ => state.log.write(epoch, count, |delta| delta != hole, by),
+                _ => state.log_mut().write(count, |delta| delta != hole, by),
             }
-            state.log.end()
+            state.log().end()
         });
         self.note(format!("the source ends at {end}"));
     }
@@ -154,9 +155,9 @@ impl World {
     fn write_plain(&mut self) {
         let count = self.rng.random_range(1..6);
         let end = self.source.change(|state| {
-            state.log.write(state.epoch, count, |_| true, None);
-            state.log.high_watermark = state.log.end();
-            state.log.end()
+            state.log_mut().write(count, |_| true, None);
+            state.log_mut().replicate();
+            state.log().end()
         });
         self.note(format!("the source ends at {end}"));
     }
@@ -169,10 +170,10 @@ impl World {
 
     fn remove(&mut self, share: i64) {
         let start = self.source.change(|state| {
-            let log = &mut state.log;
-            let left = log.last_stable() - log.start;
-            log.start += left * share / 100;
-            log.start
+            let log = state.log_mut();
+            let left = log.last_stable() - log.start();
+            log.raise_start(log.start() + left * share / 100);
+            log.start()
         });
         self.note(format!("the source starts at {start}"));
     }
@@ -192,10 +193,11 @@ impl World {
     }
 
     fn faults(&mut self) -> Faults {
+        let [closed, lost] = [0; 2].map(|_| self.rng.random_range(0.0..6.0));
         let mut percent = |most| self.rng.random_range(0..=most);
         Faults {
-            closed: percent(6),
-            lost: percent(6),
+            closed,
+            lost,
             late: percent(4),
             empty: percent(30),
             slow: percent(40),
@@ -215,18 +217,21 @@ impl World {
             1 => {
                 let broker = BROKERS[self.rng.random_range(0..2)];
                 self.note(format!("broker {broker} of the {side} dies"));
-                cluster.kill(broker);
+                cluster.change(|state| state.stop_broker(broker));
             }
             2 | 3 => {
                 self.note(format!("all brokers of the {side} are back"));
                 cluster.revive();
             }
             4 if side == Side::Destination => {
-                let (frozen, is_replaced) = (cluster.state().leader, self.chance(50));
+                let (frozen, is_replaced) = (
+                    cluster.state().topics["t"].partitions[0].leader,
+                    self.chance(50),
+                );
                 self.note(format!(
                     "broker {frozen:?} of the {side} is frozen; another broker leads: {is_replaced}"
                 ));
-                cluster.change(|state| state.frozen = frozen);
+                cluster.change(|state| state.frozen = Some(frozen));
                 if is_replaced {
                     cluster.elect();
                 }
@@ -325,8 +330,8 @@ impl World {
         for _ in 0..6 {
             self.source.change(|state| {
                 let by = ProducerId(9);
-                state.log.write(state.epoch, 1, |_| true, Some(by));
-                state.log.end_transaction(state.epoch, by, true);
+                state.log_mut().write(1, |_| true, Some(by));
+                state.log_mut().decide(by, true);
             });
             self.pause(1_500).await;
         }
@@ -461,9 +466,8 @@ impl World {
         self.source.revive();
         self.source.change(|state| state.faults = Faults::default());
         self.source.change(|state| {
-            let (epoch, open) = (state.epoch, state.log.open.clone());
-            for producer in open.into_keys() {
-                state.log.end_transaction(epoch, producer, true);
+            for producer in state.log().open() {
+                state.log_mut().decide(producer, true);
             }
         });
         self.calm_here();

@@ -22,8 +22,9 @@ use truemirror_metrics::Metrics;
 use truemirror_mirror::example::{Channels, parts};
 use truemirror_mirror::run;
 
-use super::kafka::Kafka;
+use super::clusters::Network;
 use super::witness::Witness;
+use crate::kafka::Kafka;
 
 /// The group gives the partition to another member if its owner does not release it for so long.
 const RELEASE: Duration = Duration::from_secs(30);
@@ -77,12 +78,12 @@ impl Process {
             let mut happens = || rng.random_range(0..100) >= failing;
             (pause, happens(), happens())
         });
-        let witness = Witness::new(destination);
+        let witness = Witness::default();
         let clusters = (
-            cluster(Side::Source, Arc::new(source.clone())),
-            cluster(Side::Destination, Arc::new(witness.clone())),
+            cluster(Side::Source, source, Arc::new(Network)),
+            cluster(Side::Destination, destination, Arc::new(witness.clone())),
         );
-        let count = 1 + i32::try_from(source.state().neighbours.len()).unwrap();
+        let count = 1 + i32::try_from(source.state().neighbours().count()).unwrap();
         let (mut parts, channels) = parts(clusters, count, handle, group.clone(), metrics);
         if let Some(threshold) = threshold {
             parts.config.fill.threshold = threshold;
@@ -195,9 +196,8 @@ impl Process {
     }
 }
 
-fn cluster(side: Side, connector: Arc<dyn Connect>) -> Cluster {
-    let servers = vec!["model:1".to_owned(), "model:2".to_owned()];
-    let options = ClusterOptions::new(side, servers);
+fn cluster(side: Side, kafka: &Kafka, connector: Arc<dyn Connect>) -> Cluster {
+    let options = ClusterOptions::new(side, kafka.bootstrap_servers());
     let cluster = Cluster::with_connector(options, connector).unwrap();
     cluster.set_topics(["t".into()]);
     cluster

@@ -7,8 +7,8 @@ use tokio::time::{Instant, sleep};
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_kafka::cluster::Side;
+use truemirror_wire::records::Record;
 
-use super::log::Content;
 use super::process::key;
 use super::{World, warnings};
 
@@ -29,7 +29,7 @@ pub(super) struct Exceptions {
     /// A stop cannot get the last records. It may write control records from this offset on.
     pub(super) given_up_from: Option<i64>,
     /// Records that the source has shown, and then lost.
-    pub(super) lost_tail: BTreeMap<i64, Content>,
+    pub(super) lost_tail: BTreeMap<i64, Record>,
 }
 
 impl World {
@@ -39,7 +39,7 @@ impl World {
             .lost_tail
             .first_key_value()
             .is_some_and(|(offset, lost)| {
-                self.destination.state().log.visible().get(offset) == Some(lost)
+                self.destination.state().log().visible().get(offset) == Some(lost)
             })
     }
 
@@ -57,25 +57,25 @@ impl World {
             return Some(format!("it still fills a gap: {found:?}"));
         }
         let (source, destination) = (self.source.state(), self.destination.state());
-        let (from, to) = (&source.log, &destination.log);
-        let mut neighbours = source.neighbours.iter().zip(&destination.neighbours);
+        let (from, to) = (source.log(), destination.log());
+        let mut neighbours = source.neighbours().zip(destination.neighbours());
         if wanted == PartitionState::Mirroring
-            && neighbours.any(|(from, to)| from.end() != to.high_watermark)
+            && neighbours.any(|(from, to)| from.end() != to.high_watermark())
         {
             return Some("another partition lacks records".to_owned());
         }
-        let more = to.high_watermark - from.end();
+        let more = to.high_watermark() - from.end();
         let is_whole = match wanted {
             // A pause begins wherever the copy is.
             PartitionState::Paused => true,
             PartitionState::Failed => found.has_failed_for_good(),
             // Each process that works on a stop may leave a control record behind the copy.
             PartitionState::Stopped => {
-                to.high_watermark >= self.exceptions.given_up_from.unwrap_or_else(|| from.end())
+                to.high_watermark() >= self.exceptions.given_up_from.unwrap_or_else(|| from.end())
             }
-            _ => more == 0 && to.start >= from.start,
+            _ => more == 0 && to.start() >= from.start(),
         };
-        let (from, to) = (from.start..from.end(), to.start..to.high_watermark);
+        let (from, to) = (from.start()..from.end(), to.start()..to.high_watermark());
         (!is_whole).then(|| format!("the source has {from:?}, the copy {to:?}"))
     }
 
@@ -110,32 +110,33 @@ impl World {
             return;
         }
         assert_eq!(found.fill_stage, FillStage::None, "{found:?}\n{story}");
-        let log = &self.destination.state().log;
-        let mut shown = log.visible().split_off(&log.start).into_iter();
-        let empty = shown.find(|(_, (_, _, value))| value.is_none());
+        let state = self.destination.state();
+        let log = state.log();
+        let mut shown = log.visible().split_off(&log.start()).into_iter();
+        let empty = shown.find(|(_, record)| record.value.is_none());
         assert_eq!(empty, None, "an empty record has no stage\n{story}");
     }
 
     /// The stopped copy has no record behind its recorded end.
     pub(super) fn no_record_follows_the_stop(&self) {
         let stop = self.operator.model().last_mirror(&key()).unwrap();
-        let mut copied = self.destination.state().log.visible();
+        let mut copied = self.destination.state().log().visible();
         let (late, story) = (copied.split_off(&stop.last_mirror_offset), &self.story);
         assert!(late.is_empty(), "after STOPPED came {late:?}\n{story}");
     }
 
     /// The stop has written no control record.
     pub(super) fn ends_are_equal(&self) {
-        let from = self.source.state().log.end();
-        let (to, story) = (self.destination.state().log.end(), &self.story);
+        let from = self.source.state().log().end();
+        let (to, story) = (self.destination.state().log().end(), &self.story);
         assert_eq!(from, to, "a clean stop has left a trace\n{story}");
     }
 
     /// A WARN counts each record of the source that a stopped copy lacks.
     fn missing_records_are_logged(&self) {
         let (source, destination) = (self.source.state(), self.destination.state());
-        let (seen, copied) = (source.log.visible(), destination.log.visible());
-        let mut kept = seen.range(source.log.start..source.log.last_stable());
+        let (seen, copied) = (source.log().visible(), destination.log().visible());
+        let mut kept = seen.range(source.log().start()..source.log().last_stable());
         let Some((missing, _)) = kept.find(|(offset, _)| !copied.contains_key(offset)) else {
             return;
         };
@@ -172,9 +173,9 @@ impl World {
     fn compare(&self) {
         let has_diverged = self.has_diverged();
         let (source, destination) = (self.source.state(), self.destination.state());
-        let (mut seen, copied) = (source.log.visible(), destination.log.visible());
+        let (mut seen, copied) = (source.log().visible(), destination.log().visible());
         let (exceptions, story) = (&self.exceptions, &self.story);
-        for (from, to) in source.neighbours.iter().zip(&destination.neighbours) {
+        for (from, to) in source.neighbours().zip(destination.neighbours()) {
             let (seen, copied) = (from.visible(), to.visible());
             let is_prefix = seen.iter().take(copied.len()).eq(&copied);
             assert!(
@@ -193,9 +194,9 @@ impl World {
             gaps.iter().all(|(from, _)| *from >= exceptions.prefix_end),
             "the prefix was taken for a gap: {gaps:?}\n{story}"
         );
-        for offset in 0..destination.log.end() {
+        for offset in 0..destination.log().end() {
             let (seen, copied) = (seen.get(&offset), copied.get(&offset));
-            let is_removed = offset < source.log.start;
+            let is_removed = offset < source.log().start();
             let is_said = gaps
                 .iter()
                 .any(|(from, end)| (*from..*end).contains(&offset));
@@ -205,9 +206,9 @@ impl World {
                         || exceptions.given_up_from.is_some_and(|from| offset >= from)
                 }
                 // Only the records of a prefix have no value.
-                Some((_, _, None)) => {
+                Some(Record { value: None, .. }) => {
                     is_removed
-                        && (offset < destination.log.start || exceptions.may_keep_prefix)
+                        && (offset < destination.log().start() || exceptions.may_keep_prefix)
                         && (is_said || exceptions.mirrored_from.is_none_or(|from| offset < from))
                 }
                 Some(_) => false,

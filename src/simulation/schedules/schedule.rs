@@ -18,9 +18,7 @@ const SCHEDULES: u64 = 2_000;
 async fn schedule(world: &mut World) {
     if world.chance(15) {
         // The stop comes before the partition is MIRRORING, or right after it. It counts only replicated records.
-        world
-            .source
-            .change(|state| state.log.high_watermark = state.log.end());
+        world.source.change(|state| state.log_mut().replicate());
         world.pause(900).await;
         world.exceptions.may_keep_prefix = world.recorded().state != PartitionState::Mirroring;
         world.give_up_the_rest();
@@ -122,7 +120,7 @@ impl World {
     }
 
     pub(super) fn give_up_the_rest(&mut self) {
-        self.exceptions.given_up_from = Some(self.destination.state().log.high_watermark);
+        self.exceptions.given_up_from = Some(self.destination.state().log().high_watermark());
     }
 
     /// The source dies for good, often while a hole is being filled.
@@ -132,7 +130,7 @@ impl World {
             self.destination
                 .change(|state| state.faults.unconfirmed = 100);
             self.source
-                .change(|state| state.log.write(state.epoch, 3, |delta| delta > 1, None));
+                .change(|state| state.log_mut().write(3, |delta| delta > 1, None));
         } else {
             let steps = self.rng.random_range(0..8);
             self.inject_faults(steps, false).await;
@@ -151,7 +149,7 @@ impl World {
     /// The source loses its last records. They may be fetched by then, or copied.
     async fn lose_tail(&mut self) {
         self.write_plain();
-        let end = self.source.state().log.end();
+        let end = self.source.state().log().end();
         self.settles(PartitionState::Mirroring).await;
         if self.chance(50) {
             self.note("the destination dies");
@@ -164,8 +162,8 @@ impl World {
         self.note(format!("the source loses its records from {end} on"));
         let is_election = self.chance(50);
         self.exceptions.lost_tail = self.source.change(|state| {
-            let lost = state.log.visible().split_off(&end);
-            state.log.truncate(end);
+            let lost = state.log().visible().split_off(&end);
+            state.log_mut().truncate(end);
             state.has_lost_epochs = !is_election;
             lost
         });

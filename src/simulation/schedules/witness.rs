@@ -12,12 +12,11 @@ use tokio_util::task::TaskTracker;
 use truemirror_domain::address::Address;
 use truemirror_kafka::network::connect::{BoxStream, Connect, ConnectError};
 
-use super::kafka::Kafka;
+use super::clusters::Network;
 
 /// Stands between a process and the destination. A broker could not judge: it may handle a request long after the process has sent it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Witness {
-    destination: Kafka,
     /// True from an assignment until the process itself has released the partition.
     is_owner: Arc<AtomicBool>,
     unowned_writes: Arc<AtomicUsize>,
@@ -25,15 +24,6 @@ pub(super) struct Witness {
 }
 
 impl Witness {
-    pub(super) fn new(destination: &Kafka) -> Self {
-        Self {
-            destination: destination.clone(),
-            is_owner: Arc::default(),
-            unowned_writes: Arc::default(),
-            tasks: TaskTracker::new(),
-        }
-    }
-
     pub(super) fn set_owner(&self, is_owner: bool) {
         self.is_owner.store(is_owner, Ordering::Relaxed);
     }
@@ -69,7 +59,7 @@ impl Connect for Witness {
         address: &'a Address,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
         async move {
-            let (mut answers, to_broker) = split(self.destination.connect(address).await?);
+            let (mut answers, to_broker) = split(Network.connect(address).await?);
             let (ours, theirs) = duplex(1 << 20);
             let (requests, mut to_process) = split(theirs);
             let witness = self.clone();

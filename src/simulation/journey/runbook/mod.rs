@@ -13,11 +13,11 @@ use truemirror_cli::operate::OperateError;
 
 use super::announcements::Announcements;
 use super::applications::Numbers;
-use super::chance::{below, chance, millis_below, one_of};
 use super::deployment::{Deployment, Outcome};
-use super::kafka::Kafka;
 use super::promises::Pair;
 use super::world::{Events, World, abort_open_transactions};
+use crate::chance::{below, chance, millis_below, one_of};
+use crate::kafka::Kafka;
 
 /// The longest time that a step may take while processes are killed, and again without kills.
 const STEP_LIMIT: Duration = Duration::from_secs(90);

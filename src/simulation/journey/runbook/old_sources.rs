@@ -8,11 +8,11 @@ use tracing::info;
 use truemirror_domain::types::TopicPartition;
 
 use super::{Mirror, Operator, reason, restart};
+use crate::chance::{below, chance, millis_below, offset_between, one_of};
 use crate::journey::announcements::Announcements;
 use crate::journey::applications::{GROUPS, VERSIONED};
-use crate::journey::chance::{below, chance, millis_below, offset_between, one_of};
-use crate::journey::kafka::{Cleaner, Commit, Fill, Kafka, State};
 use crate::journey::world::{Events, World};
+use crate::kafka::{Cleaner, Commit, Fill, Kafka, State};
 
 /// Above `prefix_limit`, so only a jump reaches it.
 const FAR: i64 = 300_000_000_000;

@@ -10,12 +10,12 @@ use tracing::info;
 use truemirror_domain::types::TopicPartition;
 
 use super::{Mirror, Operator, restart};
+use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::announcements::Announcements;
 use crate::journey::applications::FORGOTTEN;
-use crate::journey::chance::{below, chance, millis_below, one_of};
 use crate::journey::deployment::Outcome;
-use crate::journey::kafka::{APPLICATIONS, Kafka, State, TRUEMIRROR};
 use crate::journey::world::{Events, World};
+use crate::kafka::{APPLICATIONS, Kafka, State, TRUEMIRROR};
 
 /// The pause of a producer that keeps a source from being quiet.
 const STEADY: Duration = Duration::from_millis(400);
@@ -373,9 +373,10 @@ impl<'w> Operator<'w> {
     fn check_switched(&self) {
         // A request of a killed process or of a broken connection can be under way. The stop then writes a control record.
         let story = self.world.story.since(0);
-        let is_clean = self.clusters().0.state().failing == 0.0
+        let is_clean = self.clusters().0.state().faults.lost == 0.0
             && !story.contains("a process is killed")
-            && !story.contains("a cluster goes down");
+            && !story.contains("a cluster goes down")
+            && !story.contains("a broker goes down");
         self.check(self.copying(), |pair| {
             let lost = pair.missing();
             assert!(lost.is_empty(), "a switch loses records: {lost:?}");

@@ -35,8 +35,12 @@ impl Producer {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
+    /// The high watermark, unless followers catch up at once.
+    replicated_end: Option<i64>,
+    /// The batches that were removed from the start.
+    removed: Vec<RawBatch>,
     batches: Vec<RawBatch>,
     start: i64,
     end: i64,
@@ -72,7 +76,45 @@ impl Log {
 
     pub(crate) fn last_stable(&self) -> i64 {
         let open = self.producers.values().filter_map(|one| one.open_from);
-        open.min().unwrap_or(self.end).max(self.start)
+        open.fold(self.high_watermark(), i64::min).max(self.start)
+    }
+
+    pub(crate) fn high_watermark(&self) -> i64 {
+        self.replicated_end.unwrap_or(self.end)
+    }
+
+    /// The followers catch up, and later appends wait for the next call.
+    pub(crate) fn replicate(&mut self) {
+        self.replicated_end = Some(self.end);
+    }
+
+    pub(super) fn change_leader(&mut self, loses_unreplicated: bool) {
+        match self.replicated_end {
+            Some(end) if loses_unreplicated => self.truncate(end),
+            Some(_) => self.replicate(),
+            None => {}
+        }
+    }
+
+    /// The records by their offsets as if none had been removed from the start, without aborted transactions.
+    pub(crate) fn visible(&self) -> BTreeMap<i64, Record> {
+        let is_hidden =
+            |header: &BatchHeader| header.has(BatchHeader::CONTROL) || self.is_aborted(header);
+        let shown = self
+            .removed
+            .iter()
+            .chain(&self.batches)
+            .filter(|batch| !is_hidden(&batch.header));
+        shown
+            .flat_map(records)
+            .map(|record| (record.offset, record))
+            .collect()
+    }
+
+    fn is_aborted(&self, header: &BatchHeader) -> bool {
+        self.aborted
+            .iter()
+            .any(|(by, offsets)| *by == header.producer_id && offsets.contains(&header.base_offset))
     }
 
     pub(crate) fn producers(&self) -> &BTreeMap<ProducerId, Producer> {
@@ -128,10 +170,10 @@ impl Log {
         }
         let (by, base) = (header.producer_id, header.base_offset);
         let open_from = self.producers.get(&by).and_then(|known| known.open_from);
-        let mut aborted = self.aborted.iter();
+
         !header.has(BatchHeader::CONTROL)
             && open_from.is_none_or(|from| base < from)
-            && !aborted.any(|(producer, offsets)| *producer == by && offsets.contains(&base))
+            && !self.is_aborted(header)
     }
 
     /// Counts the records of producers, whether their transactions are committed or not.
@@ -387,6 +429,7 @@ impl Log {
         (self.start, self.end) = (self.start.min(end), end);
         self.active = self.active.filter(|first| first.base_offset < end);
         self.cleaned_end = self.cleaned_end.min(end);
+        self.replicated_end = self.replicated_end.map(|known| known.min(end));
         self.rolls.retain(|start| *start < end);
         self.trimmed.retain(|header| header.base_offset < end);
         let mut aborted = std::mem::take(&mut self.aborted);
@@ -411,6 +454,7 @@ impl Log {
         let below = self
             .batches
             .partition_point(|one| one.header.end_offset() <= start);
+        self.removed.extend_from_slice(&self.batches[..below]);
         self.trimmed
             .extend(self.batches.drain(..below).map(|batch| batch.header));
         let first = self.segment_start(self.start);

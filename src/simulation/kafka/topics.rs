@@ -24,8 +24,8 @@ use truemirror_wire::api::admin::text;
 use truemirror_wire::error_code::ErrorCode;
 use uuid::Uuid;
 
-use super::controller::Partition;
-use super::{BROKER, Destruction, State, TRUEMIRROR};
+use super::partition::{NO_LEADER, Partition};
+use super::{Destruction, State, TRUEMIRROR};
 
 pub(crate) type Configs = BTreeMap<String, String>;
 
@@ -48,13 +48,6 @@ pub(crate) struct Topic {
     /// The values that are set for the topic itself.
     pub(crate) configs: Configs,
     pub(crate) partitions: Vec<Partition>,
-}
-
-impl Topic {
-    pub(crate) fn widen(&mut self, count: usize) {
-        let count = count.max(self.partitions.len());
-        self.partitions.resize_with(count, Partition::new);
-    }
 }
 
 pub(super) fn configs<const N: usize>(pairs: [(&str, &str); N]) -> Configs {
@@ -94,13 +87,29 @@ impl State {
         partitions: usize,
         configs: Configs,
     ) -> TopicId {
-        let mut topic = Topic {
+        let topic = Topic {
             id: TopicId(random()),
             configs,
             partitions: Vec::new(),
         };
-        topic.widen(partitions);
-        self.topics.entry(name.into()).or_insert(topic).id
+        if !self.topics.contains_key(name) {
+            self.topics.insert(name.into(), topic);
+            self.widen(name, partitions);
+        }
+        self.topics[name].id
+    }
+
+    /// Each broker gets a replica. The first two partitions of a topic have one leader, so they share their requests.
+    pub(crate) fn widen(&mut self, name: &str, count: usize) {
+        let (electorate, first) = (self.electorate(), self.topics.len());
+        let partitions = &mut self.topics.get_mut(name).unwrap().partitions;
+        for index in partitions.len()..count {
+            let ring = self.brokers.keys().copied().cycle().skip(first + index / 2);
+            partitions.push(Partition::new(
+                ring.take(self.brokers.len()).collect(),
+                &electorate,
+            ));
+        }
     }
 
     /// Removes a topic, and with it the offsets that groups have committed.
@@ -141,7 +150,12 @@ impl State {
             };
             let ids = |ids: &[i32]| ids.iter().map(|id| BrokerId(*id)).collect();
             let partitions = (0..).zip(&topic.partitions).map(|(index, partition)| {
+                let error = match partition.leader {
+                    NO_LEADER => ErrorCode::LEADER_NOT_AVAILABLE,
+                    _ => ErrorCode::NONE,
+                };
                 MetadataResponsePartition::default()
+                    .with_error_code(error.0)
                     .with_partition_index(index)
                     .with_leader_id(partition.leader.into())
                     .with_leader_epoch(partition.epoch.0)
@@ -162,7 +176,11 @@ impl State {
         });
         let guest = self.guest.as_ref().filter(|guest| !guest.is_fenced);
         let guest = guest.map(|guest| (guest.id, guest.port));
-        let brokers = [(BROKER, self.port)].into_iter().chain(guest);
+        let brokers = self
+            .live_brokers()
+            .into_iter()
+            .map(|id| (id, self.port_of(id)))
+            .chain(guest);
         let brokers = brokers.map(|(id, port)| {
             MetadataResponseBroker::default()
                 .with_node_id(id.into())
@@ -171,7 +189,7 @@ impl State {
         });
         MetadataResponse::default()
             .with_cluster_id(Some(self.name.into()))
-            .with_controller_id(BROKER.into())
+            .with_controller_id(self.coordinator.into())
             .with_brokers(brokers.collect())
             .with_topics(topics.collect())
     }
@@ -182,8 +200,10 @@ impl State {
     ) -> DescribeClusterResponse {
         let guest = self.guest.iter();
         let guest = guest.map(|guest| (guest.id, &*guest.host, guest.port, guest.is_fenced));
-        let brokers = [(BROKER, self.name, self.port, false)]
-            .into_iter()
+        let brokers = self
+            .brokers
+            .iter()
+            .map(|(id, is_up)| (*id, self.name, self.port_of(*id), !*is_up.borrow()))
             .chain(guest);
         let brokers =
             brokers.filter(|(.., is_fenced)| request.include_fenced_brokers || !is_fenced);
@@ -200,7 +220,7 @@ impl State {
         };
         DescribeClusterResponse::default()
             .with_cluster_id(self.name.into())
-            .with_controller_id(BROKER.into())
+            .with_controller_id(self.coordinator.into())
             .with_brokers(brokers.collect())
             .with_cluster_authorized_operations(rights)
     }
@@ -307,7 +327,7 @@ impl State {
             });
             let result = result
                 .with_num_partitions(new.num_partitions)
-                .with_replication_factor(1)
+                .with_replication_factor(self.brokers.len().try_into().unwrap())
                 .with_configs(Some(in_force.collect()));
             if request.validate_only {
                 return result;
@@ -328,8 +348,8 @@ impl State {
                 None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                 Some(topic) if count <= topic.partitions.len() => ErrorCode::INVALID_PARTITIONS,
                 Some(_) if request.validate_only => ErrorCode::NONE,
-                Some(topic) => {
-                    topic.widen(count);
+                Some(_) => {
+                    self.widen(&more.name, count);
                     ErrorCode::NONE
                 }
             };

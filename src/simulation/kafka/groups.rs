@@ -25,7 +25,7 @@ use truemirror_wire::api::groups::*;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::topics::ALL_RIGHTS;
-use super::{BROKER, Kafka, State};
+use super::{Kafka, State};
 
 /// How often a waiting JoinGroup looks for members whose session has ended.
 const EXPIRY_CHECK: Duration = Duration::from_millis(500);
@@ -203,7 +203,7 @@ impl Kafka {
         }
     }
 
-    pub(super) async fn join_group(&self, request: JoinGroupRequest) -> JoinGroupResponse {
+    pub(super) async fn join_group(&self, _: i32, request: JoinGroupRequest) -> JoinGroupResponse {
         let joining = async {
             let (id, generation) = self.change(|state| {
                 let group = state.group(&request.group_id);
@@ -222,7 +222,7 @@ impl Kafka {
             })
     }
 
-    pub(super) async fn sync_group(&self, request: SyncGroupRequest) -> SyncGroupResponse {
+    pub(super) async fn sync_group(&self, _: i32, request: SyncGroupRequest) -> SyncGroupResponse {
         let synced = self
             .await_group(&request.group_id, |group| group.sync(&request))
             .await;
@@ -247,9 +247,9 @@ impl State {
     ) -> FindCoordinatorResponse {
         let coordinators = request.coordinator_keys.into_iter().map(|key| Coordinator {
             key,
-            node_id: BrokerId(BROKER),
+            node_id: BrokerId(self.coordinator),
             host: self.name.into(),
-            port: self.port.into(),
+            port: self.port_of(self.coordinator).into(),
             ..Coordinator::default()
         });
         FindCoordinatorResponse {
@@ -277,8 +277,9 @@ impl State {
         LeaveGroupResponse::default()
     }
 
-    pub(super) fn list_groups(&self, _: ListGroupsRequest) -> ListGroupsResponse {
-        let groups = self.groups.iter().map(|(id, group)| {
+    pub(super) fn list_groups(&self, broker: i32, _: ListGroupsRequest) -> ListGroupsResponse {
+        let groups = self.groups.iter().filter(|_| broker == self.coordinator);
+        let groups = groups.map(|(id, group)| {
             let (protocol, kind) = match group.is_streams {
                 true => ("streams", "Streams"),
                 false => ("consumer", "Classic"),

@@ -2,7 +2,9 @@
 
 #![cfg(test)]
 
+mod chance;
 mod journey;
+mod kafka;
 mod schedules;
 mod seeds;
 

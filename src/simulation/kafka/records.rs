@@ -25,52 +25,112 @@ use truemirror_wire::empties::is_empty;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::log::{Log, only_batch, records};
-use super::{BROKER, Fill, Kafka, State, TRUEMIRROR};
+use super::{Fill, Kafka, State, TRUEMIRROR};
+use crate::chance::chance;
 
 /// No journey fills so many offsets with records. A process that tries it would keep the test busy for hours.
 const MOST_FILLED: i64 = 50_000;
 
 impl Kafka {
-    pub(super) async fn fetch(&self, request: FetchRequest) -> FetchResponse {
+    pub(super) async fn produce(&self, broker: i32, request: ProduceRequest) -> ProduceResponse {
+        let (acks, timeout_ms) = (request.acks, request.timeout_ms);
+        let mut response = self.write(|state| state.produce(broker, request));
+        if acks == -1 {
+            let results = response
+                .responses
+                .iter_mut()
+                .flat_map(|topic| &mut topic.partition_responses);
+            self.confirm(results.map(|one| &mut one.error_code).collect(), timeout_ms)
+                .await;
+        }
+        response
+    }
+
+    pub(super) async fn write_markers(
+        &self,
+        broker: i32,
+        request: WriteTxnMarkersRequest,
+    ) -> WriteTxnMarkersResponse {
+        let mut response = self.write(|state| state.write_markers(broker, request));
+        let results = response
+            .markers
+            .iter_mut()
+            .flat_map(|marker| &mut marker.topics)
+            .flat_map(|topic| &mut topic.partitions);
+        self.confirm(results.map(|one| &mut one.error_code).collect(), 5_000)
+            .await;
+        response
+    }
+
+    pub(super) async fn delete_records(
+        &self,
+        broker: i32,
+        request: DeleteRecordsRequest,
+    ) -> DeleteRecordsResponse {
+        self.write(|state| state.delete_records(broker, request))
+    }
+
+    fn write<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        self.state().changes += 1;
+        self.change(change)
+    }
+
+    /// Waits for the followers. Without them, the successful `results` become timeouts.
+    async fn confirm(&self, mut results: Vec<&mut ErrorCode>, timeout_ms: i32) {
+        results.retain(|code| code.is_none());
+        if !results.is_empty() && !self.replicated(timeout_ms).await {
+            for code in results {
+                *code = ErrorCode::REQUEST_TIMED_OUT;
+            }
+        }
+    }
+
+    pub(super) async fn fetch(&self, broker: i32, request: FetchRequest) -> FetchResponse {
         if request.replica_state.replica_id > BrokerId(0) {
-            self.change(|state| state.guest_follows(&request));
+            self.change(|state| state.guest_follows(broker, &request));
         }
         let wait = Duration::from_millis(request.max_wait_ms.try_into().unwrap());
-        self.wait_for(wait, |state| state.has_news(&request).then_some(()))
+        self.wait_for(wait, |state| state.has_news(broker, &request).then_some(()))
             .await;
-        self.state().fetched(&request)
+        self.state().fetched(broker, &request)
     }
 }
 
 impl State {
     /// The log of a partition that the broker leads in `epoch`.
-    fn led(&mut self, topic: &str, index: i32, epoch: LeaderEpoch) -> Result<&mut Log, ErrorCode> {
+    fn led(
+        &mut self,
+        broker: i32,
+        topic: &str,
+        index: i32,
+        epoch: LeaderEpoch,
+    ) -> Result<&mut Log, ErrorCode> {
         let partition = self.partition(topic, index)?;
         if epoch != LeaderEpoch::NONE && epoch < partition.epoch {
             Err(ErrorCode::FENCED_LEADER_EPOCH)
         } else if epoch > partition.epoch {
             Err(ErrorCode::UNKNOWN_LEADER_EPOCH)
-        } else if partition.leader != BROKER {
+        } else if partition.leader != broker {
             Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
         } else {
             Ok(&mut partition.log)
         }
     }
 
-    fn has_news(&mut self, request: &FetchRequest) -> bool {
+    fn has_news(&mut self, broker: i32, request: &FetchRequest) -> bool {
         request.topics.iter().any(|topic| {
             topic.partitions.iter().any(|wanted| {
-                !self.read(request, topic, wanted).is_ok_and(|data| {
+                !self.read(broker, request, topic, wanted).is_ok_and(|data| {
                     data.diverging_epoch.end_offset < 0 && data.records.unwrap().is_empty()
                 })
             })
         })
     }
 
-    fn fetched(&mut self, request: &FetchRequest) -> FetchResponse {
+    fn fetched(&mut self, broker: i32, request: &FetchRequest) -> FetchResponse {
         let responses = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|wanted| {
-                let data = self.read(request, topic, wanted);
+                let data = self.read(broker, request, topic, wanted);
                 data.unwrap_or_else(|error_code| PartitionData {
                     partition_index: wanted.partition,
                     error_code,
@@ -92,22 +152,32 @@ impl State {
 
     fn read(
         &mut self,
+        broker: i32,
         request: &FetchRequest,
         topic: &FetchTopic,
         wanted: &FetchPartition,
     ) -> Result<PartitionData, ErrorCode> {
         let name = self.name_of(&topic.topic, topic.topic_id)?;
-        let log = self.led(&name, wanted.partition, wanted.current_leader_epoch)?;
+        let (has_epochs, is_empty, is_short) = (
+            !self.has_lost_epochs,
+            chance(self.faults.empty),
+            chance(self.short_fetches),
+        );
+        // A consumer may read from a follower (KIP-392).
+        let partition = self.partition(&name, wanted.partition)?;
+        let follows = request.replica_state.replica_id < BrokerId(0) && partition.has_real_leader();
+        let broker = if follows { partition.leader } else { broker };
+        let log = self.led(broker, &name, wanted.partition, wanted.current_leader_epoch)?;
         let mut data = PartitionData {
             partition_index: wanted.partition,
-            high_watermark: log.end(),
+            high_watermark: log.high_watermark(),
             last_stable_offset: log.last_stable(),
             log_start_offset: log.start(),
             records: Some(Bytes::new()),
             ..PartitionData::default()
         };
         let from = wanted.fetch_offset;
-        if wanted.last_fetched_epoch != LeaderEpoch::NONE && from >= log.start() {
+        if wanted.last_fetched_epoch != LeaderEpoch::NONE && from >= log.start() && has_epochs {
             let found = log.end_of(wanted.last_fetched_epoch);
             let (epoch, end_offset) = found.ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
             if epoch < wanted.last_fetched_epoch || end_offset < from {
@@ -123,9 +193,9 @@ impl State {
             true => data.last_stable_offset,
             false => data.high_watermark,
         };
-        if from < readable {
+        if from < readable && !is_empty {
             let max_bytes = wanted.partition_max_bytes.try_into().unwrap();
-            let (records, end) = log.read(from..readable, max_bytes);
+            let (records, end) = log.read(from..readable, if is_short { 1 } else { max_bytes });
             let aborted = log.aborted_in(from..end).into_iter();
             let aborted = aborted.map(|(producer_id, first_offset)| AbortedTransaction {
                 producer_id,
@@ -137,12 +207,12 @@ impl State {
         Ok(data)
     }
 
-    pub(super) fn produce(&mut self, request: ProduceRequest) -> ProduceResponse {
+    fn produce(&mut self, broker: i32, request: ProduceRequest) -> ProduceResponse {
         let responses = request.topic_data.into_iter().map(|topic| {
             let partitions = topic.partition_data.into_iter().map(|data| {
                 let name = self.name_of(&topic.name, topic.topic_id);
                 let batch = data.records.0.concat().into();
-                let appended = name.and_then(|name| self.append(&name, data.index, batch));
+                let appended = name.and_then(|name| self.append(broker, &name, data.index, batch));
                 let (base_offset, log_append_time_ms) = appended.unwrap_or((-1, -1));
                 PartitionProduceResponse {
                     index: data.index,
@@ -165,8 +235,14 @@ impl State {
     }
 
     /// The base offset and the log append time.
-    fn append(&mut self, topic: &str, index: i32, bytes: Bytes) -> Result<(i64, i64), ErrorCode> {
-        if self.denies_write(topic, TRUEMIRROR) {
+    fn append(
+        &mut self,
+        broker: i32,
+        topic: &str,
+        index: i32,
+        bytes: Bytes,
+    ) -> Result<(i64, i64), ErrorCode> {
+        if self.denies_write(topic, TRUEMIRROR) || chance(self.faults.denied) {
             return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         }
         if self.has_applications && !topic.starts_with("__") && !is_rescue_topic(topic) {
@@ -174,7 +250,7 @@ impl State {
         }
         let batch = only_batch(bytes);
         let repeated = self
-            .led(topic, index, LeaderEpoch::NONE)?
+            .led(broker, topic, index, LeaderEpoch::NONE)?
             .check(&batch.header)?;
         if let Some(earlier) = repeated {
             return Ok((earlier.base_offset, earlier.max_timestamp));
@@ -198,7 +274,7 @@ impl State {
         }
         let is_stamped = self.config(topic, "message.timestamp.type") == "LogAppendTime";
         let time = if is_stamped { self.now_ms() } else { -1 };
-        let log = self.led(topic, index, LeaderEpoch::NONE)?;
+        let log = self.led(broker, topic, index, LeaderEpoch::NONE)?;
         let base_offset = log.append(&batch.bytes);
         let fill = match lacks_key {
             true => Some(Fill::RecordsWithoutKey),
@@ -213,8 +289,9 @@ impl State {
         self.fills.extend(fill.filter(|_| !topic.starts_with("__")));
     }
 
-    pub(super) fn write_markers(
+    fn write_markers(
         &mut self,
+        broker: i32,
         request: WriteTxnMarkersRequest,
     ) -> WriteTxnMarkersResponse {
         let now = self.now_ms();
@@ -223,7 +300,7 @@ impl State {
             let producer = (marker.producer_id, marker.producer_epoch);
             let topics = marker.topics.into_iter().map(|topic| {
                 let partitions = topic.partition_indexes.iter().map(|index| {
-                    let log = self.led(&topic.name, *index, LeaderEpoch::NONE);
+                    let log = self.led(broker, &topic.name, *index, LeaderEpoch::NONE);
                     let ended = log.and_then(|log| {
                         assert!(
                             log.end() - log.start() < MOST_FILLED,
@@ -255,13 +332,14 @@ impl State {
         WriteTxnMarkersResponse { markers }
     }
 
-    pub(super) fn delete_records(
+    fn delete_records(
         &mut self,
+        broker: i32,
         request: DeleteRecordsRequest,
     ) -> DeleteRecordsResponse {
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|wanted| {
-                let start = self.raise_start(&topic.name, wanted);
+                let start = self.raise_start(broker, &topic.name, wanted);
                 DeleteRecordsPartitionResult {
                     partition_index: wanted.partition_index,
                     low_watermark: start.unwrap_or(-1),
@@ -281,6 +359,7 @@ impl State {
 
     fn raise_start(
         &mut self,
+        broker: i32,
         topic: &str,
         wanted: &DeleteRecordsPartition,
     ) -> Result<i64, ErrorCode> {
@@ -288,19 +367,24 @@ impl State {
         if !self.config(topic, "cleanup.policy").contains("delete") {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
-        let log = self.led(topic, wanted.partition_index, LeaderEpoch::NONE)?;
-        if !(0..=log.end()).contains(&wanted.offset) {
+        let log = self.led(broker, topic, wanted.partition_index, LeaderEpoch::NONE)?;
+        if !(0..=log.high_watermark()).contains(&wanted.offset) {
             return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
         }
         log.raise_start(wanted.offset);
         Ok(log.start())
     }
 
-    pub(super) fn list_offsets(&mut self, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    pub(super) fn list_offsets(
+        &mut self,
+        broker: i32,
+        request: ListOffsetsRequest,
+    ) -> ListOffsetsResponse {
         let is_stable = request.replica_id == BrokerId(-1) && request.isolation_level > 0;
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|wanted| {
                 let log = self.led(
+                    broker,
                     &topic.name,
                     wanted.partition_index,
                     wanted.current_leader_epoch,
@@ -309,6 +393,7 @@ impl State {
                 let found = log.map(|log| {
                     let offset = match wanted.timestamp {
                         -1 if is_stable => log.last_stable(),
+                        -1 if request.replica_id == BrokerId(-1) => log.high_watermark(),
                         -1 => log.end(),
                         -2 => log.start(),
                         // The first local offset, and the last uploaded one.
@@ -347,11 +432,17 @@ impl State {
 
     pub(super) fn offset_for_leader_epoch(
         &mut self,
+        broker: i32,
         request: OffsetForLeaderEpochRequest,
     ) -> OffsetForLeaderEpochResponse {
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|wanted| {
-                let log = self.led(&topic.topic, wanted.partition, wanted.current_leader_epoch);
+                let log = self.led(
+                    broker,
+                    &topic.topic,
+                    wanted.partition,
+                    wanted.current_leader_epoch,
+                );
                 let found = log.map(|log| log.end_of(wanted.leader_epoch));
                 let (leader_epoch, end_offset) =
                     found.ok().flatten().unwrap_or((LeaderEpoch::NONE, -1));
@@ -375,11 +466,12 @@ impl State {
 
     pub(super) fn describe_producers(
         &mut self,
+        broker: i32,
         request: DescribeProducersRequest,
     ) -> DescribeProducersResponse {
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partition_indexes.iter().map(|index| {
-                let log = self.led(&topic.name, *index, LeaderEpoch::NONE);
+                let log = self.led(broker, &topic.name, *index, LeaderEpoch::NONE);
                 let known = log.iter().flat_map(|log| log.producers());
                 let known = known.map(|(id, known)| ProducerState {
                     producer_id: *id,

@@ -1,4 +1,4 @@
-//! The real broker as a follower of the guest: it truncates, jumps and appends as Kafka's `AbstractFetcherThread` does. Must not elect a
+//! A real broker as a follower of the guest: it truncates, jumps and appends as Kafka's `AbstractFetcherThread` does. Must not elect a
 //! leader.
 
 use std::sync::Arc;
@@ -16,13 +16,14 @@ use truemirror_wire::api::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use truemirror_wire::batch::Batches;
+use truemirror_wire::bounded::Reader;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::frame::{RequestFrame, decode_response, response_correlation_id};
 use truemirror_wire::records::is_abort_marker;
 use truemirror_wire::schema::Request;
 
 use super::log::Log;
-use super::{BROKER, Destruction, Fill, Kafka, State, read_frame};
+use super::{Destruction, Fill, Kafka, State, read_frame};
 
 const FETCH_VERSION: i16 = 17;
 const LIST_OFFSETS_VERSION: i16 = 6;
@@ -36,44 +37,44 @@ const EARLIEST: i64 = -2;
 
 impl Kafka {
     /// Fetches once for the partitions that the guest leads.
-    pub(super) async fn fetch_from_guest(&self, port: u16) {
-        let request = self.state().follower_request();
+    pub(super) async fn fetch_from_guest(&self, broker: i32, port: u16) {
+        let request = self.state().follower_request(broker);
         if request.topics.is_empty() {
             return;
         }
         let Some(response) = call(port, &request, FETCH_VERSION).await else {
             return;
         };
-        let out_of_range = self.change(|state| state.take_as_follower(&request, response));
+        let out_of_range = self.change(|state| state.take_as_follower(broker, &request, response));
         for (topic, sent) in out_of_range {
-            if let Some(start) = start_of_guest(port, &topic, &sent).await {
-                self.change(|state| state.jump(&topic, &sent, start));
+            if let Some(start) = start_of_guest(broker, port, &topic, &sent).await {
+                self.change(|state| state.jump(broker, &topic, &sent, start));
             }
         }
     }
 }
 
 impl State {
-    fn follower_request(&self) -> FetchRequest {
-        let topics = self.topics.values().flat_map(|topic| {
-            let all = (0..).zip(&topic.partitions);
-            let followed = all.filter(|(_, partition)| partition.leader != BROKER);
+    fn follower_request(&mut self, broker: i32) -> FetchRequest {
+        let topics = self.topics.values_mut().flat_map(|topic| {
+            let all = (0..).zip(&mut topic.partitions);
+            let followed = all.filter(|(_, partition)| partition.is_led_by_guest());
             followed.map(|(index, partition)| FetchTopic {
                 topic: Arc::default(),
                 topic_id: topic.id,
                 partitions: vec![FetchPartition {
                     partition: index,
                     current_leader_epoch: partition.epoch,
-                    fetch_offset: partition.log.end(),
-                    last_fetched_epoch: partition.log.last_epoch(),
-                    log_start_offset: partition.log.start(),
+                    fetch_offset: partition.log_at(broker).end(),
+                    last_fetched_epoch: partition.log_at(broker).last_epoch(),
+                    log_start_offset: partition.log_at(broker).start(),
                     partition_max_bytes: 1 << 20,
                 }],
             })
         });
         FetchRequest {
             replica_state: ReplicaState {
-                replica_id: BrokerId(BROKER),
+                replica_id: BrokerId(broker),
                 replica_epoch: 1,
             },
             max_wait_ms: 500,
@@ -83,16 +84,17 @@ impl State {
     }
 
     /// The log of a partition whose leader and end have not changed since the request.
-    fn followed(&mut self, topic: &str, sent: &FetchPartition) -> Option<&mut Log> {
+    fn followed(&mut self, broker: i32, topic: &str, sent: &FetchPartition) -> Option<&mut Log> {
         let partition = self.partition(topic, sent.partition).ok()?;
         let is_current = partition.epoch == sent.current_leader_epoch
-            && partition.log.end() == sent.fetch_offset;
-        is_current.then_some(&mut partition.log)
+            && partition.log_at(broker).end() == sent.fetch_offset;
+        is_current.then_some(partition.log_at(broker))
     }
 
     /// Returns the partitions whose offsets are out of range.
     fn take_as_follower(
         &mut self,
+        broker: i32,
         request: &FetchRequest,
         response: FetchResponse,
     ) -> Vec<(Arc<str>, FetchPartition)> {
@@ -109,11 +111,11 @@ impl State {
                     .find(|sent| sent.partition == data.partition_index)
                     .unwrap();
                 if data.diverging_epoch.end_offset >= 0 {
-                    self.truncate_as_follower(&name, sent.partition, &data.diverging_epoch);
+                    self.truncate_as_follower(broker, &name, sent.partition, &data.diverging_epoch);
                 } else if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
                     out_of_range.push((Arc::clone(&name), sent.clone()));
                 } else if data.error_code.is_none() {
-                    self.append_as_follower(&name, sent, data);
+                    self.append_as_follower(broker, &name, sent, data);
                 }
             }
         }
@@ -121,12 +123,18 @@ impl State {
     }
 
     /// Kafka's `getOffsetTruncationState`.
-    fn truncate_as_follower(&mut self, topic: &Arc<str>, index: i32, leaders: &EpochEndOffset) {
+    fn truncate_as_follower(
+        &mut self,
+        broker: i32,
+        topic: &Arc<str>,
+        index: i32,
+        leaders: &EpochEndOffset,
+    ) {
         let found = self.partition(topic, index).ok();
-        let Some(partition) = found.filter(|partition| partition.leader != BROKER) else {
+        let Some(partition) = found.filter(|partition| partition.is_led_by_guest()) else {
             return;
         };
-        let log = &mut partition.log;
+        let log = partition.log_at(broker);
         let end = match log.end_of(leaders.epoch) {
             Some((epoch, ours)) if epoch != leaders.epoch => ours,
             Some((_, ours)) => ours.min(leaders.end_offset),
@@ -142,9 +150,15 @@ impl State {
     }
 
     /// A real follower takes nearly anything in silence, and is damaged then. This one checks.
-    fn append_as_follower(&mut self, topic: &str, sent: &FetchPartition, data: PartitionData) {
+    fn append_as_follower(
+        &mut self,
+        broker: i32,
+        topic: &str,
+        sent: &FetchPartition,
+        data: PartitionData,
+    ) {
         let records = data.records.filter(|records| !records.is_empty());
-        let Some((records, log)) = records.zip(self.followed(topic, sent)) else {
+        let Some((records, log)) = records.zip(self.followed(broker, topic, sent)) else {
             return;
         };
         assert!(
@@ -174,8 +188,8 @@ impl State {
         self.changes += 1;
     }
 
-    fn jump(&mut self, topic: &str, sent: &FetchPartition, start: i64) {
-        if let Some(log) = self.followed(topic, sent)
+    fn jump(&mut self, broker: i32, topic: &str, sent: &FetchPartition, start: i64) {
+        if let Some(log) = self.followed(broker, topic, sent)
             && start > log.end()
         {
             log.start_anew(start);
@@ -186,23 +200,29 @@ impl State {
 }
 
 /// Kafka's `fetchOffsetAndTruncate` asks for the leader's end first.
-async fn start_of_guest(port: u16, topic: &Arc<str>, sent: &FetchPartition) -> Option<i64> {
-    let end = list_offset(port, topic, sent, LATEST).await?;
+async fn start_of_guest(
+    broker: i32,
+    port: u16,
+    topic: &Arc<str>,
+    sent: &FetchPartition,
+) -> Option<i64> {
+    let end = list_offset(broker, port, topic, sent, LATEST).await?;
     assert!(
         end >= sent.fetch_offset,
         "the guest makes {topic} lose its offsets from {end} on"
     );
-    list_offset(port, topic, sent, EARLIEST).await
+    list_offset(broker, port, topic, sent, EARLIEST).await
 }
 
 async fn list_offset(
+    broker: i32,
     port: u16,
     topic: &Arc<str>,
     sent: &FetchPartition,
     timestamp: i64,
 ) -> Option<i64> {
     let request = ListOffsetsRequest {
-        replica_id: BrokerId(BROKER),
+        replica_id: BrokerId(broker),
         isolation_level: 0,
         topics: vec![ListOffsetsTopic {
             name: Arc::clone(topic),
@@ -227,7 +247,7 @@ async fn call<R: Request>(port: u16, request: &R, version: i16) -> Option<R::Res
         stream.write_all_buf(&mut frame).await.ok()?;
         read_frame(&mut stream).await
     };
-    let mut frame = timeout(TIMEOUT, exchange).await.ok()??;
+    let mut frame = Reader::new(timeout(TIMEOUT, exchange).await.ok()??);
     response_correlation_id(&mut frame).unwrap();
     Some(decode_response::<R>(version, &mut frame).unwrap())
 }

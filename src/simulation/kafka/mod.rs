@@ -1,16 +1,19 @@
-//! A Kafka cluster in memory: one broker that is also the controller and the coordinator of all groups. It speaks Kafka's protocol on a
-//! simulated port. Elections and slow followers are the subject of `mirror/simulation`. Must not know its clients.
+//! A Kafka cluster in memory: a controller and one or more brokers, which speak Kafka's protocol on simulated ports. Must not know its
+//! clients.
 
 mod acls;
+mod brokers;
 mod cleaner;
 mod controller;
 mod follower;
 mod groups;
-pub(super) mod log;
+pub(crate) mod log;
+mod partition;
 mod records;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::DefaultHasher;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -18,11 +21,10 @@ use bytes::{Buf, Bytes};
 use kafka_protocol::messages as admin;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::Notify;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use truemirror_domain::access::acls::AclRule;
-use truemirror_host::random::random;
-use truemirror_host::simulated::Listener;
 use truemirror_wire::api::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey,
 };
@@ -34,22 +36,23 @@ use truemirror_wire::bounded::Reader;
 use truemirror_wire::frame::{RequestHeader, encode_response};
 use truemirror_wire::schema::Request;
 
-pub(super) use self::acls::{APPLICATIONS, TRUEMIRROR};
-pub(super) use self::cleaner::Cleaner;
+pub(crate) use self::acls::{APPLICATIONS, TRUEMIRROR};
+pub(crate) use self::brokers::Faults;
+pub(crate) use self::cleaner::Cleaner;
 use self::controller::Guest;
-pub(super) use self::groups::Commit;
+pub(crate) use self::groups::Commit;
 use self::groups::Group;
-pub(super) use self::topics::{Configs, Topic};
+pub(crate) use self::topics::{Configs, Topic};
 
-/// The id of the only broker.
-const BROKER: i32 = 1;
+/// The node id of the controller. The brokers have the ids from 1 on.
+const CONTROLLER: i32 = 0;
 
 /// The level of `metadata.version` 4.4-IV2.
 const METADATA_VERSION: i16 = 33;
 
 /// How a request has destroyed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Destruction {
+pub(crate) enum Destruction {
     Deleted,
     Truncated,
 }
@@ -68,39 +71,52 @@ pub(crate) enum Fill {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct State {
-    pub(super) name: &'static str,
+pub(crate) struct State {
+    pub(crate) name: &'static str,
     port: u16,
     /// The broker's defaults of topic configs.
-    pub(super) defaults: Configs,
-    pub(super) topics: BTreeMap<Arc<str>, Topic>,
-    pub(super) groups: BTreeMap<Arc<str>, Group>,
+    pub(crate) defaults: Configs,
+    pub(crate) topics: BTreeMap<Arc<str>, Topic>,
+    pub(crate) groups: BTreeMap<Arc<str>, Group>,
     guest: Option<Guest>,
     /// The broker's clock is behind that of the processes by so much.
-    pub(super) clock_behind_ms: i64,
-    /// The broker takes connections and answers nothing.
-    pub(super) is_silent: bool,
-    /// The share of requests whose connection closes, before or after their effect.
-    pub(super) failing: f64,
+    pub(crate) clock_behind_ms: i64,
+    /// All nodes take connections and answer nothing.
+    pub(crate) is_silent: bool,
+    pub(crate) faults: Faults,
+    /// Whether each broker is up.
+    brokers: BTreeMap<i32, watch::Sender<bool>>,
+    /// The broker that coordinates all groups.
+    coordinator: i32,
+    /// A broker that accepts connections and reads no request. It handles them all when it goes on.
+    pub(crate) frozen: Option<i32>,
+    /// The percentage of fetches that get a single batch, which leaves a backlog.
+    pub(crate) short_fetches: usize,
+    /// A new leader lacks the records above the high watermark.
+    pub(crate) loses_unreplicated: bool,
+    /// A fetch beyond the end of a log is out of range, whatever its epoch is.
+    pub(crate) has_lost_epochs: bool,
+    /// The time, the broker and the bytes of each request, if they are wanted.
+    pub(crate) digest: Option<DefaultHasher>,
     /// Topics that truemirror may not create.
-    pub(super) create_denied: BTreeSet<Arc<str>>,
-    pub(super) has_authorizer: bool,
+    pub(crate) create_denied: BTreeSet<Arc<str>>,
+    pub(crate) has_authorizer: bool,
     acls: BTreeSet<AclRule>,
     /// The applications use this cluster, so no mirror may append to their topics.
-    pub(super) has_applications: bool,
+    pub(crate) has_applications: bool,
     /// A topic that has got such an append.
-    pub(super) copied_into_use: Option<Arc<str>>,
+    pub(crate) copied_into_use: Option<Arc<str>>,
     /// Counts the requests that have changed something.
-    pub(super) changes: u64,
+    pub(crate) changes: u64,
     /// Topics that have lost records through a request.
-    pub(super) destroyed: BTreeSet<(Arc<str>, Destruction)>,
-    pub(super) cleaner: Option<Cleaner>,
+    pub(crate) destroyed: BTreeSet<(Arc<str>, Destruction)>,
+    pub(crate) cleaner: Option<Cleaner>,
     /// Of the applications' topics.
-    pub(super) fills: BTreeSet<Fill>,
+    pub(crate) fills: BTreeSet<Fill>,
 }
 
 impl State {
-    pub(super) fn now_ms(&self) -> i64 {
+    pub(crate) fn now_ms(&self) -> i64 {
         truemirror_host::wall_clock_ms() - self.clock_behind_ms
     }
 }
@@ -113,16 +129,20 @@ struct Shared {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Kafka(Arc<Shared>);
+pub(crate) struct Kafka(Arc<Shared>);
 
 impl Kafka {
     /// Starts an empty cluster.
-    pub(super) fn new(name: &'static str, port: u16) -> Self {
+    pub(crate) fn new(name: &'static str, port: u16, brokers: i32) -> Self {
         let kafka = Self(Arc::default());
         *kafka.state() = State {
             name,
             port,
             defaults: topics::defaults(),
+            coordinator: 1,
+            brokers: (1..=brokers)
+                .map(|id| (id, watch::Sender::new(true)))
+                .collect(),
             ..State::default()
         };
         kafka.start();
@@ -130,24 +150,34 @@ impl Kafka {
     }
 
     /// Must not be held across an await.
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().unwrap()
     }
 
-    pub(super) fn address(&self) -> String {
+    pub(crate) fn bootstrap_servers(&self) -> Vec<String> {
+        let state = self.state();
+        state
+            .brokers
+            .keys()
+            .map(|id| format!("{}:{}", state.name, state.port_of(*id)))
+            .collect()
+    }
+
+    /// The address of the controller.
+    pub(crate) fn address(&self) -> String {
         let state = self.state();
         format!("{}:{}", state.name, state.port)
     }
 
     /// Changes the cluster, and wakes the requests that wait.
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let changed = change(&mut self.state());
         self.0.changed.notify_waiters();
         changed
     }
 
     /// Waits until `found` gives a value, for at most `limit`.
-    pub(super) async fn wait_for<T>(
+    pub(crate) async fn wait_for<T>(
         &self,
         limit: Duration,
         mut found: impl FnMut(&mut State) -> Option<T>,
@@ -162,63 +192,33 @@ impl Kafka {
         }
     }
 
-    /// Closes the port and all connections.
-    pub(super) async fn kill(&self) {
+    /// Closes all ports and connections.
+    pub(crate) async fn kill(&self) {
         let mut running = std::mem::take(&mut *self.0.running.lock().unwrap());
         running.shutdown().await;
     }
 
-    /// Opens the port. The broker leads each partition in a new epoch.
-    pub(super) fn start(&self) {
-        let port = self.change(|state| {
+    /// Starts all nodes. Each partition gets a new leader epoch.
+    pub(crate) fn start(&self) {
+        let brokers = self.change(|state| {
             state.is_silent = false;
+            state.start_brokers();
             state.restart_leaders();
-            state.port
+            state.live_brokers()
         });
-        let listener = Listener::bind(([127, 0, 0, 1], port).into()).unwrap();
         let mut running = self.0.running.lock().unwrap();
-        running.spawn(self.clone().accept(listener));
-        running.spawn(self.clone().follow_guest());
-    }
-
-    async fn accept(self, mut listener: Listener) {
-        let mut connections = JoinSet::new();
-        loop {
-            let stream = listener.accept().await;
-            connections.spawn(self.clone().serve(stream));
-            while connections.try_join_next().is_some() {}
-        }
-    }
-
-    async fn serve(self, mut stream: DuplexStream) {
-        while let Some(frame) = read_frame(&mut stream).await {
-            let (is_silent, failing) = {
-                let state = self.state();
-                (state.is_silent, state.failing)
-            };
-            if is_silent {
-                continue;
-            }
-            if random::<f64>() < failing / 2.0 {
-                return;
-            }
-            let response = self.respond(frame).await;
-            sleep(Duration::from_millis(u64::from(random::<u8>() % 4))).await;
-            if self.state().is_silent {
-                continue;
-            }
-            if random::<f64>() < failing / 2.0 || stream.write_all(&response).await.is_err() {
-                return;
-            }
+        running.spawn(self.clone().accept(CONTROLLER));
+        for id in brokers {
+            running.spawn(self.clone().run_broker(id));
         }
     }
 }
 
-async fn read_frame(stream: &mut DuplexStream) -> Option<Reader> {
+async fn read_frame(stream: &mut DuplexStream) -> Option<Bytes> {
     let length = stream.read_i32().await.ok()?;
     let mut frame = vec![0; usize::try_from(length).unwrap()];
     stream.read_exact(&mut frame).await.ok()?;
-    Some(Reader::new(frame.into()))
+    Some(frame.into())
 }
 
 fn encoded<R: Request>(header: &RequestHeader, response: &R::Response) -> Bytes {
@@ -227,10 +227,12 @@ fn encoded<R: Request>(header: &RequestHeader, response: &R::Response) -> Bytes 
     frame.copy_to_bytes(frame.len())
 }
 
-/// The requests that the cluster knows, each with its method: of [`State`] if it reads or changes, of [`Kafka`] if it waits.
+/// The requests that the cluster knows, each with its method: of [`State`] if it reads or changes, of [`Kafka`] if it waits. The
+/// methods of `reads_at` and `waits` also get the broker.
 macro_rules! requests {
     (
         reads { $($read:ty => $reader:ident,)* }
+        reads_at { $($local:ty => $local_reader:ident,)* }
         changes { $($change:ty => $changer:ident,)* }
         waits { $($wait:ty => $waiter:ident,)* }
     ) => {
@@ -239,6 +241,7 @@ macro_rules! requests {
                 ApiVersionsResponse {
                     api_keys: vec![
                         $(ApiVersion::of::<$read>(),)*
+                        $(ApiVersion::of::<$local>(),)*
                         $(ApiVersion::of::<$change>(),)*
                         $(ApiVersion::of::<$wait>(),)*
                     ],
@@ -253,12 +256,15 @@ macro_rules! requests {
         }
 
         impl Kafka {
-            async fn respond(&self, mut frame: Reader) -> Bytes {
-                let header = RequestHeader::decode(&mut frame).unwrap();
+            async fn respond(&self, broker: i32, header: RequestHeader, mut frame: Reader) -> Bytes {
                 match header.api_key {
                     $(<$read>::API_KEY => {
                         let response = self.state().$reader(header.decode_body(&mut frame).unwrap());
                         encoded::<$read>(&header, &response)
+                    })*
+                    $(<$local>::API_KEY => {
+                        let response = self.state().$local_reader(broker, header.decode_body(&mut frame).unwrap());
+                        encoded::<$local>(&header, &response)
                     })*
                     $(<$change>::API_KEY => {
                         let response = self.change(|state| {
@@ -268,7 +274,7 @@ macro_rules! requests {
                         encoded::<$change>(&header, &response)
                     })*
                     $(<$wait>::API_KEY => {
-                        let response = self.$waiter(header.decode_body(&mut frame).unwrap()).await;
+                        let response = self.$waiter(broker, header.decode_body(&mut frame).unwrap()).await;
                         encoded::<$wait>(&header, &response)
                     })*
                     other => panic!("the cluster has not offered API {other}"),
@@ -285,17 +291,19 @@ requests! {
         admin::DescribeClusterRequest => describe_cluster,
         admin::DescribeConfigsRequest => describe_configs,
         admin::DescribeAclsRequest => describe_acls,
-        admin::ListGroupsRequest => list_groups,
         admin::DescribeGroupsRequest => describe_groups,
         admin::OffsetFetchRequest => offset_fetch,
         admin::ListTransactionsRequest => list_transactions,
-        list_offsets::ListOffsetsRequest => list_offsets,
-        leader_epoch::OffsetForLeaderEpochRequest => offset_for_leader_epoch,
-        producers::DescribeProducersRequest => describe_producers,
         producers::InitProducerIdRequest => init_producer_id,
         membership::FindCoordinatorRequest => find_coordinator,
         membership::HeartbeatRequest => heartbeat,
         replicas::ListPartitionReassignmentsRequest => list_reassignments,
+    }
+    reads_at {
+        admin::ListGroupsRequest => list_groups,
+        list_offsets::ListOffsetsRequest => list_offsets,
+        leader_epoch::OffsetForLeaderEpochRequest => offset_for_leader_epoch,
+        producers::DescribeProducersRequest => describe_producers,
     }
     changes {
         admin::CreateTopicsRequest => create_topics,
@@ -305,9 +313,6 @@ requests! {
         admin::CreateAclsRequest => create_acls,
         admin::DeleteAclsRequest => delete_acls,
         admin::OffsetCommitRequest => offset_commit,
-        produce::ProduceRequest => produce,
-        txn_markers::WriteTxnMarkersRequest => write_markers,
-        delete_records::DeleteRecordsRequest => delete_records,
         membership::LeaveGroupRequest => leave_group,
         broker_lifecycle::BrokerRegistrationRequest => register_broker,
         broker_lifecycle::BrokerHeartbeatRequest => broker_heartbeat,
@@ -316,6 +321,9 @@ requests! {
         replicas::ElectLeadersRequest => elect_leaders,
     }
     waits {
+        produce::ProduceRequest => produce,
+        txn_markers::WriteTxnMarkersRequest => write_markers,
+        delete_records::DeleteRecordsRequest => delete_records,
         fetch::FetchRequest => fetch,
         membership::JoinGroupRequest => join_group,
         membership::SyncGroupRequest => sync_group,

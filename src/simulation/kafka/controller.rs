@@ -1,18 +1,17 @@
-//! Replicas and leaders of partitions, and a second broker that registers for a takeover: the guest. The real broker follows the guest
-//! while the guest leads.
+//! The controller: elections, reassignments, and the broker that registers for a takeover, the guest. Must not change a log.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use truemirror_domain::types::{LeaderEpoch, Uuid};
+use truemirror_domain::types::Uuid;
 use truemirror_wire::api::broker_lifecycle::*;
 use truemirror_wire::api::fetch::FetchRequest;
 use truemirror_wire::api::replicas::*;
 use truemirror_wire::error_code::ErrorCode;
 
-use super::log::Log;
-use super::{BROKER, Kafka, State};
+use super::partition::{Electorate, Partition};
+use super::{Kafka, State};
 
 /// `broker.session.timeout.ms`.
 const SESSION: Duration = Duration::from_secs(9);
@@ -28,57 +27,6 @@ pub(super) struct Guest {
     last_heartbeat: Instant,
 }
 
-#[derive(Debug)]
-pub(crate) struct Partition {
-    pub(crate) log: Log,
-    pub(super) leader: i32,
-    pub(super) epoch: LeaderEpoch,
-    pub(super) replicas: Vec<i32>,
-    pub(super) isr: Vec<i32>,
-    /// The guest is being added, and has not been in sync yet.
-    is_reassigning: bool,
-}
-
-impl Partition {
-    pub(super) fn new() -> Self {
-        let mut partition = Self {
-            log: Log::default(),
-            leader: BROKER,
-            epoch: LeaderEpoch::NONE,
-            replicas: vec![BROKER],
-            isr: vec![BROKER],
-            is_reassigning: false,
-        };
-        partition.elect(BROKER);
-        partition
-    }
-
-    fn elect(&mut self, leader: i32) {
-        self.leader = leader;
-        self.epoch.0 += 1;
-        if leader == BROKER {
-            self.log.begin_epoch(self.epoch);
-        }
-    }
-
-    pub(crate) fn is_led_by_guest(&self) -> bool {
-        self.leader != BROKER
-    }
-
-    /// An unclean election: the new leader lacks the offsets from `end` on.
-    pub(crate) fn lose_tail(&mut self, end: i64) {
-        self.log.truncate(self.log.batch_end(end));
-        self.elect(self.leader);
-    }
-
-    fn remove_guest_from_isr(&mut self) {
-        self.isr = vec![BROKER];
-        if self.leader != BROKER {
-            self.elect(BROKER);
-        }
-    }
-}
-
 impl State {
     pub(crate) fn partition(
         &mut self,
@@ -90,7 +38,7 @@ impl State {
         found.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     }
 
-    fn partitions(&mut self) -> impl Iterator<Item = &mut Partition> {
+    pub(super) fn partitions(&mut self) -> impl Iterator<Item = &mut Partition> {
         self.topics
             .values_mut()
             .flat_map(|topic| &mut topic.partitions)
@@ -99,20 +47,48 @@ impl State {
     /// True if a partition has a replica on the guest.
     pub(crate) fn has_guest_replica(&mut self) -> bool {
         self.partitions()
-            .any(|partition| partition.replicas != [BROKER])
+            .any(|partition| partition.replicas.len() > partition.real.len())
     }
 
     pub(super) fn restart_leaders(&mut self) {
         self.fence_guest();
+        self.elect_others();
+    }
+
+    pub(super) fn electorate(&self) -> Electorate {
+        let mut live = self.live_brokers();
+        live.extend(
+            self.guest
+                .iter()
+                .filter(|guest| !guest.is_fenced)
+                .map(|guest| guest.id),
+        );
+        Electorate {
+            live,
+            loses_unreplicated: self.loses_unreplicated,
+        }
+    }
+
+    /// Each partition gets another leader.
+    pub(crate) fn elect_others(&mut self) {
+        let electorate = self.electorate();
         self.partitions()
-            .for_each(|partition| partition.elect(BROKER));
+            .for_each(|one| one.elect_other(&electorate));
+    }
+
+    pub(super) fn settle_partitions(&mut self) {
+        let (electorate, live) = (self.electorate(), self.live_brokers());
+        self.partitions().for_each(|one| one.settle(&electorate));
+        if !live.contains(&self.coordinator) {
+            self.coordinator = live.first().copied().unwrap_or(1);
+        }
     }
 
     fn fence_guest(&mut self) {
         if let Some(guest) = &mut self.guest {
             guest.is_fenced = true;
         }
-        self.partitions().for_each(Partition::remove_guest_from_isr);
+        self.settle_partitions();
     }
 
     pub(super) fn register_broker(
@@ -151,9 +127,7 @@ impl State {
                 guest.last_heartbeat = Instant::now();
                 guest.is_fenced = request.want_fence;
                 response.is_fenced = request.want_fence;
-                if request.want_fence {
-                    self.fence_guest();
-                }
+                self.settle_partitions();
             }
             Some(_) | None => response.error_code = ErrorCode::STALE_BROKER_EPOCH,
         }
@@ -177,17 +151,18 @@ impl State {
             let partitions = topic.partitions.into_iter().map(|wanted| {
                 let partition = self.partition(&topic.name, wanted.partition_index);
                 let assigned = partition.and_then(|partition| {
-                    partition.replicas = match wanted.replicas {
-                        Some(replicas) => replicas.iter().map(|id| id.0).collect(),
-                        None if partition.is_reassigning => vec![BROKER],
-                        None => return Err(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS),
-                    };
-                    if partition.replicas == [BROKER] {
-                        partition.remove_guest_from_isr();
+                    match (wanted.replicas, partition.reassignment.take()) {
+                        (Some(target), _) => {
+                            partition.reassign(target.iter().map(|id| id.0).collect())
+                        }
+                        (None, Some((before, _))) => {
+                            partition.replicas.retain(|id| before.contains(id))
+                        }
+                        (None, None) => return Err(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS),
                     }
-                    partition.is_reassigning = partition.replicas.len() > partition.isr.len();
                     Ok(())
                 });
+                self.settle_partitions();
                 ReassignablePartitionResponse {
                     partition_index: wanted.partition_index,
                     error_code: assigned.err().unwrap_or_default(),
@@ -213,7 +188,7 @@ impl State {
             let indexes = topic.partition_indexes.into_iter();
             let pending = indexes.filter(|index| {
                 self.partition(&topic.name, *index)
-                    .is_ok_and(|found| found.is_reassigning)
+                    .is_ok_and(|found| found.reassignment.is_some())
             });
             let pending = pending.map(|partition_index| OngoingPartitionReassignment {
                 partition_index,
@@ -231,12 +206,18 @@ impl State {
     }
 
     pub(super) fn elect_leaders(&mut self, request: ElectLeadersRequest) -> ElectLeadersResponse {
+        let electorate = self.electorate();
         for topic in request.topic_partitions.unwrap() {
             for index in topic.partitions {
                 if let Ok(partition) = self.partition(&topic.topic, index) {
                     let preferred = partition.replicas[0];
-                    if partition.leader != preferred && partition.isr.contains(&preferred) {
-                        partition.elect(preferred);
+                    if request.election_type == 1 {
+                        partition.elect_unclean(&electorate);
+                    } else if partition.leader != preferred
+                        && electorate.live.contains(&preferred)
+                        && partition.isr.contains(&preferred)
+                    {
+                        partition.elect(preferred, &electorate);
                     }
                 }
             }
@@ -245,7 +226,7 @@ impl State {
     }
 
     /// The guest is in sync when it fetches at the end of a log.
-    pub(super) fn guest_follows(&mut self, request: &FetchRequest) {
+    pub(super) fn guest_follows(&mut self, broker: i32, request: &FetchRequest) {
         let Some(id) = self
             .guest
             .as_ref()
@@ -259,10 +240,12 @@ impl State {
                 if let Ok(name) = self.name_of(&topic.topic, topic.topic_id)
                     && let Ok(partition) = self.partition(&name, wanted.partition)
                     && partition.replicas.contains(&id)
+                    && partition.leader == broker
+                    && !partition.isr.contains(&id)
                     && partition.log.end() == wanted.fetch_offset
                 {
-                    partition.isr = vec![BROKER, id];
-                    partition.is_reassigning = false;
+                    partition.isr.push(id);
+                    self.settle_partitions();
                 }
             }
         }
@@ -271,7 +254,7 @@ impl State {
 
 impl Kafka {
     /// Fetches from the guest while it leads, and fences it when its session ends.
-    pub(super) async fn follow_guest(self) {
+    pub(super) async fn follow_guest(&self, broker: i32) {
         loop {
             let unfenced = |state: &mut State| {
                 let guest = state.guest.as_ref().filter(|guest| !guest.is_fenced)?;
@@ -283,7 +266,7 @@ impl Kafka {
             if last_heartbeat.elapsed() >= SESSION {
                 self.change(State::fence_guest);
             }
-            self.fetch_from_guest(port).await;
+            self.fetch_from_guest(broker, port).await;
             sleep(Duration::from_millis(30)).await;
         }
     }

@@ -1,0 +1,57 @@
+//! Elections and single brokers that go down, in clusters with several brokers. Half of the takeovers meet such a fault. Must not lose a
+//! record, nor stop the last broker.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+use super::world::{Events, World};
+use crate::chance::{chance, millis_below, one_of};
+use crate::kafka::{Kafka, State};
+
+/// Never ends.
+pub(super) async fn cause(world: &World) {
+    let large = world
+        .clusters
+        .iter()
+        .filter(|one| one.bootstrap_servers().len() > 1);
+    join_all(large.map(|cluster| disturb(world, cluster))).await;
+    std::future::pending().await
+}
+
+async fn disturb(world: &World, cluster: &Kafka) {
+    let (name, is_allowed) = (cluster.state().name, || world.events.get() >= Events::Kills);
+    loop {
+        let has_guest = |state: &mut State| state.has_guest_replica().then_some(());
+        let in_takeover = cluster
+            .wait_for(millis_below(30_000), has_guest)
+            .await
+            .is_some();
+        sleep(millis_below(one_of(&[30, 150, 600]))).await;
+        if !is_allowed() || chance(50) {
+            sleep(Duration::from_secs(3)).await;
+        } else if chance(30) {
+            info!(cluster = name, in_takeover, "other brokers lead");
+            cluster.change(State::elect_others);
+        } else {
+            let broker = one_of(&cluster.state().live_brokers());
+            let downtime = millis_below(one_of(&[1_000, 10_000, 80_000]));
+            info!(
+                cluster = name,
+                broker,
+                in_takeover,
+                ?downtime,
+                "a broker goes down"
+            );
+            cluster.change(|state| state.stop_broker(broker));
+            let begun = Instant::now();
+            while is_allowed() && begun.elapsed() < downtime {
+                sleep(Duration::from_millis(100)).await;
+            }
+            info!(cluster = name, broker, "the broker is back");
+            cluster.change(State::start_brokers);
+        }
+    }
+}

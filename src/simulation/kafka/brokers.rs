@@ -1,0 +1,183 @@
+//! The brokers of a cluster: their ports and connections, their deaths, slow followers and the faults of requests. Must not know the
+//! content of a request.
+
+use std::hash::Hash;
+use std::time::Duration;
+
+use tokio::io::{AsyncWriteExt, DuplexStream};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use truemirror_host::random::random;
+use truemirror_host::simulated::Listener;
+use truemirror_wire::api::txn_markers::WriteTxnMarkersRequest;
+use truemirror_wire::bounded::Reader;
+use truemirror_wire::frame::RequestHeader;
+use truemirror_wire::schema::Request;
+
+use super::{Kafka, State, read_frame};
+use crate::chance::{chance, millis_below};
+
+/// Longer than any simulation.
+const FOR_EVER: Duration = Duration::from_secs(1_000_000);
+
+/// The rates of injected faults, in percent of all requests.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Faults {
+    /// The connection is closed before the request is carried out.
+    pub(crate) closed: f64,
+    /// The connection is closed after it was.
+    pub(crate) lost: f64,
+    /// The answer takes seconds.
+    pub(crate) late: usize,
+    /// A fetch is answered without records although there are some.
+    pub(crate) empty: usize,
+    /// Followers take seconds to catch up.
+    pub(crate) slow: usize,
+    /// A batch is refused for lack of a right.
+    pub(crate) denied: usize,
+    /// Control records are written, and the connection is closed seconds later without an answer.
+    pub(crate) unconfirmed: usize,
+    /// While the request waits, the leader is deposed, loses its records above the high watermark, and is elected again.
+    pub(crate) deposed: usize,
+}
+
+impl State {
+    pub(super) fn port_of(&self, node: i32) -> u16 {
+        self.port + 100 * u16::try_from(node).unwrap()
+    }
+
+    pub(crate) fn live_brokers(&self) -> Vec<i32> {
+        let live = self.brokers.iter().filter(|(_, is_up)| *is_up.borrow());
+        live.map(|(id, _)| *id).collect()
+    }
+
+    fn is_down(&self, node: i32) -> bool {
+        self.brokers
+            .get(&node)
+            .is_some_and(|is_up| !*is_up.borrow())
+    }
+
+    /// The connections of the broker break, and the controller fences it at once.
+    pub(crate) fn stop_broker(&mut self, id: i32) {
+        self.brokers[&id].send_replace(false);
+        self.settle_partitions();
+    }
+
+    /// All brokers go on, and catch up at once.
+    pub(crate) fn start_brokers(&mut self) {
+        self.frozen = None;
+        for is_up in self.brokers.values() {
+            is_up.send_if_modified(|is_up| !std::mem::replace(is_up, true));
+        }
+        self.settle_partitions();
+    }
+
+    fn has_unreplicated(&mut self) -> bool {
+        self.partitions()
+            .any(|one| one.log.high_watermark() < one.log.end())
+    }
+}
+
+impl Kafka {
+    pub(super) async fn run_broker(self, id: i32) {
+        let mut is_up = self.state().brokers[&id].subscribe();
+        loop {
+            let runs = *is_up.borrow_and_update();
+            tokio::select! {
+                biased;
+                _ = is_up.changed() => {}
+                () = self.clone().accept(id), if runs => {}
+                () = self.follow_guest(id), if runs => {}
+            }
+        }
+    }
+
+    /// From now on, the followers of the present partitions catch up a moment after each append. Otherwise they do so at once.
+    pub(crate) fn delay_followers(&self) {
+        let replicate = |state: &mut State| state.partitions().for_each(|one| one.log.replicate());
+        self.change(replicate);
+        let kafka = self.clone();
+        self.0.running.lock().unwrap().spawn(async move {
+            while let Some(slow) = kafka
+                .wait_for(FOR_EVER, |state| {
+                    state.has_unreplicated().then_some(state.faults.slow)
+                })
+                .await
+            {
+                let (least, spread) = if chance(slow) { (800, 3_200) } else { (1, 59) };
+                sleep(Duration::from_millis(least) + millis_below(spread)).await;
+                kafka.change(replicate);
+            }
+        });
+    }
+
+    /// True once the logs are replicated up to their present ends; false if that takes too long, or after an election.
+    pub(super) async fn replicated(&self, timeout_ms: i32) -> bool {
+        let ends: Vec<_> = self
+            .state()
+            .partitions()
+            .map(|one| (one.epoch, one.log.end()))
+            .collect();
+        let outcome = |state: &mut State| {
+            for (partition, (epoch, end)) in state.partitions().zip(&ends) {
+                if partition.epoch != *epoch {
+                    return Some(false);
+                }
+                if partition.log.high_watermark() < *end {
+                    return None;
+                }
+            }
+            Some(true)
+        };
+        let limit = Duration::from_millis(timeout_ms.try_into().unwrap());
+        self.wait_for(limit, outcome).await == Some(true)
+    }
+
+    pub(super) async fn accept(self, node: i32) {
+        let port = self.state().port_of(node);
+        let mut listener = Listener::bind(([127, 0, 0, 1], port).into()).unwrap();
+        let mut connections = JoinSet::new();
+        loop {
+            connections.spawn(self.clone().serve(node, listener.accept().await));
+            while connections.try_join_next().is_some() {}
+        }
+    }
+
+    async fn serve(self, node: i32, mut stream: DuplexStream) {
+        let happens = |percent: f64| percent > 0.0 && random::<f64>() * 100.0 < percent;
+        while let Some(frame) = read_frame(&mut stream).await {
+            if let Some(digest) = &mut self.state().digest {
+                (truemirror_host::wall_clock_ms(), node, &frame).hash(digest);
+            }
+            let thawed = |state: &mut State| (state.frozen != Some(node)).then_some(state.faults);
+            let faults = self.wait_for(FOR_EVER, thawed).await.unwrap();
+            if self.state().is_silent {
+                continue;
+            }
+            if self.state().is_down(node) || happens(faults.closed) {
+                return;
+            }
+            if chance(faults.deposed) && self.state().has_unreplicated() {
+                self.change(State::elect_others);
+                self.change(State::elect_others);
+            }
+            let mut frame = Reader::new(frame);
+            let header = RequestHeader::decode(&mut frame).unwrap();
+            let is_unconfirmed =
+                header.api_key == WriteTxnMarkersRequest::API_KEY && chance(faults.unconfirmed);
+            let response = self.respond(node, header, frame).await;
+            sleep(match is_unconfirmed || chance(faults.late) {
+                true => Duration::from_millis(500) + millis_below(8_500),
+                false => millis_below(4),
+            })
+            .await;
+            if self.state().is_silent {
+                continue;
+            }
+            if is_unconfirmed || happens(faults.lost) || stream.write_all(&response).await.is_err()
+            {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! The replicas and the leader of a partition, by the rules of Kafka's controller. Must not know requests.
+//!
+//! Real followers have the log of their leader, so a partition keeps one log. While the guest leads, each follower has its own.
+
+use std::collections::BTreeMap;
+
+use truemirror_domain::types::LeaderEpoch;
+
+use super::log::Log;
+
+pub(super) const NO_LEADER: i32 = -1;
+
+/// The facts of the cluster that an election needs.
+#[derive(Clone, Debug)]
+pub(super) struct Electorate {
+    /// The brokers that are not fenced, the guest included.
+    pub(super) live: Vec<i32>,
+    pub(super) loses_unreplicated: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Partition {
+    /// The log of the last real leader.
+    pub(crate) log: Log,
+    /// The logs of the other real brokers since the election of the guest.
+    other_logs: BTreeMap<i32, Log>,
+    pub(crate) leader: i32,
+    pub(super) epoch: LeaderEpoch,
+    /// The real brokers.
+    pub(super) real: Vec<i32>,
+    pub(super) replicas: Vec<i32>,
+    pub(super) isr: Vec<i32>,
+    /// The replicas before and after a pending reassignment.
+    pub(super) reassignment: Option<(Vec<i32>, Vec<i32>)>,
+}
+
+impl Partition {
+    pub(super) fn new(replicas: Vec<i32>, electorate: &Electorate) -> Self {
+        let mut partition = Self {
+            log: Log::default(),
+            other_logs: BTreeMap::new(),
+            leader: NO_LEADER,
+            epoch: LeaderEpoch::NONE,
+            real: replicas.clone(),
+            isr: replicas.clone(),
+            replicas,
+            reassignment: None,
+        };
+        partition.settle(electorate);
+        partition
+    }
+
+    pub(super) fn log_at(&mut self, broker: i32) -> &mut Log {
+        self.other_logs.get_mut(&broker).unwrap_or(&mut self.log)
+    }
+
+    pub(super) fn has_real_leader(&self) -> bool {
+        self.real.contains(&self.leader)
+    }
+
+    pub(crate) fn is_led_by_guest(&self) -> bool {
+        self.leader != NO_LEADER && !self.has_real_leader()
+    }
+
+    pub(super) fn elect(&mut self, leader: i32, electorate: &Electorate) {
+        let former = std::mem::replace(&mut self.leader, leader);
+        self.epoch.0 += 1;
+        self.log.change_leader(electorate.loses_unreplicated);
+        if self.has_real_leader() {
+            if let Some(own) = std::mem::take(&mut self.other_logs).remove(&leader) {
+                self.log = own;
+            }
+            self.log.begin_epoch(self.epoch);
+        } else if self.is_led_by_guest() && self.real.contains(&former) {
+            let others = self.real.iter().filter(|id| **id != former);
+            self.other_logs = others.map(|id| (*id, self.log.clone())).collect();
+        }
+    }
+
+    /// The next real broker that is in sync leads, or the same broker in a new epoch.
+    pub(super) fn elect_other(&mut self, electorate: &Electorate) {
+        if self.has_real_leader() {
+            let ring = self
+                .real
+                .iter()
+                .cycle()
+                .skip_while(|id| **id != self.leader);
+            let next = ring.skip(1).find(|id| self.isr.contains(id));
+            self.elect(*next.unwrap(), electorate);
+        }
+    }
+
+    /// Any live replica leads a partition without a leader.
+    pub(super) fn elect_unclean(&mut self, electorate: &Electorate) {
+        let live = self.replicas.iter().find(|id| electorate.live.contains(id));
+        if let Some(id) = live.filter(|_| self.leader == NO_LEADER) {
+            assert!(
+                !self.isr.iter().any(|id| self.real.contains(id)),
+                "an unclean election passes over a broker that was in sync"
+            );
+            self.isr = vec![*id];
+            self.settle(electorate);
+        }
+    }
+
+    /// An unclean election: the new leader lacks the offsets from `end` on.
+    pub(crate) fn lose_tail(&mut self, end: i64) {
+        for log in self.other_logs.values_mut().chain([&mut self.log]) {
+            log.truncate(log.batch_end(end));
+        }
+        self.epoch.0 += 1;
+        if self.has_real_leader() {
+            self.log.begin_epoch(self.epoch);
+        }
+    }
+
+    /// Replicas that are to go stay at the end of the list, until the reassignment completes.
+    pub(super) fn reassign(&mut self, target: Vec<i32>) {
+        let before = std::mem::replace(&mut self.replicas, target.clone());
+        self.replicas
+            .extend(before.iter().filter(|id| !target.contains(id)));
+        self.reassignment = Some((before, target));
+    }
+
+    /// Shrinks and grows the ISR, completes a reassignment, and elects a leader if the partition needs it.
+    pub(super) fn settle(&mut self, electorate: &Electorate) {
+        let is_live = |id: &i32| electorate.live.contains(id);
+        // Kafka's `PartitionReassignmentReplicas`: new replicas must be in sync, and all replicas if they become fewer.
+        let complete = self.reassignment.take_if(|(before, target)| {
+            let may_lag = |id| before.contains(id) && target.len() >= before.len();
+            target.iter().all(|id| self.isr.contains(id) || may_lag(id))
+        });
+        if let Some((_, target)) = complete {
+            self.replicas = target;
+        }
+        self.isr.retain(|id| self.replicas.contains(id));
+        // The last replica in sync stays in the ISR.
+        if self.isr.iter().any(is_live) {
+            self.isr.retain(is_live);
+        }
+        let mut candidates = [self.leader].into_iter().chain(self.replicas.clone());
+        let leader = candidates
+            .find(|id| is_live(id) && self.isr.contains(id))
+            .unwrap_or(NO_LEADER);
+        if leader != self.leader {
+            self.elect(leader, electorate);
+        }
+        // Only a real leader adds its followers.
+        let returned = self
+            .real
+            .iter()
+            .find(|id| is_live(id) && !self.isr.contains(id));
+        if let Some(id) = returned.filter(|_| self.has_real_leader()) {
+            self.isr.push(*id);
+            self.settle(electorate);
+        }
+    }
+}
