@@ -132,8 +132,8 @@ impl AppError {
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 
 /// A mirror that leads partitions as a broker gives them back first.
-const STOP_DEADLINE_WITH_TURNS: Duration =
-    truemirror_mirror::TURN_GRACE.saturating_add(Duration::from_secs(3));
+const STOP_DEADLINE_WITH_TAKEOVERS: Duration =
+    truemirror_mirror::TAKEOVER_GRACE.saturating_add(Duration::from_secs(3));
 
 /// Runs the daemon until SIGTERM or SIGINT. A second signal ends the process at once. Reloads the mirrors of `path` on SIGHUP and after a
 /// change of the file.
@@ -193,7 +193,7 @@ pub async fn run(config: FullConfig, path: PathBuf) -> Result<(), AppError> {
     };
     stop.cancel();
     let deadline = match config.destination.takeover {
-        Some(_) => STOP_DEADLINE_WITH_TURNS,
+        Some(_) => STOP_DEADLINE_WITH_TAKEOVERS,
         None => STOP_DEADLINE,
     };
     // The HTTP endpoint ends last, so that it shows the mirrors stop.

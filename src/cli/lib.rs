@@ -59,7 +59,6 @@ pub struct CommandLine {
 
 /// All commands. A new command is a variant of this type, because [`Command`] is released.
 #[derive(Debug, Subcommand)]
-#[expect(clippy::large_enum_variant, reason = "a process has one command")]
 pub enum AnyCommand {
     #[command(flatten)]
     Released(Command),

@@ -14,6 +14,7 @@ pub enum CloudProvider {
 
 impl CloudProvider {
     /// The login at Amazon; `None` for Google. A match in another crate would not notice a new cloud.
+    #[doc(hidden)]
     pub fn aws_login(&self) -> Option<&AwsLogin> {
         match self {
             Self::Aws(login) => Some(login),
@@ -36,6 +37,7 @@ pub struct AwsLogin {
 
 impl AwsLogin {
     /// True if `text` has the form of a region. A region becomes a part of host names.
+    #[doc(hidden)]
     pub fn is_region(text: &str) -> bool {
         let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
         text.contains('-') && text.bytes().all(is_allowed)

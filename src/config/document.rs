@@ -56,6 +56,7 @@ impl fmt::Display for ConfigErrors {
 
 impl ConfigErrors {
     /// A single fault of the file as a whole.
+    #[doc(hidden)]
     pub fn whole_file(file: &str, message: String) -> Self {
         Self {
             faults: vec![ConfigError {

@@ -62,6 +62,7 @@ impl NamePatterns {
     }
 
     /// The patterns that match the whole of `name`, as they were written, in any order.
+    #[doc(hidden)]
     pub fn matching<'p>(&'p self, name: &'p str) -> impl Iterator<Item = &'p str> {
         let mut found = Vec::new();
         search(&self.compiled.simple, 0, name, &mut found);
@@ -162,6 +163,7 @@ impl NameFilter {
     }
 
     /// True if the filter selects both names with the same pattern.
+    #[doc(hidden)]
     pub fn selects_together(&self, one: &str, other: &str) -> bool {
         let is_of_other = |text: &str| self.include.matching(other).any(|its| its == text);
         self.matches(one) && self.matches(other) && self.include.matching(one).any(is_of_other)

@@ -358,6 +358,7 @@ pub struct Fill {
 
 impl Fill {
     /// The highest start of a source log at which a copy can begin. A jump has no limit.
+    #[doc(hidden)]
     pub const fn longest_prefix(&self) -> i64 {
         match self.method {
             Method::Takeover => i64::MAX,

@@ -89,6 +89,7 @@ impl SecretSource {
         }
     }
 
+    #[doc(hidden)]
     pub fn location(&self) -> Location {
         match self {
             Self::File(path) => Location::of(path),

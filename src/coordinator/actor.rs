@@ -42,7 +42,7 @@ const LEASE_PAUSE: Duration = Duration::from_millis(100);
 pub(super) type Reply = Box<dyn FnOnce() + Send>;
 
 /// One request: changes a draft and returns the response. If the job is dropped, its caller gets an error and retries.
-pub(super) struct Job(pub(super) Box<dyn FnOnce(&mut Draft<'_>) -> Reply + Send>);
+pub(super) struct Decision(pub(super) Box<dyn FnOnce(&mut Draft<'_>) -> Reply + Send>);
 
 /// The coordinating process.
 #[derive(Clone, Debug)]
@@ -58,7 +58,7 @@ pub(super) struct Actor {
     pub(super) log: StateLog,
     /// Has the states of an earlier, deleted state topic.
     pub(super) model: ReadModel,
-    pub(super) jobs: mpsc::Receiver<Job>,
+    pub(super) jobs: mpsc::Receiver<Decision>,
     pub(super) wall_clock_ms: fn() -> i64,
     /// The right to decide. It expires without contact to the group, because another process may have taken over. It never returns to
     /// this actor, whose states may be out of date by then.
@@ -234,7 +234,7 @@ impl Actor {
 }
 
 /// Loads the log, and drops jobs in the meantime.
-async fn load(log: &mut StateLog, jobs: &mut mpsc::Receiver<Job>) -> Result<Shard, LogError> {
+async fn load(log: &mut StateLog, jobs: &mut mpsc::Receiver<Decision>) -> Result<Shard, LogError> {
     let loading = log.load();
     tokio::pin!(loading);
     loop {
@@ -247,7 +247,7 @@ async fn load(log: &mut StateLog, jobs: &mut mpsc::Receiver<Job>) -> Result<Shar
 }
 
 /// Drops jobs for the time of `pause`.
-async fn refuse(jobs: &mut mpsc::Receiver<Job>, pause: Duration) {
+async fn refuse(jobs: &mut mpsc::Receiver<Decision>, pause: Duration) {
     let until = Instant::now() + pause;
     loop {
         tokio::select! {

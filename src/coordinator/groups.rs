@@ -3,12 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::Raise;
 use truemirror_domain::types::TopicId;
 
-use super::handle::{Handle, Unavailable};
 use super::model::ReadModel;
 
 /// The stopped topics of a mirror whose groups wait for their last offsets, each with the partitions that are not recorded as STOPPED.
@@ -37,6 +35,7 @@ impl LastRounds {
 }
 
 impl ReadModel {
+    #[doc(hidden)]
     pub fn last_rounds(&self, mirror: &Arc<str>) -> LastRounds {
         let topics = self.topics(mirror);
         let raising = topics
@@ -65,6 +64,7 @@ impl ReadModel {
     }
 
     /// True if a mirror has copied into the topic with this id. Groups have moved to this cluster then, or can have.
+    #[doc(hidden)]
     pub fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
         let records = self
             .mirrors()
@@ -74,40 +74,6 @@ impl ReadModel {
         let mut ids = (records.map(|record| record.destination_topic_id))
             .chain(stopped.map(|record| record.destination_topic_id));
         !topic_id.is_zero() && ids.any(|id| id == topic_id)
-    }
-}
-
-impl Handle {
-    /// All records of the mirror about groups. The response gives the right to decide by them.
-    pub async fn group_records(&self, mirror: &Arc<str>) -> Result<GroupRecords, Unavailable> {
-        self.decide(mirror, |draft, mirror| draft.group_records(mirror))
-            .await
-    }
-
-    /// See `Draft::write_groups`.
-    pub async fn write_groups(
-        &self,
-        mirror: &Arc<str>,
-        inherited: BTreeMap<Arc<str>, Ends>,
-        changes: Vec<(GroupKey, Option<GroupValue>)>,
-    ) -> Result<bool, Unavailable> {
-        self.decide(mirror, move |draft, mirror| {
-            draft.write_groups(mirror, &inherited, changes)
-        })
-        .await
-    }
-
-    /// See `Draft::inherit_commits`.
-    pub async fn inherit_commits(
-        &self,
-        mirror: &Arc<str>,
-        topic: Arc<str>,
-        ends: Ends,
-    ) -> Result<(), Unavailable> {
-        self.decide(mirror, move |draft, mirror| {
-            draft.inherit_commits(mirror, &topic, &ends);
-        })
-        .await
     }
 }
 

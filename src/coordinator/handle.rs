@@ -8,16 +8,12 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{debug, info};
-use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::shard::{Draft, Refusal, StopOptions, TopicChange};
+use truemirror_domain::shard::{Draft, Refusal, TopicChange};
 use truemirror_domain::state_topic::route;
 #[cfg(any(test, feature = "testing"))]
 use truemirror_domain::state_topic::values::StateRecord;
-use truemirror_domain::state_topic::values::{
-    Addition, LastMirrorEpochsValue, PartitionValue, TopicValue,
-};
-use truemirror_domain::topics::desired::Wanted;
+use truemirror_domain::state_topic::values::{LastMirrorEpochsValue, PartitionValue};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::membership::Membership;
 use truemirror_kafka::network::connect::Address;
@@ -25,7 +21,7 @@ use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
 use truemirror_wire::schema::Request;
 
-use super::actor::Job;
+use super::actor::Decision;
 use super::model::ReadModel;
 use super::pairing::Pairings;
 
@@ -59,7 +55,7 @@ pub type ReadResponse =
 /// One state partition of ours.
 #[derive(Clone, Debug)]
 pub(super) struct ShardHandle {
-    pub(super) jobs: mpsc::Sender<Job>,
+    pub(super) jobs: mpsc::Sender<Decision>,
     /// Its actor's [`Membership::gaps`](truemirror_kafka::membership::Membership::gaps).
     pub(super) gaps: u64,
 }
@@ -132,7 +128,7 @@ impl Handle {
             shard.jobs.clone()
         };
         let (response, receiver) = oneshot::channel();
-        let job = Job(Box::new(move |draft| {
+        let job = Decision(Box::new(move |draft| {
             let outcome = act(draft);
             Box::new(move || {
                 let _caller_gone = response.send(outcome);
@@ -232,6 +228,7 @@ impl Handle {
 
     /// Like [`Handle::change_topics`], for `topics` that the caller has selected from the read model. The model lags behind the log, so
     /// this changes nothing and fails as loading if the log has a stopped topic that `is_missed`.
+    #[doc(hidden)]
     pub async fn change_all_topics(
         &self,
         mirror: Arc<str>,
@@ -276,134 +273,6 @@ impl Handle {
         outcome
     }
 
-    /// The recorded ACLs of a mirror that this process coordinates.
-    pub async fn copied_acls_here(
-        &self,
-        mirror: Arc<str>,
-    ) -> Result<BTreeSet<AclRule>, Unavailable> {
-        self.decide(&mirror, move |draft, mirror| draft.copied_acls(mirror))
-            .await
-    }
-
-    /// Records ACLs as the mirror's before it creates them. See [`Draft::own_acls`].
-    pub async fn own_acls(
-        &self,
-        mirror: Arc<str>,
-        rules: Vec<AclRule>,
-        time_ms: i64,
-    ) -> Result<Result<(), Refusal>, Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            draft.own_acls(mirror, rules, time_ms)
-        })
-        .await
-    }
-
-    /// Removes the records of a mirror's ACLs.
-    pub async fn forget_acls(
-        &self,
-        mirror: Arc<str>,
-        rules: Vec<AclRule>,
-    ) -> Result<(), Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            draft.forget_acls(mirror, rules)
-        })
-        .await
-    }
-
-    /// Records the ACLs that deny Write to topics as ours, and returns the topics with a record. See [`Draft::own_denials`].
-    pub async fn own_denials(
-        &self,
-        mirror: Arc<str>,
-        topics: Vec<Arc<str>>,
-    ) -> Result<BTreeSet<Arc<str>>, Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            draft.own_denials(mirror, topics)
-        })
-        .await
-    }
-
-    /// Removes the records of ACLs that deny Write to topics.
-    pub async fn forget_denials(
-        &self,
-        mirror: Arc<str>,
-        topics: Vec<Arc<str>>,
-    ) -> Result<(), Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            draft.forget_denials(mirror, topics)
-        })
-        .await
-    }
-
-    /// Records a topic before the mirror works on it.
-    pub async fn remember_topic(
-        &self,
-        mirror: Arc<str>,
-        topic: Arc<str>,
-        value: TopicValue,
-    ) -> Result<(), Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            draft.remember_topic(mirror, &topic, value)
-        })
-        .await
-    }
-
-    /// Gives a topic to the mirror, unless the mirror has begun with the topic.
-    pub async fn begin_topic(&self, mirror: Arc<str>, topic: Arc<str>) -> Result<(), Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            draft.begin_topic(mirror, &topic)
-        })
-        .await
-    }
-
-    /// Removes the record of a topic that does not belong to the mirror.
-    pub async fn forget_topic(&self, mirror: Arc<str>, topic: Arc<str>) -> Result<(), Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            draft.forget_topic(mirror, &topic)
-        })
-        .await
-    }
-
-    /// Records the values that `stop` sets back for held configs, each topic independently. True if the topic is held now. See
-    /// [`Draft::renew_restored`].
-    pub async fn renew_restored(
-        &self,
-        mirror: Arc<str>,
-        topics: Vec<(Arc<str>, Vec<Wanted>)>,
-    ) -> Result<Vec<bool>, Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            let each = topics.into_iter();
-            each.map(|(topic, restored)| draft.renew_restored(mirror, &topic, restored))
-                .collect()
-        })
-        .await
-    }
-
-    /// The topics that are mirrored and held now. The response gives the right to change their configs.
-    pub async fn held_topics(
-        &self,
-        mirror: Arc<str>,
-        topics: Vec<Arc<str>>,
-    ) -> Result<BTreeSet<Arc<str>>, Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            let held = topics.into_iter();
-            held.filter(|topic| draft.topic(mirror, topic).is_some_and(TopicValue::is_held))
-                .collect()
-        })
-        .await
-    }
-
-    /// The record of a topic that this process coordinates. The response gives the right to decide by it.
-    pub async fn topic_here(
-        &self,
-        mirror: Arc<str>,
-        topic: Arc<str>,
-    ) -> Result<Option<TopicValue>, Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            draft.topic(mirror, &topic).cloned()
-        })
-        .await
-    }
-
     /// Records the id of a destination topic, with or without the mark that truemirror recreates it. See [`Draft::mark_topic`].
     pub async fn mark_topic(
         &self,
@@ -418,86 +287,10 @@ impl Handle {
         })
         .await
     }
-
-    /// Records the name of a topic's rescue topic. See [`Draft::name_rescue_topic`].
-    pub async fn name_rescue_topic(
-        &self,
-        mirror: Arc<str>,
-        topic: Arc<str>,
-        rescue_topic: Option<Arc<str>>,
-    ) -> Result<(), Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            draft.name_rescue_topic(mirror, &topic, rescue_topic)
-        })
-        .await
-    }
-
-    /// See [`Draft::close_rescue`].
-    pub async fn close_rescue(&self, mirror: Arc<str>, topic: Arc<str>) -> Result<(), Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            draft.close_rescue(mirror, &topic)
-        })
-        .await
-    }
-
-    /// Records the source cluster id at the first contact, or the id that an operator confirmed, and the fingerprint of the configuration.
-    pub async fn remember_mirror(
-        &self,
-        mirror: Arc<str>,
-        source_cluster_id: Arc<str>,
-        confirmed: bool,
-        fingerprint: i64,
-    ) -> Result<(), Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            draft.remember_mirror(mirror, &source_cluster_id, confirmed, fingerprint)
-        })
-        .await
-    }
-
-    /// Stops topics, each independently. See `Draft::stop_topic`.
-    pub async fn stop_topics(
-        &self,
-        mirror: Arc<str>,
-        topics: Vec<(Arc<str>, Option<Addition>)>,
-        options: StopOptions,
-    ) -> Result<Vec<Result<(), Refusal>>, Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            let each = topics
-                .iter()
-                .map(|(topic, addition)| draft.stop_topic(mirror, topic, *addition, options));
-            each.collect()
-        })
-        .await
-    }
-
-    /// Records an unknown topic as stopped. See `Draft::leave_topic`.
-    pub async fn leave_topic(
-        &self,
-        mirror: Arc<str>,
-        topic: Arc<str>,
-    ) -> Result<bool, Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            draft.leave_topic(mirror, &topic)
-        })
-        .await
-    }
-
-    /// Ends the wait of stops for new partitions. See `Draft::end_additions`.
-    pub async fn end_additions(
-        &self,
-        mirror: Arc<str>,
-        topics: Vec<(Arc<str>, bool)>,
-    ) -> Result<(), Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            for (topic, exists) in &topics {
-                draft.end_additions(mirror, topic, *exists);
-            }
-        })
-        .await
-    }
 }
 
 #[cfg(any(test, feature = "testing"))]
+#[allow(clippy::unwrap_used, reason = "only tests call this code")]
 impl Handle {
     /// Where nobody coordinates anything.
     pub fn of_nobody(metrics: Metrics) -> Self {

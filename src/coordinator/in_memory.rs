@@ -1,5 +1,7 @@
 //! A state topic of one partition in memory, for tests without brokers. Every process can send requests and reads all records.
 
+#![allow(clippy::unwrap_used, reason = "only tests call this code")]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,7 +14,7 @@ use truemirror_domain::state_topic::values::StateRecord;
 use truemirror_kafka::membership::Membership;
 use truemirror_metrics::Metrics;
 
-use super::actor::Job;
+use super::actor::Decision;
 use super::handle::{Handle, ShardHandle};
 use super::model::ReadModel;
 
@@ -38,7 +40,7 @@ impl InMemory {
         metrics: Metrics,
         mut fate: impl FnMut() -> (Duration, bool, bool) + Send + 'static,
     ) -> Handle {
-        let (jobs, mut queue) = mpsc::channel::<Job>(64);
+        let (jobs, mut queue) = mpsc::channel::<Decision>(64);
         let shards = BTreeMap::from([(0, ShardHandle { jobs, gaps: 0 })]);
         let handle = Handle {
             shards: watch::Sender::new(Arc::new(shards)).subscribe(),
@@ -80,7 +82,7 @@ impl InMemory {
         self.0.lock().unwrap().membership.borrow().generation
     }
 
-    fn carry_out(&self, job: Job) -> super::actor::Reply {
+    fn carry_out(&self, job: Decision) -> super::actor::Reply {
         let mut inner = self.0.lock().unwrap();
         let mut draft = Draft::new(&inner.shard);
         let response = (job.0)(&mut draft);

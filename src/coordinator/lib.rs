@@ -24,9 +24,8 @@
 //!   their logs, operators must repeat their commands, and the mirror records the source cluster id again.
 
 mod actor;
+mod decisions;
 mod earlier;
-mod epochs;
-mod fill_configs;
 mod groups;
 mod handle;
 #[cfg(any(test, feature = "testing"))]
@@ -37,7 +36,6 @@ mod model;
 mod pairing;
 mod partitions;
 mod sharing;
-mod source_watch;
 mod switches;
 mod tail;
 mod topic;
@@ -71,7 +69,7 @@ use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
 
-use self::actor::{Actor, Identity, Job};
+use self::actor::{Actor, Decision, Identity};
 pub use self::earlier::Earlier;
 pub use self::groups::LastRounds;
 use self::handle::ShardHandle;
@@ -381,7 +379,7 @@ impl Coordinators {
                     continue;
                 };
                 let mirror = Arc::clone(mirror);
-                let job = Job(Box::new(move |draft| {
+                let job = Decision(Box::new(move |draft| {
                     draft.forget_mirror(&mirror);
                     Box::new(|| {})
                 }));
@@ -430,7 +428,7 @@ impl Coordinators {
         self.shards.send_replace(Arc::new(shards));
     }
 
-    fn actor(&self, id: TopicId, index: i32, jobs: mpsc::Receiver<Job>, gaps: u64) -> Actor {
+    fn actor(&self, id: TopicId, index: i32, jobs: mpsc::Receiver<Decision>, gaps: u64) -> Actor {
         let parts = &self.parts;
         let partition = TopicPartition::of(&parts.topic.name, index);
         let loaded = self.loaded.clone();

@@ -158,6 +158,7 @@ impl ReadModel {
     }
 
     /// Returns when the model [is loaded](Self::is_loaded). Cancel safe.
+    #[doc(hidden)]
     pub async fn until_loaded(&self) {
         let mut changes = self.watch();
         while !self.is_loaded() && changes.changed().await.is_ok() {}
@@ -237,6 +238,7 @@ impl ReadModel {
     }
 
     /// The topics that a mirror of this name had stopped before it was deleted.
+    #[doc(hidden)]
     pub fn left_topics(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
         let shards = self.read();
         let all = shards.iter().flat_map(|followed| followed.shown().iter());
@@ -328,6 +330,7 @@ impl ReadModel {
     }
 
     /// True if the mirror has topics, and all of them are stopped.
+    #[doc(hidden)]
     pub fn are_all_stopped(&self, mirror: &Arc<str>) -> bool {
         let shards = self.read();
         let all = shards.iter();
@@ -338,6 +341,7 @@ impl ReadModel {
 
     /// True if the mirror does not begin with this new topic: `stop --all` has stopped its topics, and the pattern of such a topic selects
     /// the new topic too. A topic with a pattern of its own is the next part of a migration.
+    #[doc(hidden)]
     pub fn holds_back(
         &self,
         mirror: &Arc<str>,
@@ -433,6 +437,7 @@ impl ReadModel {
     }
 
     /// The records of a mirror about groups, while their keys fit.
+    #[doc(hidden)]
     pub fn group_records(
         &self,
         of: &Arc<str>,
@@ -449,6 +454,7 @@ impl ReadModel {
     }
 
     /// The topics of a mirror that need the configs of a fill stage, or must get their usual configs back. A stop does the latter itself.
+    #[doc(hidden)]
     pub fn filled_topics(
         &self,
         of: &Arc<str>,

@@ -65,6 +65,7 @@ impl Handle {
 
     /// The same for an owner that had the partitions in this `generation` of the group. A partition gets another owner only in a later
     /// generation, so no write of a former owner follows a write of the next one.
+    #[doc(hidden)]
     pub async fn write_here_as(
         &self,
         generation: Option<i32>,
@@ -100,6 +101,7 @@ impl Handle {
 
     /// The same for an owner: see [`Handle::write_here_as`].
     #[truemirror_host::boxed]
+    #[doc(hidden)]
     pub async fn write_as(
         &self,
         generation: Option<i32>,

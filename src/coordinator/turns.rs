@@ -5,8 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_domain::failback::turns::Records;
-use truemirror_domain::shard::Refusal;
-use truemirror_domain::state_topic::values::TopicValue;
 
 use super::handle::{Handle, Unavailable};
 use super::pairing::Pairing;
@@ -25,17 +23,20 @@ pub enum TurnError {
 
 impl Handle {
     /// Sets or removes the pair of a mirror of this process.
+    #[doc(hidden)]
     pub fn set_pairing(&self, mirror: &str, pairing: Option<Pairing>) {
         let mut all = self.pairings.all();
         all.remove(mirror);
         all.extend(pairing.map(|pairing| (Arc::from(mirror), Arc::new(pairing))));
     }
 
+    #[doc(hidden)]
     pub fn pairing(&self, mirror: &str) -> Option<Arc<Pairing>> {
         self.pairings.all().get(mirror).cloned()
     }
 
     /// Like [`Handle::remember_mirror`], with the mirror's pair.
+    #[doc(hidden)]
     pub async fn remember_with_pair(
         &self,
         mirror: Arc<str>,
@@ -50,37 +51,9 @@ impl Handle {
         .await
     }
 
-    /// See `Draft::remember_within_turn`.
-    pub async fn remember_within_turn(
-        &self,
-        mirror: Arc<str>,
-        topic: Arc<str>,
-        value: TopicValue,
-    ) -> Result<bool, Unavailable> {
-        self.decide(&mirror, move |draft, mirror| {
-            draft.remember_within_turn(mirror, &topic, value)
-        })
-        .await
-    }
-
-    /// See `Draft::start_within_turn`.
-    pub async fn start_within_turn(
-        &self,
-        mirror: &Arc<str>,
-        topics: Vec<Arc<str>>,
-        seen_offset: Option<i64>,
-        dry_run: bool,
-    ) -> Result<Vec<Result<bool, Refusal>>, Unavailable> {
-        self.decide(mirror, move |draft, mirror| {
-            let each = topics.iter();
-            each.map(|topic| draft.start_within_turn(mirror, topic, seen_offset, dry_run))
-                .collect()
-        })
-        .await
-    }
-
     /// Claims topics, and starts each that the pair leaves free and that `is_due` by the records after the claim. Returns the topics that
     /// the mirror has started. A claim that stays after an error is settled by the next call for its topic.
+    #[doc(hidden)]
     pub async fn take_turns(
         &self,
         pairing: &Pairing,

@@ -1,28 +1,27 @@
 //! Reads and writes the records of write fences, which are in the state topics of both clusters. Must not read or change ACLs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::state_topic::state::DesiredState;
-use truemirror_domain::state_topic::values::{MirrorValue, TopicValue};
+use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::read_only::rule;
-use truemirror_domain::topics::write_fence::{FenceChange, denial, is_taking_over};
+use truemirror_domain::topics::write_fence::{denial, is_taking_over};
 
 use super::earlier::Earlier;
-use super::handle::{Handle, Unavailable};
 use super::model::ReadModel;
-
-type Topics = BTreeMap<Arc<str>, TopicValue>;
 
 impl ReadModel {
     /// The records of the topics of all mirrors.
+    #[doc(hidden)]
     pub fn topics_of_all(&self) -> Vec<(Arc<str>, TopicValue)> {
         let mirrors = self.mirrors().into_keys();
         mirrors.flat_map(|mirror| self.topics(&mirror)).collect()
     }
 
     /// The ACLs at a source that belong to write fences. `self` is the destination's state topic, and `there` is the source's.
+    #[doc(hidden)]
     pub fn fence_rules(&self, there: Option<&Self>) -> BTreeSet<AclRule> {
         let mut rules = BTreeSet::new();
         for (topic, record) in self.topics_of_all() {
@@ -42,6 +41,7 @@ impl ReadModel {
 impl Earlier<'_> {
     /// The id of the write fence that a switch in the other direction has left at the destination, unless the mirror with this `record`
     /// has taken it over.
+    #[doc(hidden)]
     pub fn fence_to_take(&self, topic: &Arc<str>, record: &TopicValue) -> Option<i64> {
         let (there, destination) = self.there?;
         let mirrors = there.mirrors().into_iter();
@@ -54,34 +54,9 @@ impl Earlier<'_> {
     }
 
     /// True while the mirror must take a write fence over before it can write to the topic.
+    #[doc(hidden)]
     pub fn has_write_fence(&self, topic: &Arc<str>) -> bool {
         let record = self.here.topic(self.mirror, topic).unwrap_or_default();
         is_taking_over(&record) || self.fence_to_take(topic, &record).is_some()
-    }
-}
-
-impl Handle {
-    /// The records of a mirror that this process coordinates, and of its topics, at one moment. The response gives the right to decide by
-    /// them.
-    pub async fn records_here(
-        &self,
-        mirror: &Arc<str>,
-    ) -> Result<(Option<MirrorValue>, Topics), Unavailable> {
-        self.decide(mirror, |draft, mirror| {
-            (draft.mirror(mirror).cloned(), draft.all_topics(mirror))
-        })
-        .await
-    }
-
-    /// Changes the records of write fences. See `Draft::change_fences`.
-    pub async fn record_fences(
-        &self,
-        mirror: &Arc<str>,
-        changes: Vec<(Arc<str>, FenceChange)>,
-    ) -> Result<Topics, Unavailable> {
-        self.decide(mirror, move |draft, mirror| {
-            draft.change_fences(mirror, changes)
-        })
-        .await
     }
 }

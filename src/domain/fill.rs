@@ -23,10 +23,10 @@ pub const THRESHOLD: Duration = Duration::from_secs(10);
 /// Control records wait for the batch in front of them, and the next batch waits for them.
 const HOLE_TIME: Duration = Duration::from_millis(1);
 
-/// The registration as a broker, the elections and the hand-back of a turn.
-pub const TURN_TIME: Duration = Duration::from_secs(2);
+/// The registration as a broker, the elections and the hand-back of a takeover.
+pub const TAKEOVER_TIME: Duration = Duration::from_secs(2);
 
-/// The time that each partition adds to its turn.
+/// The time that each partition adds to its takeover.
 pub const LED_PARTITION_TIME: Duration = Duration::from_millis(40);
 
 /// The speed and the size of a kind of filler, for each host of brokers.
@@ -66,6 +66,7 @@ pub enum Method {
 
 impl Method {
     /// The value in the configuration.
+    #[doc(hidden)]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Append => "append",
@@ -93,11 +94,13 @@ pub enum FillStage {
 
 impl FillStage {
     /// True if only the destination's cleaner can remove the fillers.
+    #[doc(hidden)]
     pub const fn needs_cleaner(self) -> bool {
         matches!(self, Self::Filling | Self::Closing | Self::Cleaning)
     }
 
     /// The number in the state topic and in mirror calls.
+    #[doc(hidden)]
     pub const fn number(self) -> i8 {
         match self {
             Self::None => 0,
@@ -109,6 +112,7 @@ impl FillStage {
     }
 
     /// The stage of a later version reads as `Cleaning`, which ends only when no replica has a filler.
+    #[doc(hidden)]
     pub const fn from_number(number: i8) -> Self {
         match number {
             0 => Self::None,
@@ -204,7 +208,7 @@ pub struct Means {
     pub threshold: Duration,
     /// The number of partitions of the topic. They tend to be alike, and they share the brokers.
     pub partitions: u32,
-    /// The destination has not refused a turn lately.
+    /// The destination has not refused a takeover lately.
     pub may_lead: bool,
     /// No consumer will see a bulk filler.
     pub may_bulk: bool,
@@ -230,7 +234,7 @@ pub fn choose(stretch: Stretch, means: Means) -> Way {
 }
 
 /// True if plain appends would take the whole topic longer than the threshold. A partition with a tenth of the threshold or less is never
-/// slow, so that a short backlog of a wide topic starts no turn.
+/// slow, so that a short backlog of a wide topic starts no takeover.
 pub fn is_slow(stretch: Stretch, means: Means) -> bool {
     let time = cost(stretch, plain_way(stretch.kind)).time;
     time.saturating_mul(means.partitions.max(1)) > means.threshold && time > means.threshold / 10
@@ -254,12 +258,12 @@ pub struct Cost {
     pub kept_bytes: u64,
 }
 
-/// For [`Way::Leave`], the time is that of a turn with this partition alone.
+/// For [`Way::Leave`], the time is that of a takeover with this partition alone.
 pub fn cost(stretch: Stretch, way: Way) -> Cost {
     let (rate, holes) = match (way, stretch.kind) {
         (Way::Leave, _) => {
             return Cost {
-                time: TURN_TIME.saturating_add(LED_PARTITION_TIME),
+                time: TAKEOVER_TIME.saturating_add(LED_PARTITION_TIME),
                 disk_bytes: 0,
                 kept_bytes: 0,
             };

@@ -12,6 +12,7 @@ pub mod groups;
 pub mod memory;
 pub mod names;
 pub mod partition;
+pub mod reasons;
 pub mod records;
 #[cfg(test)]
 mod rng;

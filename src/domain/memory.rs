@@ -17,17 +17,17 @@ pub fn container_bytes(limit_bytes: usize, partitions: usize) -> usize {
 /// Backlogs get this many sixteenths of a mirror's memory.
 pub const BACKLOG_SIXTEENTHS: usize = 13;
 
-/// The memory that a partition with records needs in a turn as a broker.
+/// The memory that a partition with records needs in a takeover.
 const SERVED_PARTITION_BYTES: usize = 2 << 20;
 
-/// The part of a mirror's memory for a turn as a broker.
-pub fn turn_bytes(mirror_bytes: usize) -> usize {
+/// The part of a mirror's memory for a takeover.
+pub fn takeover_bytes(mirror_bytes: usize) -> usize {
     mirror_bytes / 4
 }
 
-/// The number of partitions that get records in a turn with this memory.
-pub fn served_partitions(turn_bytes: usize) -> usize {
-    (turn_bytes / SERVED_PARTITION_BYTES).max(1)
+/// The number of partitions that get records in a takeover with this memory.
+pub fn served_partitions(takeover_bytes: usize) -> usize {
+    (takeover_bytes / SERVED_PARTITION_BYTES).max(1)
 }
 
 /// The memory of queue entries, in proportion to the bytes of their batches.

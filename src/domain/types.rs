@@ -139,6 +139,7 @@ impl TopicPartition {
     }
 
     /// Like [`TopicPartition::new`], without a copy of the name.
+    #[doc(hidden)]
     pub fn of(topic: &Arc<str>, partition: i32) -> Self {
         let topic = Arc::clone(topic);
         Self { topic, partition }
@@ -237,12 +238,14 @@ impl BatchHeader {
     }
 
     /// True if each offset has a data record with its own time. Only such records can move into another batch.
+    #[doc(hidden)]
     pub fn is_joinable(&self) -> bool {
         i64::from(self.record_count) == i64::from(self.last_offset_delta) + 1
             && !self.has(Self::LOG_APPEND_TIME | Self::CONTROL)
     }
 
     /// The number of the codec.
+    #[doc(hidden)]
     pub fn codec_number(&self) -> i16 {
         self.attributes & Self::CODEC_MASK
     }

@@ -83,6 +83,7 @@ impl Forecaster {
     }
 
     /// Like [`Forecaster::new`], and also counts the new topics and partitions that `lister` finds.
+    #[doc(hidden)]
     pub fn listing(lister: Lister, groups: Option<NameFilter>, long_poll: Duration) -> Self {
         Self {
             lister,

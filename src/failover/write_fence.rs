@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
-use tokio::time::sleep;
 use tracing::{debug, info, warn};
 use truemirror_coordinator::{ReadModel, Unavailable, Upstream};
 use truemirror_domain::access::acls::AclRule;
@@ -25,6 +24,7 @@ use truemirror_sync::access::acl_error::AclError;
 use truemirror_sync::access::denials::Denials;
 use truemirror_sync::jobs::RoundError;
 use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 
 /// Pause between two rounds of the job.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -263,30 +263,7 @@ impl WriteFence {
     /// Looks after the recorded fences until the mirror stops.
     #[truemirror_host::boxed]
     pub async fn run(self) {
-        let rounds = async {
-            let (states, mirror) = (&self.context.states, &self.context.mirror);
-            let mut changes = states.model().watch();
-            let mut warned = Warned::default();
-            loop {
-                changes.mark_unchanged();
-                if !states.model().is_loaded() || self.in_model().0.is_empty() {
-                    if changes.changed().await.is_err() {
-                        // The end of a job would end the mirror.
-                        return self.context.stop.cancelled().await;
-                    }
-                } else if states.coordinates(mirror)
-                    && let Err(error) = self.round(&mut warned).await
-                {
-                    debug!(%mirror, %error, "the check of the write fence is retried");
-                }
-                sleep(PAUSE).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = self.context.stop.cancelled() => {}
-            () = Box::pin(rounds) => {}
-        }
+        repeat(&self.context, FenceCheck(&self, Warned::default())).await;
     }
 
     async fn round(&self, warned: &mut Warned) -> Result<(), WriteFenceError> {
@@ -424,5 +401,23 @@ fn in_words(topics: &[Arc<str>]) -> String {
         [] => "no topic".to_owned(),
         [topic] => format!("topic {topic}"),
         [topic, others @ ..] => format!("topic {topic} and {} more", others.len()),
+    }
+}
+
+struct FenceCheck<'f>(&'f WriteFence, Warned);
+
+impl Periodic for FenceCheck<'_> {
+    async fn round(&mut self) -> Pause {
+        let Self(fence, warned) = self;
+        let (states, mirror) = (&fence.context.states, &fence.context.mirror);
+        if !states.model().is_loaded() || fence.in_model().0.is_empty() {
+            return Pause::UntilChange(PAUSE, None);
+        }
+        if states.coordinates(mirror)
+            && let Err(error) = fence.round(warned).await
+        {
+            debug!(%mirror, %error, "the check of the write fence is retried");
+        }
+        Pause::For(PAUSE)
     }
 }

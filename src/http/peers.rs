@@ -7,6 +7,8 @@ use serde::Serialize;
 use truemirror_domain::records::verification::fraction;
 use truemirror_wire::mirror_rpc::{DescribedMirror, DescribedMirrorPartition};
 
+use super::status_json::ReasonJson;
+
 /// The response of another process to DescribeClusterMirrors.
 #[derive(Clone, Debug)]
 pub struct PeerResponse {
@@ -52,7 +54,8 @@ struct PartitionJson<'a> {
     topic: &'a str,
     partition: i32,
     state: &'a str,
-    reason: Option<&'a str>,
+    #[serde(flatten)]
+    reason: ReasonJson<'a>,
     retry_attempt: i16,
     next_retry_seconds: Option<f64>,
     permanent: bool,
@@ -90,7 +93,7 @@ fn partition<'a>(topic: &'a str, one: &'a DescribedMirrorPartition) -> Partition
         topic,
         partition: one.partition_index,
         state: &one.state_value,
-        reason: one.error_message.as_deref(),
+        reason: ReasonJson::of(one.error_message.as_deref()),
         retry_attempt: one.retry_attempt.max(0),
         next_retry_seconds: seconds(one.next_retry_ms),
         permanent: one.retry_attempt < 0,

@@ -1,6 +1,7 @@
 //! The JSON of `/api/v1/status`. Must not compute: every number comes from the snapshot.
 
 use serde::Serialize;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::records::verification::fraction;
 use truemirror_domain::state_topic::source_watch::LateWrites;
 use truemirror_domain::state_topic::state::DesiredState;
@@ -121,7 +122,8 @@ struct OtherPartitionJson<'s> {
     topic: &'s str,
     partition: i32,
     state: &'static str,
-    reason: Option<&'s str>,
+    #[serde(flatten)]
+    reason: ReasonJson<'s>,
 }
 
 #[derive(Serialize)]
@@ -132,9 +134,27 @@ struct JobJson<'s> {
 }
 
 #[derive(Serialize)]
+pub(super) struct ReasonJson<'s> {
+    reason: Option<&'s str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason_code: Option<&'s str>,
+}
+
+impl<'s> ReasonJson<'s> {
+    pub(super) fn of(stored: Option<&'s str>) -> Self {
+        let reason = stored.map(Reason::read);
+        Self {
+            reason: reason.map(|reason| reason.text),
+            reason_code: reason.and_then(Reason::name),
+        }
+    }
+}
+
+#[derive(Serialize)]
 struct TopicErrorJson<'s> {
     topic: &'s str,
-    reason: &'s str,
+    #[serde(flatten)]
+    reason: ReasonJson<'s>,
 }
 
 #[derive(Serialize)]
@@ -143,7 +163,8 @@ struct PartitionJson<'s> {
     partition: i32,
     state: &'static str,
     desired_state: Option<&'static str>,
-    reason: Option<&'s str>,
+    #[serde(flatten)]
+    reason: ReasonJson<'s>,
     retry_attempt: u32,
     next_retry_seconds: Option<f64>,
     permanent: bool,
@@ -237,7 +258,7 @@ fn mirror<'s>(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) ->
     };
     let error = |error: &'s TopicError| TopicErrorJson {
         topic: &error.topic,
-        reason: &error.reason,
+        reason: ReasonJson::of(Some(&error.reason)),
     };
     MirrorJson {
         name: &mirror.name,
@@ -304,7 +325,7 @@ fn other_partition(partition: &RecordedPartition) -> OtherPartitionJson<'_> {
         topic: &partition.topic,
         partition: partition.partition,
         state: partition.state.name(),
-        reason: partition.reason.as_deref(),
+        reason: ReasonJson::of(partition.reason.as_deref()),
     }
 }
 
@@ -322,7 +343,7 @@ fn partition(partition: &PartitionStatus, desired: Option<DesiredState>) -> Part
         partition: partition.partition,
         state: partition.state.name(),
         desired_state: desired.map(name_of),
-        reason: partition.reason.as_deref(),
+        reason: ReasonJson::of(partition.reason.as_deref()),
         retry_attempt: partition.retry_attempt,
         next_retry_seconds: partition.next_retry_seconds,
         permanent: partition.permanent,

@@ -13,7 +13,7 @@ use truemirror_coordinator::Upstream;
 use truemirror_domain::topics::desired::TopicSet;
 use truemirror_http::{Access, Sources};
 use truemirror_mirror::MirrorParts;
-use truemirror_sync::groups::{self, LastRound, SwitchRounds};
+use truemirror_sync::groups::{self, SwitchRounds};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::topics::{self, TopicsError, TopicsOptions};
 
@@ -69,10 +69,4 @@ pub async fn run_groups(
 ) {
     let requests = (wanted, SwitchRounds::channel().1);
     groups::run(context, Some(filter), interval, requests).await;
-}
-
-/// Copies no offsets, and only moves groups back after a truncation, until the mirror stops.
-pub(crate) async fn run_without_copying(context: MirrorContext, interval: Duration) {
-    let requests = (LastRound::channel().1, SwitchRounds::channel().1);
-    groups::run(context, None, interval, requests).await;
 }

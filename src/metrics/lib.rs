@@ -134,7 +134,7 @@ table::table! {
     pub failures: IntCounterVec = "truemirror_failures_total",
         "Times that a partition became FAILED, by reason.", &["mirror", "reason"];
     pub turns: IntCounterVec = "truemirror_takeover_turns_total",
-        "Turns in which truemirror led partitions as a broker to leave out offsets, by outcome: done or failed.", &["mirror", "outcome"];
+        "Takeovers in which truemirror led partitions as a broker to leave out offsets, by outcome: done or failed.", &["mirror", "outcome"];
     pub offsets_skipped: IntCounterVec = "truemirror_offsets_skipped_total",
         "Offsets without records that truemirror left out of the copy as the leader, so that they need no filler.", &["mirror"];
     pub cleaner_stuck: IntGaugeVec = "truemirror_cleaner_stuck_partitions",
@@ -187,6 +187,7 @@ table::table! {
         "Destination brokers without a truemirror process on their host (destination.broker_id); 0 if no process has a broker_id.", &[];
     state_partitions: IntGaugeVec = "truemirror_state_partitions",
         "Partitions of the state topic by state: loaded or still loading.", &["state"];
+    #[doc(hidden)]
     pub state_topic_unwritable: IntGauge = "truemirror_state_topic_unwritable",
         "1 if the state topic takes no writes, so that a stop or a switch would fail.", &[];
     pub state_keys: IntGauge = "truemirror_state_keys",

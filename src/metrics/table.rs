@@ -10,13 +10,13 @@ use prometheus::{Opts, Registry, Result};
 
 /// Each row has a field, its type, and the name, help and labels of the metric.
 macro_rules! table {
-    ($($visible:vis $field:ident: $kind:ty = $name:literal, $help:literal, $labels:expr;)*) => {
+    ($($(#[$hidden:meta])? $visible:vis $field:ident: $kind:ty = $name:literal, $help:literal, $labels:expr;)*) => {
         /// All metrics. Clones share the numbers.
         #[derive(Clone, Debug)]
         pub struct Metrics {
             registry: prometheus::Registry,
             of_partitions: partition::Table,
-            $(#[doc = concat!("`", $name, "`")] $visible $field: $kind,)*
+            $(#[doc = concat!("`", $name, "`")] $(#[$hidden])? $visible $field: $kind,)*
         }
 
         impl Metrics {

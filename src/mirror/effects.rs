@@ -37,7 +37,7 @@ pub(crate) enum Step {
     Release,
     Fetch,
     Append,
-    /// An effect of the append machine that cannot wait for its turn.
+    /// An effect of the append machine that cannot wait for its takeover.
     Machine(Effect),
     WriteState,
     HoldConfigs,
@@ -47,8 +47,8 @@ pub(crate) enum Step {
     ReadGroups,
     ReadWatermark,
     Trim,
-    /// The partition waits for a turn as a broker.
-    Turn,
+    /// The partition waits for a takeover.
+    Takeover,
     ReadSourceEnds,
     ReadUndecided(Range<i64>),
 }
@@ -74,7 +74,7 @@ pub(crate) enum Timer {
     Starts,
     RestingEnds,
     ShareGroups(Side),
-    Turn,
+    Takeover,
     RateLimit(Side),
 }
 

@@ -13,6 +13,7 @@
 //! Each part owns its state, gets the partitions as an argument, and adds its requests, timers and steps to `Effects`. No part calls
 //! another part: this file routes.
 
+mod admission;
 mod append;
 mod bulk;
 mod changes;
@@ -72,14 +73,14 @@ use self::state_reader::StateReader;
 use self::state_writer::StateWriter;
 use self::status::{Limits, OpenTransactions, REPORT_EVERY, Reporter};
 use self::stop::Stops;
-use self::takeovers::Turns;
+use self::takeovers::Takeovers;
 
 /// When the mirror ends, it awaits the responses in flight for this time. If a response is missing, the next start reads the destination's
 /// log.
 const END_GRACE: Duration = Duration::from_millis(2_500);
 
-/// The same for a turn as a broker. The clients of its partitions would otherwise wait until the session of this broker ends.
-pub const TURN_GRACE: Duration = Duration::from_secs(10);
+/// The same for a takeover. The clients of its partitions would otherwise wait until the session of this broker ends.
+pub const TAKEOVER_GRACE: Duration = Duration::from_secs(10);
 
 /// Runs the data path of one mirror until it is stopped. Then it awaits the responses in flight.
 #[truemirror_host::boxed]
@@ -106,7 +107,7 @@ struct Mirror {
     gaps: Gaps,
     bulks: Bulks,
     stops: Stops,
-    turns: Turns,
+    takeovers: Takeovers,
     config_holds: ConfigHolds,
     open_transactions: OpenTransactions,
     reporter: Reporter,
@@ -132,7 +133,7 @@ impl Mirror {
             partitions: Partitions::default(),
             memory: Memory::new(Arc::clone(&cx.parts.memory_bytes)),
             changes: Changes::of(&cx.parts),
-            turns: Turns::new(fetchers.pace(), appenders.pace(), &cx),
+            takeovers: Takeovers::new(fetchers.pace(), appenders.pace(), &cx),
             fetchers,
             appenders,
             markers: Markers::default(),
@@ -161,15 +162,17 @@ impl Mirror {
         loop {
             self.work();
             if self.cx.is_ending {
-                // The partitions of a turn withdraw, so that their brokers get them back at once.
-                self.advance_turns();
+                // The partitions of a takeover withdraw, so that their brokers get them back at once.
+                self.advance_takeovers();
                 let waited = ended_at.get_or_insert_with(Instant::now).elapsed();
-                let grace = if self.turns.leads() {
-                    TURN_GRACE
+                let grace = if self.takeovers.leads() {
+                    TAKEOVER_GRACE
                 } else {
                     END_GRACE
                 };
-                if self.appenders.in_flight() == 0 && !self.turns.is_running() || waited >= grace {
+                if self.appenders.in_flight() == 0 && !self.takeovers.is_running()
+                    || waited >= grace
+                {
                     break;
                 }
             }
@@ -209,8 +212,8 @@ impl Mirror {
             }
         }
         self.reporter.report_memory(0, &self.cx);
-        if self.turns.leads() {
-            warn!(mirror = %self.cx.name, "mirror ended during a turn as a broker; the next start gives the partitions back to their brokers");
+        if self.takeovers.leads() {
+            warn!(mirror = %self.cx.name, "mirror ended during a takeover; the next start gives the partitions back to their brokers");
         }
         let unanswered = self.appenders.in_flight();
         if unanswered > 0 {
@@ -275,7 +278,7 @@ impl Mirror {
 
     fn follow_destination_leaders(&mut self) {
         self.changes.destination_leaders.mark_unchanged();
-        self.turns.replicas_changed();
+        self.takeovers.replicas_changed();
         append::follow_leaders(&mut self.partitions, &self.cx, &mut self.effects);
         self.follow_source_leaders();
     }
@@ -292,8 +295,8 @@ impl Mirror {
         self.take_steps();
     }
 
-    fn advance_turns(&mut self) {
-        self.turns.advance(
+    fn advance_takeovers(&mut self) {
+        self.takeovers.advance(
             &mut self.partitions,
             &mut self.memory,
             &self.cx,
@@ -360,7 +363,7 @@ impl Mirror {
             Step::ReadGroups => self.gaps.read_groups(cx, effects),
             Step::ReadWatermark => self.reads.read_watermarks(partitions, &[key], cx, effects),
             Step::Trim => retention::trim(partitions, &[key], cx, effects),
-            Step::Turn => self.turns.queue(key, effects),
+            Step::Takeover => self.takeovers.queue(key, effects),
             Step::ReadSourceEnds => self.stops.read_source_ends(partition, cx),
             Step::ReadUndecided(range) => stop::read_undecided(partition, range, cx, effects),
             Step::Machine(effect) => match effect {
@@ -496,8 +499,10 @@ impl Mirror {
                 cx.producer_expiration = Some(found.unwrap_or(PRODUCER_EXPIRATION));
                 self.read_states();
             }
-            Response::TurnEnded(outcomes) => self.turns.ended(outcomes, partitions, cx, effects),
-            Response::Tidied(outcome) => self.turns.tidied(outcome, cx, effects),
+            Response::TakeoverEnded(outcomes) => {
+                self.takeovers.ended(outcomes, partitions, cx, effects)
+            }
+            Response::Tidied(outcome) => self.takeovers.tidied(outcome, cx, effects),
             Response::Partitions(responses) => {
                 for (tag, response) in responses {
                     self.handle_for_partition(tag, response);
@@ -573,7 +578,7 @@ impl Mirror {
         match timer {
             Timer::Tick => {
                 effects.wake_in(TICK, timer);
-                self.advance_turns();
+                self.advance_takeovers();
                 self.tick(now);
             }
             Timer::Report => {
@@ -610,7 +615,7 @@ impl Mirror {
                         .map(Response::ProducerExpiration),
                 );
             }
-            // The next turn of the loop takes the topics.
+            // The next takeover of the loop takes the topics.
             Timer::Topics => {}
             Timer::ReadStates => {
                 self.state_reader.timer_fired();
@@ -625,7 +630,7 @@ impl Mirror {
             Timer::ShareGroups(side) => {
                 effects.send(share_groups::search(cx.cluster(side)).map(Response::ShareGroups));
             }
-            Timer::Turn => self.advance_turns(),
+            Timer::Takeover => self.advance_takeovers(),
             Timer::RateLimit(Side::Source) => self.fetchers.end_rate_limit(),
             Timer::RateLimit(Side::Destination) => self.appenders.end_rate_limit(),
         }

@@ -13,7 +13,7 @@ use super::effects::{Effects, Timer};
 /// For this long after a pause, a lag is explained by the limit.
 const EXPLAINS_FOR: Duration = Duration::from_secs(5);
 
-/// The bytes that a mirror has moved. The feeds of a turn run in another task, and count against the same limit.
+/// The bytes that a mirror has moved. The feeds of a takeover run in another task, and count against the same limit.
 #[derive(Clone, Debug)]
 pub(crate) struct SharedPace {
     pace: Arc<Mutex<Pace>>,

@@ -76,8 +76,8 @@ pub(crate) enum Response {
     OwnEnd(PartitionKey, i64, Result<i64, String>),
     Bulk(BulkResponse),
     ProducerExpiration(Option<Duration>),
-    /// Empty if the task of the turn panicked.
-    TurnEnded(BTreeMap<TopicPartition, TurnOutcome>),
+    /// Empty if the task of the takeover panicked.
+    TakeoverEnded(BTreeMap<TopicPartition, TakeoverOutcome>),
     /// `None` if the task panicked.
     Tidied(Option<Result<(), TakeoverError>>),
     Partitions(Vec<(Tag, PartitionResponse)>),
@@ -113,9 +113,9 @@ pub(crate) enum PartitionResponse {
     Undecided(Option<Undecided>),
 }
 
-/// The end of a turn as a broker, for one partition.
+/// The end of a takeover, for one partition.
 #[derive(Debug)]
-pub(crate) struct TurnOutcome {
+pub(crate) struct TakeoverOutcome {
     pub(crate) result: Result<(), TakeoverError>,
     /// For each chunk, the sum of all batches up to its end. The followers may lack the last chunks.
     pub(crate) served: Vec<Served>,
@@ -123,7 +123,7 @@ pub(crate) struct TurnOutcome {
     pub(crate) source_error: Option<String>,
 }
 
-impl TurnOutcome {
+impl TakeoverOutcome {
     pub(crate) fn of(result: Result<(), TakeoverError>) -> Self {
         Self {
             result,
@@ -133,7 +133,7 @@ impl TurnOutcome {
     }
 }
 
-/// The batches of a turn below `end_offset`.
+/// The batches of a takeover below `end_offset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Served {
     pub(crate) end_offset: i64,

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use tracing::{error, info};
 use truemirror_domain::fill::{FillStage, Method};
 use truemirror_domain::partition::{Beginning, Cause, Event, Prefix, Trim};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::offsets::{OffsetKind, PartitionError, delete_records};
@@ -71,11 +72,11 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
             offsets,
             end_offset: start,
         } if !is_gap && !jumps && offsets > limit => {
-            let reason = format!(
+            let reason = Code::PrefixLimit.with(format!(
                 "the source's log starts at offset {start}: truemirror would have to fill {offsets} offsets in front of it, more than \
                  mirror.fill.prefix_limit allows ({limit}); raise this limit or set mirror.fill.method = \"takeover\", then run \
                  truemirror recover, or exclude the topic",
-            );
+            ));
             return partition.fail("prefix", reason, Cause::Permanent, cx, effects);
         }
         Beginning::Prefix {
@@ -123,7 +124,7 @@ pub(crate) fn trim(
                 .wanted_start(partition.logs(), recorded)
                 .or_else(|| partition.start_after_gap())
             && cx.ownership.holds(partition.name())
-            && !partition.turn().is_led()
+            && !partition.takeover().is_led()
         {
             partition.on(Event::Trim(Trim::InFlight), cx, effects);
             partition.logs_mut().expect_start(start);
@@ -284,7 +285,7 @@ pub(crate) fn compare_starts(
         && start > partition.shared(cx).removable_below()
     {
         let cause = Cause::of_difference(missing.diverged_at());
-        partition.fail("diverged", missing.to_string(), cause, cx, effects);
+        partition.fail("diverged", missing.reason(), cause, cx, effects);
     }
 }
 

@@ -150,6 +150,7 @@ impl Rescue {
     }
 
     /// A rescue that counts its records and writes nothing.
+    #[doc(hidden)]
     pub fn counting(parts: RescueParts) -> Self {
         Self {
             writing: None,

@@ -77,6 +77,14 @@ pub(super) fn read_chain(identity: &Identity) -> Result<Chain, FileError> {
         .map_err(|cause| content(&location, cause))
 }
 
+/// True for a key store that opens, although [`read_chain`] fails: a JKS store has a password of its own for its only key.
+pub(super) fn has_locked_key(identity: &Identity) -> bool {
+    let location = Location::of(&identity.cert_file);
+    let password = read_password(&location, location.password()).ok().flatten();
+    let both = read_content(&location).ok().zip(password);
+    both.is_some_and(|(bytes, password)| store::has_one_jks_key(&bytes, password.expose()))
+}
+
 fn pem_certificates(
     location: &Location,
     bytes: &[u8],

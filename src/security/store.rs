@@ -194,6 +194,12 @@ fn element(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
+pub(super) fn has_one_jks_key(bytes: &[u8], password: &str) -> bool {
+    bytes.starts_with(jks::MAGIC)
+        && open_jks(bytes, Some(password))
+            .is_ok_and(|store| store.entries.iter().flat_map(|one| one.key).count() == 1)
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::Path;

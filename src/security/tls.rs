@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use truemirror_config::{ClientTls, Identity, Location, SecretSource, ServerTls};
 
+use super::certificate::has_locked_key;
 use super::certificate::{CertificateFacts, read_certificates, read_chain};
 use super::store::Chain;
 use super::subject::subject;
@@ -198,6 +199,7 @@ impl TlsClient {
     }
 
     /// The subject of our certificate as a broker names it; `None` if there is no certificate, or it cannot be read.
+    #[doc(hidden)]
     pub fn subject(&self) -> Option<String> {
         let config = self.config.last().or_else(|| self.config.read().ok())?;
         let identity = config.client_auth_cert_resolver.resolve(&[], &[])?;
@@ -258,6 +260,29 @@ impl TlsServer {
             .peer_certificates()?
             .first()
             .and_then(CertificateFacts::of)
+    }
+}
+
+/// The part of a client's TLS settings that cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnusablePart {
+    Authorities,
+    KeyPassword,
+    Identity,
+}
+
+impl UnusablePart {
+    /// Reads the files again, after a [`TlsError::Files`].
+    pub fn of(tls: &ClientTls) -> Self {
+        let has_roots = match &tls.ca_file {
+            Some(path) => roots_of(path).is_ok(),
+            None => system_roots().is_ok(),
+        };
+        match tls.identity.as_ref().filter(|_| has_roots) {
+            None => Self::Authorities,
+            Some(identity) if has_locked_key(identity) => Self::KeyPassword,
+            Some(_) => Self::Identity,
+        }
     }
 }
 

@@ -24,6 +24,7 @@ impl FileError {
         Self::of(chain(error).to_string())
     }
 
+    #[doc(hidden)]
     pub fn of(message: impl Into<Arc<str>>) -> Self {
         Self {
             message: message.into(),

@@ -9,6 +9,7 @@ use truemirror_config::NamePatterns;
 use truemirror_coordinator::Unavailable;
 use truemirror_coordinator::messages::{refused, unavailable};
 use truemirror_domain::failover::additions::Listing;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::{PartitionWrite, Refusal, TopicChange};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
@@ -469,12 +470,12 @@ fn is_recoverable(value: &PartitionValue) -> bool {
 /// The write that retries a FAILED partition and acknowledges its doubts.
 fn recovery(value: &PartitionValue) -> PartitionWrite {
     let failed = value.state == PartitionState::Failed;
-    // The remedy of a reason that names the command may be a new destination topic. Its beginning must not count as a gap.
+
     let reason = value.error_message.as_deref().unwrap_or_default();
     let retried_as = match value.previous_state.retried_as() {
         // The copy differed: compare both logs anew, since the destination topic is another one now, or will be.
         _ if value.divergence.is_some() => PartitionState::LogTruncation,
-        PartitionState::Mirroring if reason.contains("truemirror recover") => {
+        PartitionState::Mirroring if Reason::read(reason).may_need_new_copy() => {
             PartitionState::LogTruncation
         }
         state => state,

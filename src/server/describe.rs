@@ -224,7 +224,7 @@ fn recorded(
         retry_attempt: value.retry_attempt,
         error_message: waits
             .or_else(|| value.error_message.clone())
-            .or_else(|| value.doubts.words().map(Arc::from)),
+            .or_else(|| value.doubts.reason().map(Arc::from)),
         state_epoch: value.state_epoch,
         ..DescribedMirrorPartition::default()
     }

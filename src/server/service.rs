@@ -58,4 +58,5 @@ services! {
     recover_mirror_topics: RecoverMirrorTopicsRequest => RecoverMirrorTopicsResponse;
 }
 
+#[expect(clippy::single_component_path_imports, reason = "exports a macro")]
 pub(super) use for_every_call;

@@ -1,11 +1,9 @@
 //! The error of a takeover.
 
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::types::{BrokerId, TopicPartition};
-
-/// The end of the message that [`TakeoverError::is_busy`] recognises.
-const BUSY: &str =
-    "is registered: another truemirror process works as this broker, or has ended a moment ago";
 
 /// Why a takeover could not be done. Every partition has its real brokers again, or `heal` gives it back to them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,14 +24,16 @@ impl TakeoverError {
 
     /// Another process has the broker id.
     pub(super) fn busy(id: BrokerId) -> Self {
-        Self::Passing(format!(
-            "broker {id} (destination.takeover.broker_id) {BUSY}"
-        ))
+        Self::Passing(Code::BrokerIdBusy.with(format!(
+            "broker {id} (destination.takeover.broker_id) is registered: another truemirror process works as this broker, or has ended a \
+             moment ago"
+        )))
     }
 
     /// True if another process has the broker id.
+    #[doc(hidden)]
     pub fn is_busy(&self) -> bool {
-        matches!(self, Self::Passing(message) if message.ends_with(BUSY))
+        matches!(self, Self::Passing(message) if Reason::read(message).is(Code::BrokerIdBusy))
     }
 
     /// A partition keeps our id until this broker is in sync.

@@ -131,7 +131,7 @@ impl Group<'_> {
         let logs = self.lead.map(|lead| lead.logs);
         match self.parts.iter_mut().find(|part| part.key() == key) {
             Some(part) if part.is_load() => {
-                debug!(%error, "one partition leaves the turn");
+                debug!(%error, "one partition leaves the takeover");
                 part.end(Err(error), logs);
                 Ok(())
             }

@@ -49,7 +49,7 @@ use self::controllers::Controllers;
 pub use self::error::TakeoverError;
 use self::followers::Port;
 use self::group::{Group, Lead, Outcomes};
-pub use self::load::{Chunk, Content, Load, TURN_PARTITIONS};
+pub use self::load::{Chunk, Content, Load, TAKEOVER_PARTITIONS};
 use self::logs::Logs;
 use self::part::Part;
 pub use self::replicas::{Election, Replicas};
@@ -118,8 +118,8 @@ pub struct Takeover {
     secured: Secured,
     client_id: Arc<str>,
     timeout: Duration,
-    /// Topics and mirrors take turns, because there is one broker id. Each step of a turn has a deadline.
-    turn: Arc<Mutex<()>>,
+    /// Topics and mirrors take turns, because there is one broker id. Each step of a takeover has a deadline.
+    takeover: Arc<Mutex<()>>,
 }
 
 impl Takeover {
@@ -136,28 +136,31 @@ impl Takeover {
             config: config.clone(),
             client_id: connection.client_id.as_str().into(),
             timeout: limit,
-            turn: Arc::default(),
+            takeover: Arc::default(),
         }
     }
 
-    /// The same takeovers through other connections to the cluster. Does not wait for the turn of this one, so it is only for checks.
+    /// The same takeovers through other connections to the cluster. Does not wait for the takeover of this one, so it is only for checks.
+    #[doc(hidden)]
     pub fn of(&self, cluster: Cluster) -> Self {
         Self {
             cluster,
-            turn: Arc::default(),
+            takeover: Arc::default(),
             ..self.clone()
         }
     }
 
     /// The same takeovers, which wait for those of `other`, and let them wait.
-    pub fn sharing_turn(self, other: &Self) -> Self {
+    #[doc(hidden)]
+    pub fn sharing_takeover(self, other: &Self) -> Self {
         Self {
-            turn: Arc::clone(&other.turn),
+            takeover: Arc::clone(&other.takeover),
             ..self
         }
     }
 
     /// The id with which truemirror registers.
+    #[doc(hidden)]
     pub const fn broker_id(&self) -> BrokerId {
         BrokerId(self.config.broker_id)
     }
@@ -196,7 +199,7 @@ impl Takeover {
     /// The first error, with its remedy.
     #[truemirror_host::boxed]
     pub async fn check(&self) -> Result<(), TakeoverError> {
-        let _turn = self.turn.lock().await;
+        let _takeover = self.takeover.lock().await;
         let cluster_info = self.cluster_info().await?;
         Admission::new(&self.config, &cluster_info.listener).await?;
         // Empty requests need the same rights.
@@ -288,6 +291,7 @@ impl Takeover {
     }
 
     /// Checks that tiered storage has none of the records to remove. Changes nothing. Returns the tiering of each topic.
+    #[doc(hidden)]
     pub async fn check_uploads(
         &self,
         cuts: &[Cut],
@@ -313,12 +317,13 @@ impl Takeover {
     }
 
     /// Like [`Takeover::cut`]. Asks for the `permission` before it joins the replicas of a partition, and again before its election.
+    #[doc(hidden)]
     pub async fn cut_if(
         &self,
         cuts: &[Cut],
         permission: Permission<'_>,
     ) -> Result<(), TakeoverError> {
-        let _turn = self.turn.lock().await;
+        let _takeover = self.takeover.lock().await;
         let cluster_info = self.cluster_info().await?;
         self.strays().check_id().await?;
         let partitions: Vec<_> = cuts.iter().map(|cut| cut.partition.clone()).collect();

@@ -1,4 +1,4 @@
-//! The work of a turn for one partition: a jump, or batches with holes. Must not know where the batches come from.
+//! The work of a takeover for one partition: a jump, or batches with holes. Must not know where the batches come from.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
-/// The most partitions of a turn.
-pub const TURN_PARTITIONS: usize = 250;
+/// The most partitions of a takeover.
+pub const TAKEOVER_PARTITIONS: usize = 250;
 
 // Where a batch has its length, its leader epoch and the delta of its last offset (`DefaultRecordBatch`).
 const LENGTH_AT: usize = 8;
@@ -21,7 +21,7 @@ const LAST_OFFSET_DELTA_AT: usize = 23;
 pub struct Chunk {
     /// The end of the last batch.
     pub end_offset: i64,
-    /// Whole batches. The turn sets their leader epoch.
+    /// Whole batches. The takeover sets their leader epoch.
     pub bytes: BytesMut,
     /// Is released when all followers have the batches.
     pub memory: OwnedSemaphorePermit,
@@ -39,7 +39,7 @@ pub enum Content {
 /// Says whether this process may still write to the partition. Must not block.
 pub(super) type Permit = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// One partition of a turn.
+/// One partition of a takeover.
 pub struct Load {
     pub partition: TopicPartition,
     /// The id of its topic at the destination.

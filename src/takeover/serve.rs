@@ -1,5 +1,5 @@
-//! A turn: checks the logs of its loads, and leads those that are fit. Also gives back the partitions of a turn that was killed. Must not
-//! decide which partitions get a turn.
+//! A takeover: checks the logs of its loads, and leads those that are fit. Also gives back the partitions of a takeover that was killed. Must not
+//! decide which partitions get a takeover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use truemirror_kafka::offsets::log_ends::LogEnds;
 
 use super::error::TakeoverError;
 use super::group::Outcomes;
-use super::load::{Load, TURN_PARTITIONS};
+use super::load::{Load, TAKEOVER_PARTITIONS};
 use super::{Fit, Takeover, Work, uploads};
 
 /// The outcomes that are known so far.
@@ -21,10 +21,11 @@ type Known = BTreeMap<TopicPartition, Result<(), TakeoverError>>;
 impl Takeover {
     /// Leads these partitions once, and serves each load to the real brokers. Returns an outcome for each load, in their order, after the
     /// partitions are given back. After an error the log can have a part of its load.
+    #[doc(hidden)]
     pub async fn serve(&self, loads: Vec<Load>) -> Outcomes {
         let partitions: Vec<TopicPartition> =
             loads.iter().map(|load| load.partition.clone()).collect();
-        let _turn = self.turn.lock().await;
+        let _takeover = self.takeover.lock().await;
         let mut known = Known::new();
         let of_all = Box::pin(self.serve_fit(loads, &mut known)).await;
         let outcomes = partitions.into_iter().map(|partition| {
@@ -37,8 +38,9 @@ impl Takeover {
     /// Gives back all partitions that name our broker id, and removes its registration. Registers first, so it cannot disturb a living
     /// process. Does not register if it finds nothing to do.
     #[truemirror_host::boxed]
+    #[doc(hidden)]
     pub async fn tidy(&self) -> Result<(), TakeoverError> {
-        let _turn = self.turn.lock().await;
+        let _takeover = self.takeover.lock().await;
         let cluster_info = self.cluster_info().await?;
         let leftovers = self.strays().leftovers(cluster_info.cordons).await?;
         let incomplete = leftovers.incomplete.clone();
@@ -85,8 +87,8 @@ impl Takeover {
                 Ok(tiering) if tiering != Tiering::Off => Err(TakeoverError::Refused(format!(
                     "{partition} has tiered storage at the destination, and truemirror leads no such partition: set method = \"append\""
                 ))),
-                Ok(_) if number >= TURN_PARTITIONS => Err(TakeoverError::Passing(format!(
-                    "a turn takes at most {TURN_PARTITIONS} partitions"
+                Ok(_) if number >= TAKEOVER_PARTITIONS => Err(TakeoverError::Passing(format!(
+                    "a takeover takes at most {TAKEOVER_PARTITIONS} partitions"
                 ))),
                 Ok(_) if pending.contains(&partition) => Err(TakeoverError::reassigned(&partition)),
                 Ok(_) => check_replicas(self.broker_id(), load, &metadata)
@@ -163,6 +165,7 @@ fn check_replicas(
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::types::LeaderEpoch;
     use truemirror_domain::types::TopicId;
     use truemirror_kafka::cluster::{PartitionMetadata, TopicMetadata};
     use truemirror_wire::error_code::ErrorCode;

@@ -219,9 +219,9 @@ impl Strays<'_> {
         };
         let brokers = self.replicas.real_brokers(self.address).await?;
         let (mut assigned, mut empty) = (Vec::new(), Vec::new());
-        for (turn, (partition, old)) in strays.into_iter().enumerate() {
+        for (number, (partition, old)) in strays.into_iter().enumerate() {
             let planned = moves.entry(partition.clone()).or_insert_with(|| {
-                let replicas = without_us(us, old, &brokers, turn);
+                let replicas = without_us(us, old, &brokers, number);
                 warn!(
                     topic = %partition.topic, partition = partition.partition, ?replicas,
                     "new partition was placed on truemirror: it is moved to real brokers"

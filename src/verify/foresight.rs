@@ -15,6 +15,7 @@ use super::{BothTopics, VerifyOptions};
 
 impl BothTopics<'_> {
     /// Compares a partition as its owner will. `state` is its recorded state, and `shared` has the history of all partitions of the topic.
+    #[doc(hidden)]
     pub async fn foresee(
         self,
         key: &MirrorPartition,

@@ -38,7 +38,7 @@ use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Metadata, TopicMeta
 
 pub use self::ends::{Ends, read_ends};
 use self::guarantees::Guarantees;
-use self::partition::Job;
+use self::partition::PartitionCheck;
 pub use self::report::{Difference, LogRange, Outcome, PartitionReport, VerifyReport};
 pub use self::sample::Sample;
 pub use self::sides::{BothTopics, Sides, Unread};
@@ -204,8 +204,8 @@ pub async fn verify_with_history(
                     source_id,
                     destination_id,
                 };
-                let job = Job {
-                    sides: both.sides(&tp, *options),
+                let job = PartitionCheck {
+                    sides: both.sides(tp, *options),
                     progress: Arc::clone(progress),
                     sample: None,
                     shared: history(tp, (source_id, destination_id)),

@@ -22,7 +22,7 @@ const RESTARTS: u32 = 5;
 
 /// A partition to compare.
 #[derive(Clone, Debug)]
-pub(super) struct Job {
+pub(super) struct PartitionCheck {
     pub(super) sides: Sides,
     pub(super) progress: Arc<Progress>,
     /// Compare only these offsets.
@@ -86,7 +86,7 @@ impl Plan {
     }
 }
 
-impl Job {
+impl PartitionCheck {
     fn ranges(&self) -> (LogRange, LogRange) {
         let source = LogRange {
             start: self.source_ends.log_start,

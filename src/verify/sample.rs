@@ -8,7 +8,7 @@ use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::Side;
 
 use super::guarantees::Guarantees;
-use super::partition::Job;
+use super::partition::PartitionCheck;
 use super::report::{LogRange, Outcome, PartitionReport};
 use super::sides::Sides;
 use super::{BothTopics, VerifyOptions};
@@ -40,6 +40,7 @@ impl Sample {
 
     /// Like [`Sample::compare`], for a destination that may have been an ordinary topic before.
     #[truemirror_host::boxed]
+    #[doc(hidden)]
     pub async fn compare_with_history(self, shared: Shared) -> PartitionReport {
         let both = BothTopics {
             source: &self.source,
@@ -54,7 +55,7 @@ impl Sample {
                 return PartitionReport::new(&self.partition, Outcome::Unreadable { reason });
             }
         };
-        let job = Job {
+        let job = PartitionCheck {
             progress: Arc::default(),
             sample: Some(self.offsets),
             shared,
@@ -69,7 +70,7 @@ impl Sample {
         if !matches!(report.outcome, Outcome::Different(_)) || !may_be_compacted(&job.sides).await {
             return report;
         }
-        let compacted = Job {
+        let compacted = PartitionCheck {
             compacted: true,
             ..job
         };

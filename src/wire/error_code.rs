@@ -49,6 +49,7 @@ impl ErrorCode {
     }
 
     /// True if a refusal is about a config or its value: the broker may accept the other configs.
+    #[doc(hidden)]
     pub fn blames_a_config(self) -> bool {
         matches!(
             self,
@@ -57,6 +58,7 @@ impl ErrorCode {
     }
 
     /// True if the broker does not coordinate the group now: the coordinator is elsewhere, moves, or still loads its state.
+    #[doc(hidden)]
     pub fn is_of_coordinator(self) -> bool {
         matches!(
             self,

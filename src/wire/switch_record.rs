@@ -72,6 +72,7 @@ fn time(millis: i64) -> Duration {
 }
 
 impl SwitchOptionsFields {
+    #[doc(hidden)]
     pub fn of(options: &SwitchOptions) -> Self {
         Self {
             names: options.names.clone(),
@@ -82,6 +83,7 @@ impl SwitchOptionsFields {
         }
     }
 
+    #[doc(hidden)]
     pub fn into_options(self) -> SwitchOptions {
         SwitchOptions {
             names: self.names,
@@ -94,6 +96,7 @@ impl SwitchOptionsFields {
 }
 
 impl SwitchFields {
+    #[doc(hidden)]
     pub fn of(value: Option<&SwitchValue>) -> Self {
         value.map_or_else(Self::default, |value| Self {
             id: value.id,
@@ -108,6 +111,7 @@ impl SwitchFields {
     }
 
     /// `None` without a switch, or for a step of a later version.
+    #[doc(hidden)]
     pub fn into_value(self) -> Option<SwitchValue> {
         let step = *SwitchStep::ALL.get(usize::try_from(self.step).ok()?)?;
         let value = SwitchValue {

@@ -9,6 +9,7 @@ use clap::{Command, CommandFactory};
 use regex::Regex;
 use truemirror::config::{Config, Security};
 use truemirror_cli::CommandLine;
+use truemirror_domain::reasons::Code;
 
 /// A reader who is in a hurry reads no more.
 const LONGEST_README: usize = 150;
@@ -440,7 +441,8 @@ fn without_numbers(text: &str) -> String {
 
 #[test]
 fn every_reason_is_one_that_the_program_gives() {
-    let sources = files("src", &[".rs"]);
+    let mut sources = files("src", &[".rs"]);
+    sources.retain(|name| !name.ends_with("domain/reasons.rs"));
     let source: String = sources.iter().map(|name| read(name)).collect();
     // A text that goes on in the next line.
     let joined = Regex::new(r"\\\n\s*").unwrap().replace_all(&source, "");
@@ -450,37 +452,47 @@ fn every_reason_is_one_that_the_program_gives() {
         .flat_map(|folder| files(folder, &[".rs"]));
     let owners: String = owners.map(|name| read(&name)).collect();
     // The label is the first argument of `fail` or `block`, or stands in front of its reason.
-    let kind =
-        Regex::new(r#"(?:\bfail\(|\bblock\()\s*"([a-z_]+)"|\("([a-z_]+)", reason,"#).unwrap();
+    let kind = Regex::new(
+        r#"(?:\bfail\(|\bblock\()\s*"([a-z_]+)"|\(\s*"([a-z_]+)",\s+(?:reason,|Code::)"#,
+    )
+    .unwrap();
     let kinds: BTreeSet<&str> = kind
         .captures_iter(&owners)
         .filter_map(|found| Some(found.get(1).or_else(|| found.get(2))?.as_str()))
         .collect();
     let runbook = rows(&read("docs/runbook.md"));
-    let rows = rows(&read("docs/failures.md"));
-    let (mut faults, mut labels) = (Vec::new(), BTreeSet::new());
-    for (_, cells) in rows.iter().filter(|(_, cells)| cells.len() == 4) {
-        labels.extend(code_spans(&cells[1]));
-        for reason in code_spans(&cells[0]) {
-            if !said.contains(&without_numbers(reason)) {
-                faults.push(format!("docs/failures.md: {reason:?} is never said"));
-            }
-        }
+    let manual = read("docs/failures.md");
+    let lines = |start| {
+        manual
+            .lines()
+            .filter_map(move |line: &str| line.strip_prefix(start))
+    };
+    let labels: BTreeSet<_> = lines("- Label: ").flat_map(code_spans).collect();
+    let texts = lines("- Text: ").flat_map(code_spans);
+    let mut faults: Vec<_> = texts
+        .filter(|text| !said.contains(&without_numbers(text)))
+        .map(|text| format!("docs/failures.md: {text:?} is never said"))
+        .collect();
+    let codes: BTreeSet<_> = Code::ALL.iter().map(|code| code.name()).collect();
+    assert_eq!(lines("#### ").collect::<BTreeSet<_>>(), codes);
+    assert_eq!(lines("- Remedy: ").count(), codes.len());
+    for code in Code::ALL {
+        assert!(
+            source.contains(&format!("Code::{code:?}")),
+            "no reason has {code:?}"
+        );
     }
     let slow = runbook
         .iter()
         .filter(|(heading, _)| heading == "A copy is slow");
     let mut slow: Vec<&str> = slow.flat_map(|(_, cells)| code_spans(&cells[0])).collect();
-    let page = read("src/http/page/remedies.js");
-    let on_page = page.split("words: \"").skip(1);
-    slow.extend(on_page.filter_map(|rest| rest.split('"').next()));
-    assert!(slow.len() > 10, "{slow:?}");
+    assert!(slow.len() > 4, "{slow:?}");
     slow.retain(|reason| !said.contains(reason));
     faults.extend(
         slow.iter()
             .map(|reason| format!("{reason:?} is never said")),
     );
     report(&faults);
-    assert!(rows.len() > 30, "{rows:#?}");
+
     assert_eq!(labels, kinds, "labels of truemirror_failures_total");
 }

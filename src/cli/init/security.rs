@@ -5,6 +5,7 @@ use truemirror_kafka::cluster::ClusterError;
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::errors::LoginError;
 use truemirror_security::TlsError;
+use truemirror_security::UnusablePart;
 
 use crate::quoting;
 
@@ -211,7 +212,7 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
                 (!starts.any(|start| why.starts_with(start))).then_some(MissingSetting::Authority)
             }
             TlsError::Refused { .. } => Some(MissingSetting::Certificate),
-            TlsError::Files(error) => Some(unusable_file(&error.to_string(), keys)),
+            TlsError::Files(_) => unusable_file(keys),
             _ => None,
         },
         ConnectError::Login { source, .. } => match &**source {
@@ -223,21 +224,13 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
     }
 }
 
-/// The setting with the file that `message` is about.
-fn unusable_file(message: &str, keys: &Keys) -> MissingSetting {
-    let is_named = |key: &str| keys.get(key).is_some_and(|file| message.contains(file));
-    // Without ca_file the authorities of the system are read, and there can be none.
-    let is_authority =
-        is_named("ca_file") || is_named("truststore_file") || message.contains("set ca_file");
-    if message.contains("the password of the key is wrong") {
-        MissingSetting::KeyPassword
-    } else if is_authority
-        || (keys.get("cert_file").is_none() && keys.get("keystore_file").is_none())
-    {
-        MissingSetting::Authority
-    } else {
-        MissingSetting::Certificate
-    }
+/// The setting with the file that cannot be used.
+fn unusable_file(keys: &Keys) -> Option<MissingSetting> {
+    Some(match UnusablePart::of(&keys.security("").ok()?.tls?) {
+        UnusablePart::Authorities => MissingSetting::Authority,
+        UnusablePart::KeyPassword => MissingSetting::KeyPassword,
+        UnusablePart::Identity => MissingSetting::Certificate,
+    })
 }
 
 /// The error of the broker that was tried last.
@@ -331,17 +324,20 @@ mod tests {
 
     #[test]
     fn only_the_file_that_cannot_be_used_is_asked_for_again() {
-        let both = keys(&[
-            ("ca_file", "/ca"),
-            ("cert_file", "/crt"),
-            ("key_file", "/key"),
-        ]);
-        for (message, known, wanted) in [
-            ("/ca has no certificate", &both, MissingSetting::Authority),
-            ("/key has no key", &both, MissingSetting::Certificate),
-            ("no roots", &keys(&[]), MissingSetting::Authority),
+        let with = |ca_file| {
+            keys(&[
+                ("ca_file", ca_file),
+                ("cert_file", "/crt"),
+                ("key_file", "/key"),
+            ])
+        };
+        let good = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/subject.pem");
+        for (known, wanted) in [
+            (with("/ca"), MissingSetting::Authority),
+            (with(good), MissingSetting::Certificate),
+            (keys(&[("protocol", "SSL")]), MissingSetting::Authority),
         ] {
-            assert_eq!(unusable_file(message, known), wanted, "{message}");
+            assert_eq!(unusable_file(&known), Some(wanted));
         }
     }
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use clap::Args;
 use truemirror_domain::failover::forecast::{Count, StopTime};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
@@ -311,8 +313,8 @@ impl Losses<'_> {
             let mirroring = row.topic.partitions.iter();
             let mirroring = mirroring.filter(|one| state_of(one) == PartitionState::Mirroring);
             mirroring.filter_map(|one| {
-                let message = one.error_message.as_deref();
-                let message = message.filter(|message| message.contains("acknowledges this"))?;
+                let reason = one.error_message.as_deref().map(Reason::read);
+                let message = reason.filter(|one| one.is(Code::RecordsMissing))?.text;
                 let (topic, index) = (&row.topic.topic_name, one.partition_index);
                 Some(format!("{topic}, partition {index}: {message}"))
             })

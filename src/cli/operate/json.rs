@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::records::verification::fraction;
 use truemirror_wire::mirror_rpc::{
     DescribedMirrorJob, DescribedMirrorTopic, MirrorRemovals, MirrorTopicResult, TopicRemoval,
@@ -27,6 +28,8 @@ struct PartitionJson<'g> {
     state: &'g str,
     retry_attempt: i16,
     error_message: Option<&'g str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason_code: Option<&'g str>,
     lag_seconds: Option<f64>,
     undecided_records: Option<i64>,
     source_log_start_offset: Option<i64>,
@@ -150,6 +153,7 @@ fn late_writes(topic: &DescribedMirrorTopic) -> Option<LateWritesJson<'_>> {
 pub(super) fn partitions(rows: &[Row<'_>]) -> String {
     let rows = rows.iter().map(|row| {
         let partition = row.partition;
+        let reason = partition.error_message.as_deref().map(Reason::read);
         PartitionJson {
             mirror: &row.mirror.mirror_name,
             topic: &row.topic.topic_name,
@@ -159,7 +163,8 @@ pub(super) fn partitions(rows: &[Row<'_>]) -> String {
             lag: partition.lag,
             state: &partition.state_value,
             retry_attempt: partition.retry_attempt,
-            error_message: partition.error_message.as_deref(),
+            error_message: reason.map(|reason| reason.text),
+            reason_code: reason.and_then(Reason::name),
             lag_seconds: time(partition.lag_ms).map(|time| time.as_secs_f64()),
             undecided_records: known(partition.undecided_records),
             source_log_start_offset: known(partition.source_log_start_offset),

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::time::{Instant, sleep};
-use truemirror_domain::state_topic::switch::{
-    IS_PAUSED, SwitchOptions, SwitchStep, SwitchValue, WAS_STOPPED,
-};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::Reason;
+use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use truemirror_host as host;
 use truemirror_kafka::network::connect::Address;
 use truemirror_kafka::network::dial::Secured;
@@ -324,10 +324,11 @@ fn given_up(mirror: &str, switch: &SwitchValue) -> String {
         true => " The write fence is lifted.",
         false => "",
     };
-    let reason = switch.reason.as_deref().unwrap_or("no reason is known");
-    let mirroring = if reason.ends_with(IS_PAUSED) {
+    let stored = Reason::read(switch.reason.as_deref().unwrap_or("no reason is known"));
+    let reason = stored.text;
+    let mirroring = if stored.is(Code::TopicPaused) {
         format!("Paused topics are not copied until truemirror resume --mirror {mirror} --all")
-    } else if reason.ends_with(WAS_STOPPED) {
+    } else if stored.is(Code::TopicStopped) {
         "Stopped topics are no longer copied".to_owned()
     } else {
         "Mirroring goes on".to_owned()
@@ -345,8 +346,11 @@ mod tests {
     #[test]
     fn only_topics_that_are_still_copied_are_said_to_go_on() {
         for (state, words) in [
-            (IS_PAUSED, "until truemirror resume --mirror east --all"),
-            (WAS_STOPPED, "no longer copied"),
+            (
+                "is paused; resume it first",
+                "until truemirror resume --mirror east --all",
+            ),
+            ("was stopped by another command", "no longer copied"),
             ("is FAILED", "Mirroring goes on"),
         ] {
             let switch = SwitchValue {

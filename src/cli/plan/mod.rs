@@ -58,7 +58,6 @@ impl Pair<'_> {
 ///
 /// # Errors
 /// [`UnknownMirror`]. An unreachable cluster gets a row instead.
-#[truemirror_host::boxed(?Send)]
 pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, UnknownMirror> {
     let mut mirrors = selected(config, mirror)?;
     // If two mirrors begin with the same topic, the first name gets it.

@@ -8,14 +8,15 @@ use std::time::Duration;
 use indicatif::{DecimalBytes, HumanCount};
 use truemirror_config::Fill;
 use truemirror_domain::fill::{
-    Kind, LED_PARTITION_TIME, Means, Method, THRESHOLD, TURN_TIME, Way, choose, cost, rough_time,
+    Kind, LED_PARTITION_TIME, Means, Method, TAKEOVER_TIME, THRESHOLD, Way, choose, cost,
+    rough_time,
 };
-use truemirror_domain::memory::{served_partitions, turn_bytes};
+use truemirror_domain::memory::{served_partitions, takeover_bytes};
 use truemirror_domain::partition::BEHIND_HORIZON;
 use truemirror_domain::topics::cleaning::excluded_key;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::records::cleaner::broker_obstacle;
-use truemirror_takeover::TURN_PARTITIONS;
+use truemirror_takeover::TAKEOVER_PARTITIONS;
 
 use super::stretches::{self, Part, TopicStretches, number};
 use super::{Pair, SurveyError};
@@ -82,7 +83,7 @@ pub(crate) async fn estimate(
         fill: pair.mirror.fill,
         has_takeover_table: pair.config.destination.takeover.is_some(),
         hosts: number(hosts.len()).max(1),
-        served_in_turn: number(served_partitions(turn_bytes(memory_bytes))),
+        served_in_takeover: number(served_partitions(takeover_bytes(memory_bytes))),
         cleaner_obstacle: excluded.or_else(|| cleaner_obstacle.ok().flatten()),
     };
     Costs {
@@ -104,9 +105,9 @@ struct Work {
     filling: Duration,
     /// The longest fill of one partition.
     longest: Duration,
-    /// Partitions that jump to their start in a turn.
+    /// Partitions that jump to their start in a takeover.
     jumps: u32,
-    /// Partitions that get their records in a turn.
+    /// Partitions that get their records in a takeover.
     served: u32,
     /// On all replicas, at the peak.
     disk_bytes: u64,
@@ -149,8 +150,8 @@ struct Setup {
     has_takeover_table: bool,
     /// The hosts of the destination's brokers; at least 1.
     hosts: u32,
-    /// The partitions that get records in one turn; at least 1.
-    served_in_turn: u32,
+    /// The partitions that get records in one takeover; at least 1.
+    served_in_takeover: u32,
     /// Why the destination's cleaner cannot remove bulk fillers.
     cleaner_obstacle: Option<String>,
 }
@@ -182,14 +183,14 @@ impl Setup {
         work
     }
 
-    /// Turns follow each other, while fills run on all hosts at once.
+    /// Takeovers follow each other, while fills run on all hosts at once.
     fn time(&self, work: Work) -> Duration {
-        let for_jumps = work.jumps.div_ceil(number(TURN_PARTITIONS));
-        let turns = for_jumps.saturating_add(work.served.div_ceil(self.served_in_turn));
+        let for_jumps = work.jumps.div_ceil(number(TAKEOVER_PARTITIONS));
+        let takeovers = for_jumps.saturating_add(work.served.div_ceil(self.served_in_takeover));
         let led = LED_PARTITION_TIME.saturating_mul(work.jumps.saturating_add(work.served));
         let filling = (work.filling / self.hosts).max(work.longest);
         filling
-            .saturating_add(TURN_TIME.saturating_mul(turns))
+            .saturating_add(TAKEOVER_TIME.saturating_mul(takeovers))
             .saturating_add(led)
     }
 
@@ -371,7 +372,7 @@ mod tests {
             },
             has_takeover_table: false,
             hosts: 1,
-            served_in_turn: 6,
+            served_in_takeover: 6,
             cleaner_obstacle: None,
         }
     }

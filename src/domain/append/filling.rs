@@ -62,6 +62,7 @@ impl AppendMachine {
 
     /// Checks that the log ends at the cursor and is replicated, and reports the cursor as acknowledged. Writes nothing. If the log ends
     /// elsewhere, the machine resumes. Returns `None` if a batch is in flight, or the machine is not ready.
+    #[doc(hidden)]
     pub fn check_end(&mut self) -> Effect {
         if self.phase != Phase::Ready || !self.in_flight.is_empty() {
             return Effect::None;

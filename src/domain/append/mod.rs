@@ -176,6 +176,7 @@ impl AppendMachine {
     }
 
     /// The epoch of our producer that the leader knows; 0 if it does not know the producer.
+    #[doc(hidden)]
     pub fn producer_epoch(&self) -> ProducerEpoch {
         self.epoch
     }
@@ -246,11 +247,13 @@ impl AppendMachine {
     }
 
     /// True if the broker knows our producer, and does not forget it soon. It then refuses every batch that does not follow.
+    #[doc(hidden)]
     pub fn is_producer_known(&self, now_ms: i64) -> bool {
         self.known && !self.is_old(self.last_timestamp, now_ms)
     }
 
     /// True if the next batch goes alone and follows an append of this machine. The broker refuses it if another process has appended since.
+    #[doc(hidden)]
     pub fn continues_own_append(&self, now_ms: i64) -> bool {
         self.confirmed && self.in_flight.is_empty() && self.is_producer_known(now_ms)
     }
@@ -294,6 +297,7 @@ impl AppendMachine {
     }
 
     /// As [`AppendMachine::append`], but the batch is sent with acks=all. A hole behind it then needs no check of the log.
+    #[doc(hidden)]
     pub fn append_replicated(&mut self, batch: &Span, now_ms: i64) -> Result<Send, Effect> {
         let send = self.append(batch, now_ms)?;
         if let Some(sent) = self.in_flight.back_mut() {

@@ -89,6 +89,7 @@ impl Shared {
 
     /// True if the newest round copied the destination to the source, and was stopped before `offset`. The source's cleaner may have
     /// removed the control record of this stop, or the first records of its clients.
+    #[doc(hidden)]
     pub fn is_behind_reverse_stop(self, offset: i64) -> bool {
         let fact = self.fact.filter(|_| self.from_destination);
         let log_end = fact.and_then(|fact| fact.history.log_end);

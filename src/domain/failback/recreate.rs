@@ -18,6 +18,8 @@
 //! A truncation uses the same mark. The topic keeps its id. When the records are removed, the coordinator removes the mark, and all
 //! owners compare both logs again.
 
+use crate::reasons::Code;
+use crate::reasons::Reason;
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::{Divergence, PartitionValue};
 use crate::status::with_command;
@@ -36,6 +38,16 @@ pub enum OnDivergence {
 }
 
 impl OnDivergence {
+    /// The reason for a `difference` under this policy. A repair has its own code in front.
+    pub(crate) fn reason(self, difference: &str) -> String {
+        let reason = format!("{difference}; {}", self.remedy());
+        match self {
+            Self::Fail => reason,
+            Self::Recreate => Code::Recreating.with(reason),
+            Self::Truncate => Code::Truncating.with(reason),
+        }
+    }
+
     /// The remedy, for the end of a FAILED reason.
     pub const fn remedy(self) -> &'static str {
         match self {
@@ -86,27 +98,29 @@ pub fn present_reason(
     repair: Repair<'_>,
     (mirror, topic): (&str, &str),
 ) -> String {
-    let message = value.error_message.as_deref().unwrap_or_default();
-    let message = message
+    let stored = Reason::read(value.error_message.as_deref().unwrap_or_default());
+    let message = stored
+        .text
         .split_once(WAITS)
-        .map_or(message, |(message, _)| message);
-    let mut reason = message.to_owned();
+        .map_or(stored.text, |(message, _)| message);
+    let mut reason = stored.cause_with(message);
     // A partition that only waits for another one has no remedy.
     if value.divergence.is_some_and(|found| found.offset >= 0) {
         let remedy_at = REMEDIES
             .iter()
             .filter_map(|start| message.rfind(start))
             .max();
-        reason.truncate(remedy_at.unwrap_or(message.len()));
-        reason.push_str("; ");
-        reason.push_str(&with_command(policy.remedy(), mirror, topic));
+        let difference = remedy_at.and_then(|at| message.get(..at));
+        reason = policy.reason(&stored.cause_with(difference.unwrap_or(message)));
+        reason = with_command(&reason, mirror, topic);
     }
-    let obstacle = match repair {
+    let (code, words, obstacle) = match repair {
         Repair::Unhindered => return reason,
-        Repair::Waits(obstacle) => format!("{WAITS}{obstacle}"),
-        Repair::GivenUp(obstacle) => format!("{GIVEN_UP}{obstacle}"),
+        Repair::Waits(obstacle) => (Code::RepairWaits, WAITS, obstacle),
+        Repair::GivenUp(obstacle) => (Code::RepairGivenUp, GIVEN_UP, obstacle),
     };
-    reason + &with_command(&obstacle, mirror, topic)
+    let reason = stored.cause_with(Reason::read(&reason).text);
+    code.with(reason + words + &with_command(obstacle, mirror, topic))
 }
 
 /// The known facts about a topic.
@@ -491,7 +505,8 @@ mod tests {
                 }),
                 ..PartitionValue::default()
             };
-            present_reason(&value, policy, repair, ("m", "t"))
+            let reason = present_reason(&value, policy, repair, ("m", "t"));
+            Reason::read(&reason).text.to_owned()
         };
         let recreate = Recreate;
         let plain = format!("differs; {}", recreate.remedy());
@@ -518,5 +533,35 @@ mod tests {
         let aside = reason("aside", -1, recreate, Repair::Waits("a"));
         assert_eq!(aside, "aside; truemirror waits at an obstacle: a");
         assert_eq!(reason(&aside, -1, recreate, Repair::Unhindered), "aside");
+    }
+
+    #[test]
+    fn the_code_of_a_repair_comes_and_goes_in_front_of_the_code_of_the_difference() {
+        let mut value = PartitionValue {
+            error_message: Some(Code::DestinationAhead.with("x").into()),
+            divergence: Some(Divergence {
+                destination_topic_id: TopicId([1; 16]),
+                offset: 5,
+            }),
+            ..PartitionValue::default()
+        };
+        for (policy, repair, start) in [
+            (
+                Recreate,
+                Repair::Unhindered,
+                "[recreating] [destination-ahead] x;",
+            ),
+            (
+                Truncate,
+                Repair::Waits("a"),
+                "[repair-waits] [destination-ahead] x;",
+            ),
+            (Fail, Repair::Unhindered, "[destination-ahead] x;"),
+        ] {
+            let reason = present_reason(&value, policy, repair, ("m", "t"));
+            assert!(reason.starts_with(start), "{reason}");
+            value.error_message = Some(reason.as_str().into());
+            assert_eq!(present_reason(&value, policy, repair, ("m", "t")), reason);
+        }
     }
 }

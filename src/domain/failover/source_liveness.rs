@@ -40,6 +40,7 @@ impl Silence {
     }
 
     /// The same for a source that [is known to be dead](is_known_dead): its silence before the stop counts too.
+    #[doc(hidden)]
     pub fn is_still_gone(&self) -> bool {
         self.cluster > Some(self.patience()) || self.is_gone()
     }

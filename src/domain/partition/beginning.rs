@@ -64,6 +64,7 @@ impl<T: TimePoint> State<T> {
     }
 
     /// Like [`State::beginning`], if the state topic says that a gap is filled as a prefix. No group reads the records in front of it.
+    #[doc(hidden)]
     pub fn beginning_in_gap(&self, cursor: i64, logs: &Logs) -> Beginning {
         let mut state = self.clone();
         if let Self::Aligning { unread, .. } = &mut state {

@@ -17,6 +17,7 @@ use super::scans::Scans;
 use super::stop::TimePoint;
 use crate::append::Span;
 use crate::fill::{FillStage, progress};
+use crate::reasons::Code;
 use crate::types::BrokerId;
 
 /// The pause between two requests for the configs. It is shorter than a tick.
@@ -193,6 +194,12 @@ struct Run<T> {
     scans: Option<Scans<T>>,
 }
 
+impl<T: TimePoint + Sub<Output = Duration>> Default for Bulk<T> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     pub fn new() -> Self {
         Self {
@@ -357,10 +364,10 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         let run = self.run.as_ref().filter(|_| self.is_wanted)?;
         let wait = match (run.stage, run.goal, run.work) {
             (FillStage::Cleaning, _, _) if run.scans.is_some() => {
-                let absent = run.absent.map(|(broker, _)| format!(
+                let absent = run.absent.map(|(broker, _)| Code::ReplicaHasFillers.with(format!(
                     "waits for broker {broker}, which is not in sync and can have fillers; start it, or move its replica with \
                      kafka-reassign-partitions.sh"
-                ));
+                )));
                 return run.scans.as_ref()?.reason(now).or(absent);
             }
             (_, Some(Goal { horizon: None, .. }), Work::Copies) => {

@@ -64,8 +64,8 @@ pub enum Event<T> {
     Trim(Trim<T>),
     /// The destination's log starts at this offset now.
     Trimmed(i64),
-    /// The partition no longer waits for a turn as a broker, and real brokers lead it. Its log may have grown.
-    TurnEnded,
+    /// The partition no longer waits for a takeover, and real brokers lead it. Its log may have grown.
+    TakeoverEnded,
 
     /// The partition awaits no response of the destination.
     Drained,

@@ -9,6 +9,7 @@ use super::waits::Trim;
 use crate::failback::recreate::{OnDivergence, divergence};
 use crate::failover::source_liveness;
 use crate::fill::FillStage;
+use crate::reasons::Code;
 use crate::shard::PartitionWrite;
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::Divergence;
@@ -150,7 +151,7 @@ impl<T: TimePoint> Lifecycle<T> {
                 return next.map(write).into_iter().collect();
             }
             (Event::HeldBack(found), State::Copying { held_back, .. }) => *held_back = found,
-            (Event::TurnEnded, _) => return self.end_turn(now),
+            (Event::TakeoverEnded, _) => return self.end_takeover(now),
             (Event::Trim(trim), state) => state.set_trim(trim),
             (Event::Trimmed(start), state) => {
                 state.set_trim(Trim::Idle);
@@ -335,8 +336,8 @@ impl<T: TimePoint> Lifecycle<T> {
         ]
     }
 
-    /// Only a comparison tells what the log has after a turn.
-    fn end_turn(&mut self, now: &Now<'_, T>) -> Effects<T> {
+    /// Only a comparison tells what the log has after a takeover.
+    fn end_takeover(&mut self, now: &Now<'_, T>) -> Effects<T> {
         // The response to the last request of a stop is dropped with the machine.
         if let Some(stop) = self.state.stop_mut() {
             stop.source_was_silent(now.time);
@@ -420,7 +421,7 @@ impl<T: TimePoint> Lifecycle<T> {
             false => now.on_divergence,
         };
         if divergence.is_some() {
-            reason = format!("{reason}; {}", on_divergence.remedy());
+            reason = on_divergence.reason(&reason);
         }
         let reason = with_command(&reason, now.mirror, &now.name.topic);
         let attempt = self.attempts;
@@ -500,14 +501,16 @@ impl<T: TimePoint> Lifecycle<T> {
         let written = divergence(recorded)
             .is_some_and(|found| found.destination_topic_id == destination_topic_id);
         let waits = match now.on_divergence {
-            OnDivergence::Truncate => WAITS_FOR_TRUNCATION,
-            OnDivergence::Fail | OnDivergence::Recreate => WAITS_FOR_RECREATION,
+            OnDivergence::Truncate => Code::AwaitsRepair.with(WAITS_FOR_TRUNCATION),
+            OnDivergence::Fail | OnDivergence::Recreate => {
+                Code::AwaitsRepair.with(WAITS_FOR_RECREATION)
+            }
         };
         let reason = recorded
             .error_message
             .as_deref()
             .filter(|_| written)
-            .unwrap_or(waits);
+            .unwrap_or(&waits);
         let write = (!written).then(|| {
             Effect::Write(PartitionWrite {
                 divergence: Some(Divergence {
@@ -806,14 +809,14 @@ mod tests {
             (
                 copying(),
                 Mirroring,
-                Event::TurnEnded,
+                Event::TakeoverEnded,
                 Mirroring,
                 vec![Restart],
             ),
             (
                 pausing(),
                 Pausing,
-                Event::TurnEnded,
+                Event::TakeoverEnded,
                 Pausing,
                 vec![Effect::EndWork, Advance],
             ),

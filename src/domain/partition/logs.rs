@@ -52,6 +52,7 @@ impl Logs {
     }
 
     /// True if [`Logs::found_start`] would fail. The source's start may have risen since its last answer, so it must be read again first.
+    #[doc(hidden)]
     pub fn seems_cut(&self, start: i64) -> bool {
         let mut logs = *self;
         logs.found_start(start).is_err()

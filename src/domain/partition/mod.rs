@@ -24,7 +24,7 @@ pub mod retry;
 mod scans;
 mod state;
 mod stop;
-mod turn_failures;
+mod takeover_failures;
 mod undecided;
 mod waits;
 
@@ -40,6 +40,6 @@ pub use reading::Reading;
 pub use recorded::{Desired, Recorded, write_state};
 pub use state::{After, Inputs, Next, State};
 pub use stop::{CatchUp, Goal, Stop, StopInputs, Task, TimePoint, TimePoint as Moment};
-pub use turn_failures::{TurnFailures, TurnResult};
+pub use takeover_failures::{TakeoverFailures, TakeoverResult};
 pub use undecided::{Hidden, Transactions, Undecided};
 pub use waits::{HeldBack, Incomparable, Trim};

@@ -129,10 +129,12 @@ impl Reading {
         self.problem = Problem::Batch { kind, reason };
     }
 
+    #[doc(hidden)]
     pub fn found_fillers(&mut self) {
         self.problem = Problem::Fillers;
     }
 
+    #[doc(hidden)]
     pub fn is_at_fillers(&self) -> bool {
         self.problem == Problem::Fillers
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::stop::TimePoint;
 use crate::fill::progress;
+use crate::reasons::Code;
 use crate::types::BrokerId;
 
 /// The pause after a scan without progress.
@@ -131,10 +132,10 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
         let error = replica.error.as_ref();
         let error = error.map_or_else(String::new, |error| format!(" ({error})"));
         if replica.is_stuck {
-            return Some(format!(
+            return Some(Code::CleanerStuck.with(format!(
                 "{what}, which is stuck: it has removed no filler at offset {position} for 10 minutes or more{error}; repair the cleaner \
                  (see log-cleaner.log of the broker), or set mirror.fill.method = \"control-records\" and mirror the topic again"
-            ));
+            )));
         }
         let (first, end) = (self.range.start, self.range.end);
         let progress = progress(&what, first, position, end, now - self.since);

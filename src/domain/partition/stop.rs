@@ -313,6 +313,7 @@ impl<T: TimePoint> Stop<T> {
     }
 
     /// The append machine has finished all its work at `end`. If the fence has this offset, the machine has only checked the log.
+    #[doc(hidden)]
     pub fn checked(&mut self, end: i64) {
         if *self == (Self::Fence { offset: Some(end) }) {
             *self = Self::Replicate { end };

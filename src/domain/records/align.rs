@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use crate::reasons::Code;
 use crate::state_topic::round::Fact;
 use crate::types::ProducerId;
 
@@ -189,6 +190,22 @@ pub enum AlignFailure {
 const REMOVED_AGAIN_WITHIN: Duration = Duration::from_secs(60);
 
 impl AlignFailure {
+    /// The failure with its code.
+    #[doc(hidden)]
+    pub fn reason(&self) -> String {
+        let code = match self {
+            Self::NothingInCommon { .. } | Self::NotCopied { .. } | Self::TooManyKeys => {
+                Code::Incomparable
+            }
+            Self::BeginningMissing { .. } => Code::CopyRecordsDeleted,
+            Self::Undecided { .. } => Code::OpenTransaction,
+            Self::Ahead { .. } | Self::AheadByStop { .. } => Code::DestinationAhead,
+            Self::Differs { .. } => Code::RecordsDiffer,
+            Self::ForeignWriter { .. } => Code::ForeignWriter,
+        };
+        code.with(self)
+    }
+
     /// True if the failure may pass by itself: a new source leader shows records that the previous leader had removed, and that truemirror
     /// then removed from the copy. Only for a log that was `mirrored_before`. `lasted` is the duration of the failure.
     pub fn may_pass(&self, mirrored_before: bool, lasted: Duration) -> bool {

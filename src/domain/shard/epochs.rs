@@ -21,6 +21,7 @@ pub enum EpochChange {
 
 impl Draft<'_> {
     /// Changes the leader epochs in the record of a topic. A change does not apply to a stop that a start has ended.
+    #[doc(hidden)]
     pub fn change_epochs(&mut self, mirror: &Arc<str>, topic: &Arc<str>, change: EpochChange) {
         self.update_topic(mirror, topic, |new| {
             let epochs = &mut new.leader_epochs;

@@ -10,6 +10,7 @@ use crate::types::TopicId;
 impl Draft<'_> {
     /// Records the `own` values of a topic before a fill changes them, and returns all values to restore. `None` if the configs of this
     /// destination topic are not truemirror's to change.
+    #[doc(hidden)]
     pub fn record_fill_configs(
         &mut self,
         mirror: &Arc<str>,
@@ -30,6 +31,7 @@ impl Draft<'_> {
         Some(restored)
     }
 
+    #[doc(hidden)]
     pub fn forget_fill_configs(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.update_topic(mirror, topic, |new| {
             cleaning::forget(&mut new.restored_configs);

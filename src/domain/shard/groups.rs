@@ -31,6 +31,7 @@ impl Shard {
     }
 
     /// The records of a mirror about groups, in the order of their keys.
+    #[doc(hidden)]
     pub fn group_records(&self, of: &Arc<str>) -> impl Iterator<Item = (&GroupKey, &GroupValue)> {
         self.group_records_from(of, GroupKey::Inherited { topic: "".into() })
     }
@@ -60,6 +61,7 @@ impl Draft<'_> {
     }
 
     /// The new records of a mirror about groups.
+    #[doc(hidden)]
     pub fn group_records(&self, mirror: &Arc<str>) -> GroupRecords {
         self.group_range(mirror, GroupKey::Inherited { topic: "".into() }, |_| true)
     }
@@ -79,6 +81,7 @@ impl Draft<'_> {
 
     /// Writes or removes records about groups. `inherited` are the topics with inherited commits that the caller has seen. Returns false
     /// and writes nothing if these topics have changed since, or if the mirror is being deleted.
+    #[doc(hidden)]
     pub fn write_groups(
         &mut self,
         mirror: &Arc<str>,
@@ -96,6 +99,7 @@ impl Draft<'_> {
     }
 
     /// Records that the copy of a topic starts at `ends`, and that all commits at the destination date from before the copy.
+    #[doc(hidden)]
     pub fn inherit_commits(&mut self, mirror: &Arc<str>, topic: &Arc<str>, ends: &Ends) {
         let mut lowest = self.inherited(mirror).remove(topic).unwrap_or_default();
         keep_lower(&mut lowest, ends);

@@ -7,6 +7,7 @@ use crate::state_topic::source_watch::SourceWatch;
 
 impl Draft<'_> {
     /// Records a watch that was computed from the topic's record with `state_epoch`. False if a command has changed the record since.
+    #[doc(hidden)]
     pub fn record_watch(
         &mut self,
         mirror: &Arc<str>,
@@ -23,6 +24,7 @@ impl Draft<'_> {
     }
 
     /// Ends the watch of a topic if it has an alarm.
+    #[doc(hidden)]
     pub fn acknowledge_late_writes(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.update_topic(mirror, topic, |new| {
             if new.late_writes().is_some() {

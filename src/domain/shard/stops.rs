@@ -20,6 +20,7 @@ pub struct StopOptions {
 
 impl Draft<'_> {
     /// Stops a topic. With [`Addition::Topic`] the topic needs no record yet. A paused topic gets no additions: its copy ends where it is.
+    #[doc(hidden)]
     pub fn stop_topic(
         &mut self,
         mirror: &Arc<str>,
@@ -56,6 +57,7 @@ impl Draft<'_> {
 
     /// Ends the wait of a stop for new partitions. `exists` says that the mirror has created or accepted the destination topic. Otherwise
     /// a new topic loses its record, because there is nothing to stop.
+    #[doc(hidden)]
     pub fn end_additions(&mut self, mirror: &Arc<str>, topic: &Arc<str>, exists: bool) {
         match self.topic(mirror, topic).and_then(|old| old.stop_adds) {
             Some(Addition::Topic) if !exists => self.forget_topic(mirror, topic),
@@ -64,6 +66,7 @@ impl Draft<'_> {
     }
 
     /// Records an unknown topic as stopped if all topics of the mirror are. True if it did.
+    #[doc(hidden)]
     pub fn leave_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let is_stopped = |value: &TopicValue| value.desired == DesiredState::Stopped;
         let mut names = self.shard.topics_of(mirror).map(|(name, _)| name);
@@ -81,6 +84,7 @@ impl Draft<'_> {
     }
 
     /// True if the mirror has a stopped topic whose name `fits`, in the log or in this draft.
+    #[doc(hidden)]
     pub fn has_stopped_topic(&self, mirror: &Arc<str>, fits: impl Fn(&str) -> bool) -> bool {
         let logged = self.shard.topics_of(mirror).map(|(name, _)| name);
         let drafted = self.latest.keys().filter_map(|key| match key {

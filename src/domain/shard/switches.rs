@@ -24,11 +24,13 @@ pub struct Selected {
 
 impl Draft<'_> {
     /// The running or the last switch of a mirror.
+    #[doc(hidden)]
     pub fn switch(&self, mirror: &Arc<str>) -> Option<&SwitchValue> {
         self.mirror(mirror)?.switch.as_deref()
     }
 
     /// Begins a switch of the topics that are meant, or finds the switch that has them. A mirror runs one switch at a time.
+    #[doc(hidden)]
     pub fn begin_switch(
         &mut self,
         mirror: &Arc<str>,
@@ -81,6 +83,7 @@ impl Draft<'_> {
     }
 
     /// Writes the record of a switch that is still at the step `from`. False if it is not.
+    #[doc(hidden)]
     pub fn advance_switch(
         &mut self,
         mirror: &Arc<str>,
@@ -99,6 +102,7 @@ impl Draft<'_> {
     ///
     /// The record of the switch comes first: it is the decision. If only a part of the records reaches the log, the next coordinator
     /// repeats the call from [`SwitchStep::Stop`].
+    #[doc(hidden)]
     pub fn stop_switch(
         &mut self,
         mirror: &Arc<str>,

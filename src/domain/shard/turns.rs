@@ -8,6 +8,7 @@ use crate::state_topic::values::{Claim, TopicValue};
 
 impl Draft<'_> {
     /// Records the pair of a recorded mirror.
+    #[doc(hidden)]
     pub fn name_pair(&mut self, mirror: &Arc<str>, pair: Option<Arc<str>>) {
         if let Some(mut value) = self.mirror(mirror).filter(|old| old.pair != pair).cloned() {
             value.pair = pair;
@@ -16,6 +17,7 @@ impl Draft<'_> {
     }
 
     /// Claims a topic, which stays stopped. Returns its record; `None` if the mirror has the topic already, or is deleted.
+    #[doc(hidden)]
     pub fn claim_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         self.mirror(mirror).filter(|mirror| !mirror.deleting)?;
         match self.topic(mirror, topic).map(TopicValue::is_unfinished) {
@@ -37,6 +39,7 @@ impl Draft<'_> {
 
     /// Starts a claimed topic with this `turn`. Withdraws the claim without a turn, or if the record is not at `state_epoch` any more.
     /// True if the topic is started.
+    #[doc(hidden)]
     pub fn settle_claim(
         &mut self,
         mirror: &Arc<str>,
@@ -60,6 +63,7 @@ impl Draft<'_> {
     }
 
     /// Starts a topic that the mirror still has, within the same turn. False if the topic needs a claim.
+    #[doc(hidden)]
     pub fn start_within_turn(
         &mut self,
         mirror: &Arc<str>,
@@ -93,6 +97,7 @@ impl Draft<'_> {
     }
 
     /// Like [`Draft::remember_topic`]. Refuses a hold that comes after the end of a turn: the pair may have the topic by now.
+    #[doc(hidden)]
     pub fn remember_within_turn(
         &mut self,
         mirror: &Arc<str>,

@@ -9,6 +9,7 @@ use crate::topics::write_fence::FenceChange;
 
 impl Draft<'_> {
     /// The new records of all topics of a mirror that the log has.
+    #[doc(hidden)]
     pub fn all_topics(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
         let names = self.shard.topics_of(mirror).map(|(name, _)| name);
         names
@@ -17,6 +18,7 @@ impl Draft<'_> {
     }
 
     /// Changes the records of topics, and returns the new records. Leaves out an unknown topic, and a topic whose stop came first.
+    #[doc(hidden)]
     pub fn change_fences(
         &mut self,
         mirror: &Arc<str>,

@@ -57,6 +57,7 @@ pub struct OwnCommits {
 
 impl OwnCommits {
     /// The record of a group that has committed `offsets` before a copy began at `ends`.
+    #[doc(hidden)]
     pub fn inherited(offsets: impl IntoIterator<Item = (i32, i64)>, ends: &Ends) -> Self {
         let mut own = Self::default();
         for (partition, offset) in offsets {
@@ -70,6 +71,7 @@ impl OwnCommits {
     }
 
     /// True if truemirror may replace this commit.
+    #[doc(hidden)]
     pub fn has(&self, partition: i32, offset: i64) -> bool {
         self.offsets.contains(&(partition, offset))
             || self.offsets.contains(&(partition, ANY_OFFSET))

@@ -42,6 +42,7 @@ pub struct Origin {
 
 impl LeaderEpochs {
     /// True while the topic must not be given to its clients.
+    #[doc(hidden)]
     pub fn are_awaited(&self) -> bool {
         matches!(self.raise, Raise::Wanted | Raise::Due)
     }

@@ -73,6 +73,7 @@ pub struct LateWrites {
 
 impl LateWrites {
     /// The remedy. Its command lacks mirror and topic.
+    #[doc(hidden)]
     pub const REMEDY: &str = "move the producers to the destination; if the source stays in use on purpose, truemirror recover \
                                      acknowledges this";
 }
@@ -92,6 +93,7 @@ impl fmt::Display for LateWrites {
 
 impl SourceWatch {
     /// The alarm of this watch, if it has one.
+    #[doc(hidden)]
     pub fn late_writes(&self) -> Option<LateWrites> {
         let records = self.partitions.iter().map(|one| one.records);
         let records = records.fold(0, i64::saturating_add);
@@ -102,6 +104,7 @@ impl SourceWatch {
     }
 
     /// This watch after its end.
+    #[doc(hidden)]
     pub fn ended(&self) -> Self {
         Self {
             began_ms: self.began_ms,

@@ -3,10 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The ends of the reasons of a switch whose topic another command has changed.
-pub const IS_PAUSED: &str = "is paused; resume it first";
-pub const WAS_STOPPED: &str = "was stopped by another command";
-
 /// A step of a switch, in their order. A switch can be given up before [`SwitchStep::Stop`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -36,6 +32,7 @@ pub enum SwitchStep {
 
 impl SwitchStep {
     /// All steps. The index is the stored number.
+    #[doc(hidden)]
     pub const ALL: [Self; 10] = [
         Self::Check,
         Self::Quiet,
@@ -49,15 +46,18 @@ impl SwitchStep {
         Self::GivenUp,
     ];
 
+    #[doc(hidden)]
     pub fn index(self) -> usize {
         Self::ALL.iter().take_while(|step| **step != self).count()
     }
 
+    #[doc(hidden)]
     pub fn is_over(self) -> bool {
         matches!(self, Self::Done | Self::GivenUp)
     }
 
     /// The step for operators.
+    #[doc(hidden)]
     pub fn words(self, fence: bool) -> &'static str {
         match self {
             Self::Check => "check",
@@ -113,6 +113,7 @@ pub struct SwitchValue {
 
 impl SwitchValue {
     /// True if the switch runs and needs the write fence of this topic.
+    #[doc(hidden)]
     pub fn has(&self, topic: &str) -> bool {
         self.step < SwitchStep::Done
             && self
@@ -121,17 +122,20 @@ impl SwitchValue {
                 .is_ok()
     }
 
+    #[doc(hidden)]
     pub fn time_of(&self, step: SwitchStep) -> Duration {
         self.took.get(step.index()).copied().unwrap_or_default()
     }
 
     /// The time of all steps.
+    #[doc(hidden)]
     pub fn time(&self) -> Duration {
         let all = self.took.iter().copied();
         all.fold(Duration::ZERO, Duration::saturating_add)
     }
 
     /// Adds time to the current step.
+    #[doc(hidden)]
     pub fn spend(&mut self, time: Duration) {
         self.took.resize(SwitchStep::ALL.len(), Duration::ZERO);
         if let Some(took) = self.took.get_mut(self.step.index()) {
@@ -140,6 +144,7 @@ impl SwitchValue {
     }
 
     /// The sentence about a running switch.
+    #[doc(hidden)]
     pub fn words(&self) -> Option<String> {
         let step = self.step.words(self.options.fence);
         let reason = self.reason.as_ref().map(|reason| format!(": {reason}"));

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crate::access::acls::AclRule;
 use crate::fill::FillStage;
+use crate::reasons::Code;
 pub use crate::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
 pub use crate::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
 use crate::state_topic::round::History;
@@ -196,6 +197,12 @@ pub struct DataLoss {
 }
 
 impl DataLoss {
+    /// The words with their code.
+    #[doc(hidden)]
+    pub fn reason(&self) -> Option<String> {
+        self.words().map(|words| Code::RecordsMissing.with(words))
+    }
+
     /// True if there are no losses.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -252,6 +259,7 @@ impl Divergence {
 
 impl PartitionValue {
     /// The state for operators. A partition whose gap has empty records is not ready for consumers.
+    #[doc(hidden)]
     pub fn shown_state(&self) -> PartitionState {
         match (self.state, self.fill_stage) {
             (PartitionState::Mirroring | PartitionState::EpochFencing, FillStage::Prefix) => {
@@ -357,6 +365,7 @@ pub enum Addition {
 
 impl TopicValue {
     /// The desired state of a partition with this recorded state. While a stop waits for additions, partitions without a copy go on.
+    #[doc(hidden)]
     pub fn desired_of(&self, recorded: PartitionState) -> DesiredState {
         match (self.stop_adds, recorded) {
             (
@@ -368,11 +377,13 @@ impl TopicValue {
     }
 
     /// The records that the source got after the stop, until their alarm ends.
+    #[doc(hidden)]
     pub fn late_writes(&self) -> Option<LateWrites> {
         self.source_watch.as_ref()?.late_writes()
     }
 
     /// True unless the topic is paused, stopped or being recreated.
+    #[doc(hidden)]
     pub fn is_copied(&self) -> bool {
         self.desired == DesiredState::Mirroring && self.recreating.is_none()
     }
@@ -383,6 +394,7 @@ impl TopicValue {
     }
 
     /// True for a partition that was added while the topic was mirrored. Consumers of the copy may read it from its first offset on.
+    #[doc(hidden)]
     pub fn has_added(&self, partition: i32) -> bool {
         !self.restored_configs.is_empty()
             && self
@@ -391,6 +403,7 @@ impl TopicValue {
     }
 
     /// True until the configs are held for a new copy: the topic has belonged to its clients.
+    #[doc(hidden)]
     pub fn was_with_clients(&self) -> bool {
         self.restored_configs.is_empty() || self.last_round_made
     }

@@ -44,12 +44,12 @@ pub fn is_added(us: BrokerId, replicas: &[BrokerId], fewest: Option<usize>) -> b
 }
 
 /// The replicas of a stray partition with a real broker in place of truemirror, if one is free. An unfenced broker is best, then one in a
-/// rack with few replicas. `turn` spreads partitions over equal brokers.
+/// rack with few replicas. `number` spreads partitions over equal brokers.
 pub fn without_us(
     us: BrokerId,
     replicas: &[BrokerId],
     brokers: &[RealBroker],
-    turn: usize,
+    number: usize,
 ) -> Vec<BrokerId> {
     let mut kept = replicas.to_vec();
     kept.retain(|id| *id != us);
@@ -63,7 +63,7 @@ pub fn without_us(
     };
     let least = free.iter().copied().map(cost).min();
     free.retain(|broker| Some(cost(broker)) == least);
-    let chosen = turn.checked_rem(free.len()).and_then(|at| free.get(at));
+    let chosen = number.checked_rem(free.len()).and_then(|at| free.get(at));
     kept.extend(chosen.map(|broker| broker.id));
     kept
 }
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn a_real_broker_takes_the_place_of_truemirror() {
         // (racks of brokers 1, 2 and so on; the fenced broker; replicas; turn; new replicas)
-        for (racks, fenced, replicas, turn, wanted) in [
+        for (racks, fenced, replicas, number, wanted) in [
             ("---", 0, ids(&[1, 9, 2]), 0, ids(&[1, 2, 3])),
             ("---", 0, ids(&[9]), 0, ids(&[1])),
             ("---", 0, ids(&[9]), 4, ids(&[2])),
@@ -160,7 +160,7 @@ mod tests {
                 rack: rack(letter),
                 is_fenced: id == fenced,
             });
-            let found = without_us(US, &replicas, &brokers.collect::<Vec<_>>(), turn);
+            let found = without_us(US, &replicas, &brokers.collect::<Vec<_>>(), number);
             assert_eq!(found, wanted, "{racks} {replicas:?}");
         }
     }

@@ -84,6 +84,7 @@ impl BackOff {
     }
 
     /// Notes the producers that can feel the load of the broker.
+    #[doc(hidden)]
     pub fn beside(&mut self, producers: Producers) {
         match producers {
             Producers::Absent => self.strain = 0,

@@ -59,6 +59,7 @@ impl Distance {
 
     /// The round trip, if it is the reason why `memory_bytes` move no faster. It is not if the link is thin, or if less than half of the
     /// requests are `in_flight`: the memory is then full of records that wait for the destination.
+    #[doc(hidden)]
     pub fn limiting_round_trip(
         &self,
         partitions: usize,

@@ -9,10 +9,12 @@ mod survey;
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::Instant;
+use tokio::time::sleep;
 use tracing::debug;
 use truemirror_domain::state_topic::values::Raise;
 use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 
 pub use self::forecast::forecast;
 pub(crate) use self::survey::missing_right;
@@ -29,12 +31,12 @@ const SET_BACK_PAUSE: Duration = Duration::from_secs(30);
 /// Runs until the mirror stops. Works while this process coordinates the mirror.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext) {
-    tokio::select! {
-        biased;
-        () = context.stop.cancelled() => {}
-        () = Box::pin(raise_when_due(&context)) => {}
-        () = source::record(&context) => {}
-    }
+    let raising = repeat(&context, Raising(&context, Instant::now()));
+    let recording = repeat(
+        &context,
+        source::Recording(&context, context.source.watch()),
+    );
+    tokio::join!(raising, recording);
 }
 
 /// True if the epochs of a topic are due. With `with_origins` also if a topic waits for its replica order.
@@ -49,35 +51,22 @@ fn has_work(context: &MirrorContext, with_origins: bool) -> bool {
     })
 }
 
-async fn raise_when_due(context: &MirrorContext) {
-    let mut changes = context.states.model().watch();
-    let mut loaded = context.states.watch_loaded();
-    loop {
-        let works = has_work(context, true);
-        if works && let Err(error) = raise::raise(context).await {
-            debug!(mirror = %context.mirror, %error, "leader epochs wait for the state topic");
-            sleep(RETRY_PAUSE).await;
-            continue;
-        }
-        let more_work = async {
-            loop {
-                tokio::select! {
-                    biased;
-                    Ok(()) = changes.changed() => {}
-                    Ok(()) = loaded.changed() => {}
-                    else => std::future::pending::<()>().await,
-                }
-                sleep(GATHERING).await;
-                if has_work(context, !works) {
-                    break;
-                }
+/// With the time of the next attempt to set replica orders back.
+struct Raising<'c>(&'c MirrorContext, Instant);
+
+impl Periodic for Raising<'_> {
+    async fn round(&mut self) -> Pause {
+        let Self(context, set_back_at) = self;
+        sleep(GATHERING).await;
+        let mut waits = Instant::now() < *set_back_at;
+        if has_work(context, !waits) {
+            if let Err(error) = raise::raise(context).await {
+                debug!(mirror = %context.mirror, %error, "leader epochs wait for the state topic");
+                *set_back_at = Instant::now();
+                return Pause::For(RETRY_PAUSE);
             }
-        };
-        if works {
-            // The end of the pause retries the partitions that are not set back.
-            timeout(SET_BACK_PAUSE, more_work).await.ok();
-        } else {
-            more_work.await;
+            (waits, *set_back_at) = (true, Instant::now() + SET_BACK_PAUSE);
         }
+        Pause::UntilChange(Duration::ZERO, waits.then_some(*set_back_at))
     }
 }

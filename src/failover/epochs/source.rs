@@ -3,34 +3,35 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::sync::watch;
 use truemirror_domain::failover::epochs::to_record;
 use truemirror_domain::shard::EpochChange;
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_kafka::cluster::Leaders;
 use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_sync::jobs::periodic::{Pause, Periodic};
 use truemirror_sync::jobs::source_topics::is_same;
 
 /// The pause between two writes. The elections of a broker's restart then need few writes.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Follows the metadata of the source that the other parts request. Never returns.
-pub(super) async fn record(context: &MirrorContext) {
-    let mut leaders = context.source.watch();
-    let mut records = context.states.model().watch();
-    let mut loaded = context.states.watch_loaded();
-    loop {
-        let changes = changes(context);
-        let states = &context.states;
-        if changes.is_empty() || states.change_epochs(&context.mirror, changes).await.is_ok() {
-            tokio::select! {
-                biased;
-                Ok(()) = leaders.changed() => {}
-                Ok(()) = records.changed() => {}
-                Ok(()) = loaded.changed() => {}
-                else => {}
-            }
+/// Follows the metadata of the source that the other parts request.
+pub(super) struct Recording<'c>(
+    pub(super) &'c MirrorContext,
+    pub(super) watch::Receiver<Arc<Leaders>>,
+);
+
+impl Periodic for Recording<'_> {
+    async fn round(&mut self) -> Pause {
+        let (changes, MirrorContext { states, mirror, .. }) = (changes(self.0), self.0);
+        match changes.is_empty() || states.change_epochs(mirror, changes).await.is_ok() {
+            true => Pause::UntilChange(PAUSE, None),
+            false => Pause::For(PAUSE),
         }
-        sleep(PAUSE).await;
+    }
+
+    async fn changed(&mut self) {
+        self.1.changed().await.ok();
     }
 }
 

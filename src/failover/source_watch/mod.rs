@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info, warn};
 use truemirror_config::NameFilter;
 use truemirror_coordinator::Upstream;
@@ -26,6 +26,7 @@ use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_kafka::offsets::transactions::transactional_ids;
 use truemirror_kafka::records::log::Log;
 use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 use truemirror_wire::error_code::ErrorCode;
 
 use self::reads::ends;
@@ -45,24 +46,22 @@ const NAME_CHARS: usize = 200;
 /// Runs until the mirror stops. Topics outside of `filter` are not watched: their stop was no failover.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext, filter: NameFilter, upstream: Upstream) {
-    let stop = context.stop.clone();
     let job = WatchJob {
-        context,
+        context: context.clone(),
+        next: Instant::now(),
         filter,
         upstream,
         since: BTreeMap::new(),
         missing: BTreeSet::new(),
         first_read: None,
     };
-    tokio::select! {
-        biased;
-        () = stop.cancelled() => {}
-        () = Box::pin(job.run()) => {}
-    }
+    repeat(&context, job).await;
 }
 
 struct WatchJob {
     context: MirrorContext,
+    /// The next look at all topics.
+    next: Instant,
     filter: NameFilter,
     upstream: Upstream,
     /// Since when this process runs each watch.
@@ -83,26 +82,23 @@ struct Watched {
 
 type Round = BTreeMap<Arc<str>, Watched>;
 
-impl WatchJob {
-    async fn run(mut self) {
-        let mut changes = self.context.states.model().watch();
-        let mut next = Instant::now();
-        loop {
-            let is_due = Instant::now() >= next;
-            let mut round = self.topics(is_due);
-            if !round.is_empty() {
-                Box::pin(self.observe(&mut round)).await;
-                self.record(round).await;
-            }
-            if is_due {
-                next = Instant::now() + self.context.refresh_interval;
-            }
-            sleep(SPACING).await;
-            // A stop gets its baseline at once.
-            timeout_at(next, changes.changed()).await.ok();
+impl Periodic for WatchJob {
+    async fn round(&mut self) -> Pause {
+        let is_due = Instant::now() >= self.next;
+        let mut round = self.topics(is_due);
+        if !round.is_empty() {
+            Box::pin(self.observe(&mut round)).await;
+            self.record(round).await;
         }
+        if is_due {
+            self.next = Instant::now() + self.context.refresh_interval;
+        }
+        // A stop gets its baseline at once.
+        Pause::UntilChange(SPACING, Some(self.next))
     }
+}
 
+impl WatchJob {
     /// The stopped topics that have no watch yet, and with `is_due` those with a running watch too.
     fn topics(&mut self, is_due: bool) -> Round {
         let MirrorContext { mirror, states, .. } = &self.context;

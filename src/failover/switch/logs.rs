@@ -10,8 +10,8 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::source_liveness::SILENT;
 use truemirror_domain::failover::switch::{Ends, Event, Logs};
 use truemirror_domain::fill::FillStage;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::switch::{IS_PAUSED, WAS_STOPPED};
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::desired::TopicGate;
 use truemirror_domain::types::TopicPartition;
@@ -96,15 +96,17 @@ impl Switcher {
         for topic in topics {
             let record = context.states.model().topic(&context.mirror, topic);
             // The claim of a new topic is a stopped record for a moment.
-            let state = match record.filter(|one| !one.is_copied() && one.claim.is_none()) {
+            let (code, state) = match record.filter(|one| !one.is_copied() && one.claim.is_none()) {
                 None => continue,
                 Some(record) => match record.desired {
-                    DesiredState::Paused => IS_PAUSED,
-                    DesiredState::Stopped => WAS_STOPPED,
-                    DesiredState::Mirroring => "is being recreated or truncated",
+                    DesiredState::Paused => (Code::TopicPaused, "is paused; resume it first"),
+                    DesiredState::Stopped => (Code::TopicStopped, "was stopped by another command"),
+                    DesiredState::Mirroring => {
+                        (Code::AwaitsRepair, "is being recreated or truncated")
+                    }
                 },
             };
-            return Err(Event::Obstacle(format!("topic {topic} {state}")));
+            return Err(Event::Obstacle(code.with(format!("topic {topic} {state}"))));
         }
         Ok(())
     }

@@ -9,9 +9,9 @@ mod run;
 
 use std::time::Duration;
 
-use tokio::time::sleep;
 use tracing::{debug, warn};
 use truemirror_domain::state_topic::switch::SwitchStep;
+use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 
 pub use self::context::Switcher;
 use self::run::{Clock, Interrupted, Run};
@@ -23,52 +23,7 @@ impl Switcher {
     /// Runs switches until the mirror stops.
     #[truemirror_host::boxed]
     pub async fn run(self) {
-        tokio::select! {
-            biased;
-            () = self.context().stop.cancelled() => {}
-            () = self.follow_record() => {}
-        }
-    }
-
-    async fn follow_record(&self) {
-        let (states, mirror) = (&self.context().states, &self.context().mirror);
-        let (mut changes, mut loaded) = (states.model().watch(), states.watch_loaded());
-        let (mut clock, mut warned) = (None, 0);
-        loop {
-            let may_run = states.coordinates(mirror) && states.model().is_loaded();
-            let switch = states.model().switch(mirror);
-            let Some(switch) = switch.filter(|switch| may_run && !switch.step.is_over()) else {
-                tokio::select! {
-                    biased;
-                    Ok(()) = changes.changed() => {}
-                    Ok(()) = loaded.changed() => {}
-                    else => return std::future::pending().await,
-                }
-                continue;
-            };
-            let moved =
-                async { while states.coordinates(mirror) && loaded.changed().await.is_ok() {} };
-            let outcome = tokio::select! {
-                biased;
-                () = moved => None,
-                outcome = self.resume(&mut clock) => Some(outcome),
-            };
-            debug!(%mirror, ?outcome, "a switch has left this process");
-            // Another coordinator may have decided the stop, so the fence must stay.
-            if matches!(outcome, None | Some(Err(Interrupted::Unavailable(_))))
-                && switch.options.fence
-                && switch.step != SwitchStep::Writable
-                && std::mem::replace(&mut warned, switch.id) != switch.id
-            {
-                warn!(
-                    %mirror,
-                    "this process cannot record the switch, and the source may deny writes. The next coordinator goes on with the switch, \
-                     or lifts the write fence. If the destination is lost, remove the ACLs that deny Write by hand: {} --list shows them",
-                    self.context().source.tools().command("kafka-acls.sh")
-                );
-            }
-            sleep(RETRY_PAUSE).await;
-        }
+        repeat(self.context(), Switching(&self, None, 0)).await;
     }
 
     /// `clock` outlives an interruption, so that its time counts too.
@@ -85,5 +40,42 @@ impl Switcher {
             value,
         };
         run.finish().await
+    }
+}
+
+/// With the clock of the last switch, and the id of the last switch that has got a warning.
+struct Switching<'s>(&'s Switcher, Option<Clock>, i32);
+
+impl Periodic for Switching<'_> {
+    async fn round(&mut self) -> Pause {
+        let Self(switcher, clock, warned) = self;
+        let (states, mirror) = (&switcher.context().states, &switcher.context().mirror);
+        let mut loaded = states.watch_loaded();
+        let may_run = states.coordinates(mirror) && states.model().is_loaded();
+        let switch = states.model().switch(mirror);
+        let Some(switch) = switch.filter(|switch| may_run && !switch.step.is_over()) else {
+            return Pause::UntilChange(Duration::ZERO, None);
+        };
+        let moved = async { while states.coordinates(mirror) && loaded.changed().await.is_ok() {} };
+        let outcome = tokio::select! {
+            biased;
+            () = moved => None,
+            outcome = switcher.resume(clock) => Some(outcome),
+        };
+        debug!(%mirror, ?outcome, "a switch has left this process");
+        // Another coordinator may have decided the stop, so the fence must stay.
+        if matches!(outcome, None | Some(Err(Interrupted::Unavailable(_))))
+            && switch.options.fence
+            && switch.step != SwitchStep::Writable
+            && std::mem::replace(warned, switch.id) != switch.id
+        {
+            warn!(
+                %mirror,
+                "this process cannot record the switch, and the source may deny writes. The next coordinator goes on with the switch, \
+                 or lifts the write fence. If the destination is lost, remove the ACLs that deny Write by hand: {} --list shows them",
+                switcher.context().source.tools().command("kafka-acls.sh")
+            );
+        }
+        Pause::For(RETRY_PAUSE)
     }
 }

@@ -45,7 +45,7 @@ function render() {
   const all = partitions;
   const wanted = all.filter((one) => isWanted(one.mirror, one.topic));
   shown = choices.state ? wanted.filter((one) => one.state === choices.state) : wanted;
-  const obstacles = obstaclesOf(status, all, now);
+  const obstacles = obstaclesOf(status, all, now, remedies);
   const isWell = !obstacles.length && (all.length > 0 || standsBy(status)) && status.mirrors.every(({ pair }) => !pair || pair.well)
     && all.every((one) => one.mirrors || one.state === "STOPPED" || one.state === "PAUSED");
   const isBad = all.some((one) => one.state === "FAILED") || obstacles.some((one) => one.isBad);

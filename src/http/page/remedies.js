@@ -1,61 +1,31 @@
 // The remedies of docs/failures.md, of slow copies and of the alerts. Must not touch the document.
 
-/** The rows of the tables of reasons: words of the reason, the cause and the remedy. */
+/** The cause and the remedy below the heading of each code. */
 function readRemedies(markdown) {
-  const rows = [];
-  let last = ["", ""];
-  for (const line of markdown.split("\n")) {
-    const cells = line.split("|").slice(1, -1).map((cell) => cell.trim());
-    if (cells.length !== 4 || !cells[0].startsWith("`")) continue;
-    last = cells.slice(2).map((cell, index) => {
-      const plain = cell.replaceAll(/\[([^\]]*)\]\([^)]*\)/g, "$1").replaceAll("**", "");
-      return plain.replace(/^the same/, () => last[index]);
-    });
-    const patterns = cells[0].split(/, (?=`)/).map((words) => {
-      const escaped = words.replaceAll("`", "").replaceAll(/[.*+?^${}()|[\]\\]/g, "\\$&");
-      return new RegExp(escaped.replaceAll(/\d+/g, "\\d+"));
-    });
-    rows.push({ patterns, cause: last[0], remedy: last[1] });
-  }
-  return rows;
+  const plain = markdown.replaceAll(/\[([^\]]*)\]\([^)]*\)/g, "$1").replaceAll("**", "");
+  const sections = plain.matchAll(/^#### (.+)$[^]*?^- Cause: (.+)\s+- Remedy: (.+)/gm);
+  return new Map([...sections].map(([, code, cause, remedy]) => [code, { cause, remedy }]));
 }
 
-const remedyOf = (reason, rows) =>
-  rows.find(({ patterns }) => patterns.some((pattern) => pattern.test(reason))) ?? { cause: "", remedy: "follow the reason" };
+const remedyOf = (one, rows) => rows.get(one.reason_code) ?? { cause: "", remedy: "follow the reason" };
+
+/** truemirror ends these failures by itself. */
+const REPAIRS = ["repair-waits", "recreating", "truncating", "awaits-repair"];
 
 /** FAILED partitions, together where they have a remedy in common. Each failure has a list of partitions for each of its reasons. */
 function failuresOf(partitions, rows) {
   const failed = partitions.filter((one) => one.state === "FAILED");
   const reasons = groupsOf(failed, (one) => [one.mirror, one.permanent, shapeOf(sharedReason(one) ?? "")]);
-  const rowOf = ([one]) => remedyOf(one.reason ?? "", rows);
+  const rowOf = ([one]) => remedyOf(one, rows);
   const keyOf = (same) => [same[0].mirror, same[0].permanent, rowOf(same).remedy, rowOf(same).cause || reasons.indexOf(same)];
   return groupsOf(reasons, keyOf).map((same) => ({ ...rowOf(same[0]), reasons: same }));
 }
 
-/** The reasons of slow copies that need an operator, as in docs/runbook.md. */
-const SLOW_FILLS = [
-  {
-    words: "which is stuck",
-    remedy: 'repair the cleaner of that broker. Or set `method = "control-records"` and mirror the topic again. Records are still copied',
-    isBad: true,
-  },
-  { words: "is not in sync and can have fillers", remedy: "start that broker, or move its replica. Records are still copied" },
-  { words: "cannot remove the empty records of a gap", remedy: "grant `Delete` on the topic. The stop then goes on by itself", isBad: true },
-  {
-    words: "cannot lead the partition as a broker",
-    remedy: "remove the cause that the reason names. `truemirror check` tests the controllers and the rights",
-  },
-  {
-    words: "this gap takes control records",
-    remedy: 'stop the consumers of the topic at the destination, or grant the right that the reason names. Or set `method = "takeover"`',
-  },
-  {
-    words: "control records fill the holes",
-    remedy: 'wait, or set `method = "takeover"`. For a bulk fill, remove the cause that the reason names and mirror the topic again',
-  },
-];
+/** The codes of slow copies that need an operator. A copy with a blocked fill does not end without one. */
+const BLOCKED_FILLS = ["cleaner-stuck", "gap-not-removed"];
+const SLOW_FILLS = [...BLOCKED_FILLS, "replica-has-fillers", "takeover-failed", "slow-gap", "slow-holes"];
 
-const slowFillOf = (one) => (one.state === "FAILED" ? undefined : SLOW_FILLS.find(({ words }) => one.reason?.includes(words)));
+const isSlowFill = (one) => one.state !== "FAILED" && SLOW_FILLS.includes(one.reason_code);
 
 /** A transaction that is open for longer is an alert. */
 const OPEN_MINUTES = 15;
@@ -64,7 +34,7 @@ const LAG_SECONDS = 60;
 const isOverdue = (one, now) => isKnown(one.open_transaction?.started_at_ms) && now - one.open_transaction.started_at_ms > OPEN_MINUTES * 60000;
 
 /** All other obstacles, each in words, with the remedy of docs/monitoring.md. Backticks mark commands. */
-function obstaclesOf(status, partitions, now) {
+function obstaclesOf(status, partitions, now, rows) {
   const all = [];
   const add = (words, remedy, isBad = false, about = {}) => all.push({ words, remedy, isBad, about });
   const error = (cluster) => (cluster.last_error ? `: ${cluster.last_error}` : "");
@@ -117,9 +87,9 @@ function obstaclesOf(status, partitions, now) {
       const words = `truemirror does not mirror topic${topics.length === 1 ? "" : "s"} ${listInWords(topics, 5)}: ${reasonOf(same[0])}`;
       add(`Mirror ${mirror.name}: ${words}`, null, true, { mirror: mirror.name, topics });
     }
-    for (const same of groupsOf(own.filter(slowFillOf), (one) => slowFillOf(one).words)) {
+    for (const same of groupsOf(own.filter(isSlowFill), (one) => one.reason_code)) {
       const [first] = same;
-      const { remedy, isBad } = slowFillOf(first);
+      const [{ remedy }, isBad] = [remedyOf(first, rows), BLOCKED_FILLS.includes(first.reason_code)];
       const others = same.length > 1 ? ` and ${count(same.length - 1)} more like it` : "";
       const about = { mirror: mirror.name, topics: topicsOf(same) };
       add(`Mirror ${mirror.name}, ${first.topic}-${first.partition}${others}: ${first.reason}`, remedy, isBad, about);
@@ -151,7 +121,7 @@ function obstaclesOf(status, partitions, now) {
       "start it again. If you removed it on purpose, do nothing: this entry goes after six hours",
     );
   }
-  const isLate = (one) => one.mirrors && one.lag_seconds > LAG_SECONDS && !slowFillOf(one);
+  const isLate = (one) => one.mirrors && one.lag_seconds > LAG_SECONDS && !isSlowFill(one);
   const late = partitions.filter(isLate);
   if (late.length) {
     add(

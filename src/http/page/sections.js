@@ -56,7 +56,7 @@ function failure({ cause, remedy, reasons }, server) {
   const all = reasons.flat();
   const [first, scope] = [all[0], scopeOf(all, server)];
   const numbers = scope.topics.length > 1 ? "" : ` (partition${all.length === 1 ? "" : "s"} ${listInWords(all.map((one) => one.partition), 12)})`;
-  const retry = remedy.includes("goes on by itself") ? "no command is needed" : withCommands(retryInWords(first), scope);
+  const retry = REPAIRS.includes(first.reason_code) ? "no command is needed" : withCommands(retryInWords(first), scope);
   const reason = (same) =>
     element(
       "li",

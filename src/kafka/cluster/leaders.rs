@@ -179,6 +179,7 @@ impl Leaders {
     }
 
     /// True if `absorb` would change anything.
+    #[doc(hidden)]
     pub fn lacks(&self, metadata: &Metadata, everything: bool) -> bool {
         let is_known = |(name, response): (&Arc<str>, &TopicMetadata)| {
             self.topics

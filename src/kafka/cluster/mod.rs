@@ -270,6 +270,7 @@ impl Cluster {
         Self::new(self.inner.options.clone())
     }
 
+    #[doc(hidden)]
     pub fn options(&self) -> &ClusterOptions {
         &self.inner.options
     }

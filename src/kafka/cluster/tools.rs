@@ -24,6 +24,7 @@ pub struct Tools {
 
 impl Cluster {
     /// The commands for this cluster and our principal.
+    #[doc(hidden)]
     pub fn tools(&self) -> Tools {
         Tools::new(self.options())
     }

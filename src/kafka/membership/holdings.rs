@@ -159,6 +159,7 @@ impl GroupHandle {
     }
 
     /// Sets the mirrors of this process. The member joins again if the leader of the group must know of the change.
+    #[doc(hidden)]
     pub fn set_offer(&self, offer: Offer) {
         let offer = Some(Arc::new(offer));
         let known = self.shared.offer.lock();

@@ -186,6 +186,7 @@ impl Connection {
     }
 
     /// True if the broker supports this version of `R` or a later version, whether truemirror does or not.
+    #[doc(hidden)]
     pub fn offers<R: Request>(&self, version: i16) -> bool {
         let broker = self.versions.get(&R::API_KEY);
         broker.is_some_and(|(_, highest)| *highest >= version)
@@ -206,7 +207,7 @@ impl Connection {
         expected_bytes: usize,
     ) -> Pending<R> {
         let highest = *R::VERSIONS.end();
-        self.enqueue_in(Turn::Usual, request, highest, timeout, expected_bytes)
+        self.enqueue_in(Purpose::Usual, request, highest, timeout, expected_bytes)
     }
 
     /// Queues a Fetch. With `by_name` the request contains topic names. Otherwise it contains topic ids, if the broker supports
@@ -226,12 +227,12 @@ impl Connection {
         // would be copied for its last bytes. No more than the announced length is reserved.
         let record_bytes = usize::try_from(request.max_bytes).unwrap_or(0);
         let expected_bytes = record_bytes.saturating_mul(2);
-        self.enqueue_in(Turn::Usual, request, highest, timeout, expected_bytes)
+        self.enqueue_in(Purpose::Usual, request, highest, timeout, expected_bytes)
     }
 
     fn enqueue_in<R: Request>(
         &self,
-        turn: Turn,
+        purpose: Purpose,
         request: &R,
         highest: i16,
         timeout: Duration,
@@ -243,7 +244,7 @@ impl Connection {
             .and_then(|version| {
                 let (version, decode) = (version.min(highest), decode_response::<R>);
                 self.handle
-                    .enqueue(turn, request, version, timeout, expected_bytes, decode)
+                    .enqueue(purpose, request, version, timeout, expected_bytes, decode)
             });
         self.handle.pending(outcome)
     }
@@ -255,11 +256,12 @@ impl Connection {
         timeout: Duration,
     ) -> Result<R::Response, RequestError> {
         let (highest, expected_bytes) = (*R::VERSIONS.end(), self.handle.options.expected_bytes);
-        self.enqueue_in(Turn::Login, request, highest, timeout, expected_bytes)
+        self.enqueue_in(Purpose::Login, request, highest, timeout, expected_bytes)
             .await
     }
 
     /// Holds back all requests except those of a login, until the returned guard is dropped. Then they are sent.
+    #[doc(hidden)]
     pub fn hold(&self) -> HoldGuard {
         let mut state = self.handle.shared.state();
         if state.lost.is_none() {
@@ -407,7 +409,7 @@ impl Drop for HoldGuard {
 
 /// Whether a request waits while a login is renewed, or belongs to that login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
+enum Purpose {
     Usual,
     Login,
 }
@@ -422,7 +424,7 @@ impl Handle {
 
     fn enqueue<R: Request>(
         &self,
-        turn: Turn,
+        purpose: Purpose,
         request: &R,
         version: i16,
         timeout: Duration,
@@ -457,7 +459,7 @@ impl Handle {
         let in_flight = state.waiters.len().saturating_add(held);
         let full = RequestError::QueueFull { api, in_flight };
         // A login finds room even if other requests have filled the queue.
-        if in_flight >= self.options.max_in_flight && turn == Turn::Usual {
+        if in_flight >= self.options.max_in_flight && purpose == Purpose::Usual {
             return Err(full);
         }
         let correlation_id = state.next_correlation_id;
@@ -472,14 +474,14 @@ impl Handle {
             after: timeout,
             deadline,
             expected_bytes,
-            max_frame_bytes: match turn {
-                Turn::Usual => self.options.max_frame_bytes,
+            max_frame_bytes: match purpose {
+                Purpose::Usual => self.options.max_frame_bytes,
                 // The responses of a login are short, and the other side may not be a broker.
-                Turn::Login => self.options.max_frame_bytes.min(LOGIN_FRAME_BYTES),
+                Purpose::Login => self.options.max_frame_bytes.min(LOGIN_FRAME_BYTES),
             },
             complete,
         };
-        if turn == Turn::Usual
+        if purpose == Purpose::Usual
             && let Some(held) = &mut state.held
         {
             held.push_back(Held { frame, waiter });
@@ -521,7 +523,7 @@ async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, 
     loop {
         let expected_bytes = handle.options.expected_bytes;
         let outcome = handle.enqueue(
-            Turn::Login,
+            Purpose::Login,
             &request,
             version,
             timeout,

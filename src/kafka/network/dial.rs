@@ -67,11 +67,13 @@ impl Secured {
     }
 
     /// True if the login is that of Amazon MSK with IAM. A policy grants its rights, and ACLs have no effect.
+    #[doc(hidden)]
     pub const fn has_iam(&self) -> bool {
         self.has_iam
     }
 
     /// Our principal, if the broker does not map principals. `None` if only the broker knows it.
+    #[doc(hidden)]
     pub fn principal(&self) -> Option<String> {
         let configured = self.principal.as_deref().unwrap_or("User:ANONYMOUS");
         if !configured.starts_with("User:<") {

@@ -439,6 +439,7 @@ pub enum TokenError {
 
 impl TokenError {
     /// Names the origin of credentials at which this error occurred.
+    #[doc(hidden)]
     pub fn at(self, origin: &str) -> Self {
         Self::Credentials {
             origin: origin.to_owned(),

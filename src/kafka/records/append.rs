@@ -146,6 +146,7 @@ impl LogAppender {
     }
 
     /// True if the broker has refused the time of this host.
+    #[doc(hidden)]
     pub fn has_wrong_clock(&self) -> bool {
         self.refused_times > 0
     }
@@ -212,6 +213,7 @@ impl LogAppender {
     }
 
     /// Like [`LogAppender::append`], and gives the records the present time. Works also if the clock of this host is wrong.
+    #[doc(hidden)]
     pub async fn append_now(&mut self, mut records: Vec<Record>) -> Appended {
         self.stamp(&mut records);
         self.send(records, true).await

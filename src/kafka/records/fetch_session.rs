@@ -147,6 +147,7 @@ impl FetchSession {
     }
 
     /// Replaces the session with the next request. Its response has all partitions, also without a change.
+    #[doc(hidden)]
     pub fn renew(&mut self) {
         self.epoch = 0;
     }

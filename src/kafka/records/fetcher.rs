@@ -119,6 +119,7 @@ impl Fetcher {
     }
 
     /// The next response has the ends of all partitions.
+    #[doc(hidden)]
     pub fn renew_session(&mut self) {
         self.session.renew();
     }
@@ -132,6 +133,7 @@ impl Fetcher {
 
     /// The bytes of records in the last response, with the batches that the broker has cut off. Its whole batches keep them all in
     /// memory.
+    #[doc(hidden)]
     pub fn received_bytes(&self) -> usize {
         self.received_bytes
     }

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 use tracing::warn;
 use truemirror_domain::append::AppendFailure;
 use truemirror_domain::partition::{Cause, Event};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::types::ProducerId;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::records::log::Log;
@@ -57,7 +58,11 @@ pub(crate) fn failed(
         {
             let tools = cx.parts.destination.tools();
             let command = tools.grant(&["ClusterAction"], &["--cluster"]);
-            ("fill", format!("{reason}: {command}"), Cause::Passing)
+            (
+                "fill",
+                Code::ControlRecordsDenied.with(format!("{reason}: {command}")),
+                Cause::Passing,
+            )
         }
         AppendFailure::EpochsUsedUp(_) => {
             return partition.on(Event::ProducerIdExhausted, cx, effects);
@@ -67,24 +72,30 @@ pub(crate) fn failed(
             let message = message
                 .map(|message| format!(" ({message})"))
                 .unwrap_or_default();
-            let reason = format!(
+            let reason = Code::BatchRefused.with(format!(
                 "the destination refuses the batch at offset {offset}: {code}{message}; {}",
                 remedy(code, &cx.parts.destination.tools(), &name.topic)
-            );
+            ));
             ("refused", reason, Cause::Passing)
         }
         AppendFailure::TooLarge { .. } => {
             // The source may have a higher limit by now, which must be held too. If the queue is full, the next try repeats the request.
             cx.parts.hold.try_send(Arc::clone(&name.topic)).ok();
-            ("refused", reason, Cause::Passing)
+            ("refused", Code::BatchTooLarge.with(reason), Cause::Passing)
         }
         AppendFailure::Differs { reason, offset } => {
             ("diverged", reason.clone(), Cause::of_difference(*offset))
         }
-        AppendFailure::FillDenied { .. } if failure.is_permanent() => {
-            ("fill", reason, Cause::Permanent)
-        }
-        AppendFailure::FillDenied { .. } => ("fill", reason, Cause::Passing),
+        AppendFailure::FillDenied { .. } if failure.is_permanent() => (
+            "fill",
+            Code::ControlRecordsUnsupported.with(reason),
+            Cause::Permanent,
+        ),
+        AppendFailure::FillDenied { .. } => (
+            "fill",
+            Code::ControlRecordsDenied.with(reason),
+            Cause::Passing,
+        ),
     };
     partition.fail(kind, reason, cause, cx, effects);
 }
@@ -107,7 +118,7 @@ pub(crate) fn foreign_writer_read(
     };
     partition.fail(
         "foreign_writer",
-        format!("{reason} ({writer})"),
+        Code::ForeignWriter.with(format!("{reason} ({writer})")),
         Cause::Diverged { offset },
         cx,
         effects,

@@ -15,7 +15,7 @@ use crate::effects::Effects;
 use crate::gaps;
 use crate::memory::Memory;
 use crate::partition::{Partition, Queued};
-use crate::takeovers as turns;
+use crate::takeovers;
 
 /// Begins to fill the next hole of a partition, if this process may decide. True for the partition's first hole.
 pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
@@ -24,7 +24,7 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
     let Some(hole) = partition.queue().next_hole().filter(|_| may_fill) else {
         return false;
     };
-    if turns::takes(partition, cx, effects) || gaps::takes(partition, cx, effects) {
+    if takeovers::takes(partition, cx, effects) || gaps::takes(partition, cx, effects) {
         return false;
     }
     // On its new lane, the machine must read the leader's log again.
@@ -66,7 +66,7 @@ pub(super) fn queue_prefix(
     else {
         return;
     };
-    if turns::takes(partition, cx, effects) || gaps::takes(partition, cx, effects) {
+    if takeovers::takes(partition, cx, effects) || gaps::takes(partition, cx, effects) {
         return;
     }
 

@@ -14,6 +14,7 @@ use truemirror_wire::batch::RawBatch;
 use truemirror_wire::join::join;
 
 use super::lane::ProduceLane;
+use crate::admission::{Admission, admit};
 use crate::effects::{Effects, Step};
 use crate::keys::{LaneKey, PartitionKey};
 use crate::memory::{Held, Memory};
@@ -39,7 +40,7 @@ const FEWEST_PLAIN_BYTES: usize = 64 * 1024;
 /// The memory of a job, as a multiple of its decompressed records: the records, their compressed form, and the codec's tables.
 const WORK_FACTOR: usize = 3;
 
-/// The turn of a partition that need not wait for the backlogs of its lane. Other partitions have the number of their response.
+/// The rank of a partition that need not wait for the backlogs of its lane. Other partitions have the number of their response.
 const AT_ONCE: u64 = 0;
 
 fn is_worth_joining(batch: &RawBatch) -> bool {
@@ -101,7 +102,7 @@ enum Stage {
     /// The partition waits for a worker.
     Waiting {
         lane: LaneKey,
-        turn: u64,
+        rank: u64,
         request_bytes: usize,
     },
     /// A worker joins these batches.
@@ -120,7 +121,7 @@ enum Stage {
 #[derive(Debug, Default)]
 pub(super) struct Joiner {
     stages: FxHashMap<PartitionKey, Stage>,
-    /// The turns and partitions that wait in each lane. No set is empty. An entry is void if the partition's stage differs.
+    /// The ranks and partitions that wait in each lane. No set is empty. An entry is void if the partition's stage differs.
     waiting: BTreeMap<LaneKey, BTreeSet<(u64, PartitionKey)>>,
     running: usize,
     /// The number of destination brokers with a lane, when the last job began.
@@ -140,7 +141,7 @@ impl Joiner {
         request_bytes: usize,
     ) -> Option<Span> {
         let (key, first) = (partition.key(), front(partition)?);
-        let turn = if is_backlog {
+        let rank = if is_backlog {
             first.held.serial()
         } else {
             AT_ONCE
@@ -149,9 +150,9 @@ impl Joiner {
             Some(Stage::Running { .. }) => return None,
             Some(Stage::Waiting {
                 lane: at,
-                turn: known,
+                rank: known,
                 ..
-            }) if (*at, *known) == (lane.key(), turn) => return None,
+            }) if (*at, *known) == (lane.key(), rank) => return None,
             Some(Stage::Waiting { .. } | Stage::Done) | None => {}
         }
         let is_done = matches!(self.stages.remove(&key), Some(Stage::Done));
@@ -178,12 +179,12 @@ impl Joiner {
             return Some(first.span);
         }
         let lane = lane.key();
-        self.waiting.entry(lane).or_default().insert((turn, key));
+        self.waiting.entry(lane).or_default().insert((rank, key));
         self.stages.insert(
             key,
             Stage::Waiting {
                 lane,
-                turn,
+                rank,
                 request_bytes,
             },
         );
@@ -200,29 +201,28 @@ impl Joiner {
         effects: &mut Effects,
     ) -> Vec<PartitionKey> {
         let mut released = Vec::new();
-        while self.running < workers::count() {
+        loop {
             let firsts = self.waiting.iter().filter_map(|(lane, waiting)| {
-                let (turn, key) = *waiting.first()?;
+                let (rank, key) = *waiting.first()?;
                 let state = lanes.get(lane)?;
                 // A result that the lane cannot send yet would only take memory.
-                let is_next = state.oldest_backlog().is_none_or(|oldest| turn < oldest);
+                let is_next = state.oldest_backlog().is_none_or(|oldest| rank < oldest);
                 let frees_memory = self.running > 0 || state.in_flight() > 0;
-                let awaits_memory = turn != AT_ONCE
-                    && frees_memory
-                    && self.plain_bytes(memory, lane.broker).is_none();
-                (is_next && !awaits_memory).then_some((turn, key, *lane))
+                let has_room = self.plain_bytes(memory, lane.broker).is_some();
+                let admission = admit(self.running, rank == AT_ONCE || !frees_memory, has_room);
+                (is_next && admission == Admission::Granted).then_some((rank, key, *lane))
             });
-            let Some((turn, key, lane)) = firsts.min() else {
+            let Some((rank, key, lane)) = firsts.min() else {
                 break;
             };
-            self.waiting.entry(lane).or_default().remove(&(turn, key));
+            self.waiting.entry(lane).or_default().remove(&(rank, key));
             self.waiting.retain(|_, waiting| !waiting.is_empty());
             let request_bytes = match self.stages.get(&key) {
                 Some(Stage::Waiting {
                     lane: at,
-                    turn: known,
+                    rank: known,
                     request_bytes,
-                }) if (*at, *known) == (lane, turn) => *request_bytes,
+                }) if (*at, *known) == (lane, rank) => *request_bytes,
                 Some(_) | None => continue,
             };
             let Some(partition) = partitions.get(key) else {
@@ -232,7 +232,7 @@ impl Joiner {
             let stage = self.send(
                 partition,
                 lane.broker,
-                (turn, request_bytes),
+                (rank, request_bytes),
                 memory,
                 effects,
             );
@@ -264,7 +264,7 @@ impl Joiner {
         &self,
         partition: &Partition,
         broker: BrokerId,
-        (turn, request_bytes): (u64, usize),
+        (rank, request_bytes): (u64, usize),
         memory: &mut Memory,
         effects: &mut Effects,
     ) -> Option<Stage> {
@@ -281,7 +281,7 @@ impl Joiner {
         if batches.len() < 2 {
             return None;
         }
-        let pool = if turn == AT_ONCE {
+        let pool = if rank == AT_ONCE {
             Pool::Current
         } else {
             Pool::Backlog

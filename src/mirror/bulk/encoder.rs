@@ -8,6 +8,7 @@ use truemirror_domain::types::BrokerId;
 use truemirror_host::workers::{self, Pool};
 use truemirror_wire::fillers::{FillOptions, Filled, Part, WORK_BYTES, fill};
 
+use crate::admission::{Admission, admit};
 use crate::effects::{Effects, Step};
 use crate::keys::PartitionKey;
 use crate::memory::{Held, Memory};
@@ -36,7 +37,7 @@ pub(super) enum Encoding {
 }
 
 #[derive(Debug)]
-struct Job {
+struct FillerBatch {
     broker: BrokerId,
     options: FillOptions,
     parts: Arc<[Part]>,
@@ -44,7 +45,7 @@ struct Job {
     _work: Held,
 }
 
-impl Job {
+impl FillerBatch {
     fn is_running(&self) -> bool {
         matches!(self.encoding, Encoding::Running)
     }
@@ -59,7 +60,7 @@ impl Job {
 /// The jobs of a mirror. Each destination broker has its own limit, so results that wait for a slow broker delay no other broker.
 #[derive(Debug, Default)]
 pub(crate) struct Encoder {
-    jobs: BTreeMap<PartitionKey, Job>,
+    jobs: BTreeMap<PartitionKey, FillerBatch>,
 }
 
 impl Encoder {
@@ -73,7 +74,7 @@ impl Encoder {
         effects: &mut Effects,
     ) -> Encoding {
         let key = partition.key();
-        if self.jobs.get(&key).is_some_and(Job::is_running) {
+        if self.jobs.get(&key).is_some_and(FillerBatch::is_running) {
             return Encoding::Running;
         }
         if let Some(job) = self.jobs.remove(&key)
@@ -83,14 +84,14 @@ impl Encoder {
         {
             return job.encoding;
         }
-        // The first job needs no free memory, because only its batch frees the queue.
+
         let others = self
             .jobs
             .values()
             .filter(|job| job.broker == broker)
             .count();
-        if others >= workers::count() || others > 0 && !memory.has_room_for_poll(broker, WORK_BYTES)
-        {
+        let has_room = memory.has_room_for_poll(broker, WORK_BYTES);
+        if admit(others, others == 0, has_room) != Admission::Granted {
             return Encoding::Waiting;
         }
         let parts: Arc<[Part]> = partition
@@ -106,7 +107,7 @@ impl Encoder {
         });
         // Long polls keep their memory.
         let spare_bytes = (memory.free_bytes(broker)).saturating_sub(2 * memory.poll_bytes());
-        let job = Job {
+        let job = FillerBatch {
             broker,
             options,
             parts,

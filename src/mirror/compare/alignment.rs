@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tracing::debug;
 use truemirror_domain::append::{Comparison, producer_id};
 use truemirror_domain::partition::{Event, Incomparable};
+use truemirror_domain::reasons::Code;
 use truemirror_verify::BothTopics;
 use truemirror_verify::alignment::{Alignment, Request, align};
 use truemirror_verify::bounds::read_bounds;
@@ -216,7 +217,7 @@ fn evaluate(
             // A difference that may pass by itself does not count yet: both logs are compared again later.
             if !failure.may_pass(!partition.recorded().is_new(), lasted) {
                 return Comparison::Differs {
-                    reason: failure.to_string(),
+                    reason: failure.reason(),
                     offset: failure.diverged_at(),
                 };
             }
@@ -225,7 +226,7 @@ fn evaluate(
             )
         }
         Alignment::InUse { offset, reason } => {
-            let offset = Some(offset);
+            let (reason, offset) = (Code::DestinationAhead.with(reason), Some(offset));
             return Comparison::Differs { reason, offset };
         }
         Alignment::Unavailable(cause) => cause,

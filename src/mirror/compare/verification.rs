@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 use truemirror_domain::partition::Cause;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::records::verification::Allowance;
 use truemirror_verify::{LogRange, Outcome, PartitionReport, Sample, VerifyOptions};
 
@@ -51,7 +52,7 @@ impl Verifier {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        // This many comparisons at a time give every partition its turn within the interval.
+        // This many comparisons at a time give every partition its takeover within the interval.
         let ticks = cx.parts.verify.interval.as_millis() / TICK.as_millis();
         let at_once = partitions
             .len()
@@ -178,13 +179,13 @@ fn evaluate(
             "the copy differs from the source in a comparison; truemirror compares these offsets again"
         );
     }
-    let reason = format!(
+    let reason = Code::VerificationFailed.with(format!(
         "the copy is not equal to the source at offset {offset}: {}; source: {}; destination: {}; to mirror the topic again, \
          first save the records that only the destination has, then delete the destination topic and run truemirror recover",
         difference.reason,
         difference.source.as_deref().unwrap_or("unknown"),
         difference.destination.as_deref().unwrap_or("unknown"),
-    );
+    ));
     partition.fail("diverged", reason, Cause::Permanent, cx, effects);
 }
 

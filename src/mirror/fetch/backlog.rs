@@ -123,18 +123,18 @@ impl Backlog {
         let (config, now) = (cx.parts.config.fetch, Instant::now());
         let record_bytes = self.overhead.records_in(memory_bytes);
         let requests = self.distance.requests(self.len(), record_bytes);
-        let turns = self
+        let per_request = self
             .len()
             .div_ceil(requests.count)
             .clamp(1, PARTITIONS_PER_REQUEST);
-        let (max_bytes, partition_bytes) = config.backlog_sizes(requests.bytes, turns);
+        let (max_bytes, partition_bytes) = config.backlog_sizes(requests.bytes, per_request);
         let reserved_bytes = self.overhead.memory_for(max_bytes);
         if self.in_flight >= requests.count
             || !memory.has_room_for_backlog(key.destination, reserved_bytes)
         {
             return None;
         }
-        let names_all = self.len() > requests.count.saturating_mul(turns)
+        let names_all = self.len() > requests.count.saturating_mul(per_request)
             && self.all_sent_at.is_none_or(|at| at + ENDS_EVERY <= now);
         let mut members = Vec::new();
         for _ in 0..self.waiting.len() {
@@ -149,7 +149,7 @@ impl Backlog {
                 }
                 Some(_) => members.push(member),
             }
-            if members.len() >= turns && !names_all {
+            if members.len() >= per_request && !names_all {
                 break;
             }
         }
@@ -173,7 +173,7 @@ impl Backlog {
     }
 
     /// Gives the partitions of a response their next turn. Returns the partitions that go back to the long poll.
-    pub(super) fn end_turn(
+    pub(super) fn end_fetch(
         &mut self,
         mut requested: Vec<Requested>,
         partitions: &Partitions,

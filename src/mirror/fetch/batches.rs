@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tracing::warn;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::records::plan::{Action, Seen, plan};
 use truemirror_domain::types::{BrokerId, ProducerId};
 use truemirror_wire::batch::{BatchError, BatchErrorKind, RawBatch};
@@ -71,7 +72,11 @@ pub(super) fn damaged(
     effects: &mut Effects,
 ) {
     let offset = partition.queue().reading().offset;
-    let advice = if matches!(error.fault, BatchErrorKind::LegacyFormat { .. }) {
+    let code = match error.fault {
+        BatchErrorKind::LegacyFormat { .. } => Code::OldFormat,
+        _ => Code::CorruptBatch,
+    };
+    let advice = if code == Code::OldFormat {
         "truemirror mirrors format 2 (Kafka 0.11 and later); exclude the topic"
     } else {
         partition.metrics().corrupt_batches.inc_by(1);
@@ -87,9 +92,9 @@ pub(super) fn damaged(
         );
         return delay(partition, effects);
     }
-    let reason = format!(
+    let reason = code.with(format!(
         "at source offset {offset} there is no whole batch: {}; {advice}",
         chain(error)
-    );
+    ));
     partition.queue_mut().reading_mut().block("corrupt", reason);
 }

@@ -214,8 +214,8 @@ impl Fetchers {
         self.send_backlogs(partitions, memory, cx, effects);
         // If memory is short, the fetcher that has waited longest gets it.
         let due = std::mem::take(&mut self.due).into_iter();
-        let turns = due.filter_map(|key| Some((self.all.get(&key)?.polled_at, key)));
-        for (_, key) in turns.collect::<BTreeSet<_>>() {
+        let order = due.filter_map(|key| Some((self.all.get(&key)?.polled_at, key)));
+        for (_, key) in order.collect::<BTreeSet<_>>() {
             if let Some((request, connection)) = self.next_poll(key, partitions, memory, cx) {
                 request.send(key, connection, partitions, memory, cx, effects);
             }
@@ -231,11 +231,11 @@ impl Fetchers {
         effects: &mut Effects,
     ) {
         let behind = self.all.iter().filter(|(_, state)| state.backlog.len() > 0);
-        let turns: BTreeSet<_> = behind
+        let order: BTreeSet<_> = behind
             .map(|(key, state)| (state.backlog.sent_at(), *key))
             .collect();
-        for (_, key) in &turns {
-            let rivals = turns
+        for (_, key) in &order {
+            let rivals = order
                 .iter()
                 .filter(|(_, one)| one.destination == key.destination);
             let bytes =
@@ -413,7 +413,7 @@ impl Fetchers {
         }
         let polled = match is_poll {
             true => requested,
-            false => backlog.end_turn(requested, partitions),
+            false => backlog.end_fetch(requested, partitions),
         };
         for one in &polled {
             if let Some(partition) = partitions.get_mut(one.key) {

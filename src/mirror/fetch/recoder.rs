@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::types::{BrokerId, LeaderEpoch};
 use truemirror_host::workers::{self, Pool};
 use truemirror_wire::batch::RawBatch;
 use truemirror_wire::recode::{Piece, RecodeError, RecodeLimits, recode};
 use truemirror_wire::records::RecordsError;
 
+use crate::admission::{Admission, admit};
 use crate::context::Context;
 use crate::effects::{Effects, Step};
 use crate::keys::PartitionKey;
@@ -78,7 +80,7 @@ fn split(parts: Vec<Part>) -> Vec<Vec<Part>> {
 
 /// Some offsets of the response for a partition.
 #[derive(Debug)]
-struct Job {
+struct Recoding {
     id: u64,
     key: PartitionKey,
     broker: BrokerId,
@@ -95,7 +97,7 @@ struct Job {
 
 #[derive(Debug)]
 struct Running {
-    job: Job,
+    job: Recoding,
     /// Its batches may decompress to `limits.memory`.
     is_unbounded: bool,
     _work: Option<Held>,
@@ -105,8 +107,8 @@ struct Running {
 #[derive(Debug, Default)]
 pub(super) struct Recoder {
     last_id: u64,
-    current: VecDeque<Job>,
-    backlog: VecDeque<Job>,
+    current: VecDeque<Recoding>,
+    backlog: VecDeque<Recoding>,
     running: BTreeMap<u64, Running>,
 }
 
@@ -139,7 +141,7 @@ impl Recoder {
         for (id, first_offset, bytes, parts) in places {
             let largest = parts.iter().map(Part::size_bytes).max().unwrap_or(0);
             let room_bytes = largest.saturating_mul(RATIO).max(SMALLEST_ROOM);
-            jobs.push_back(Job {
+            jobs.push_back(Recoding {
                 id,
                 key: partition.key(),
                 broker,
@@ -182,10 +184,12 @@ impl Recoder {
                         (is_first, is_first)
                     }
                 };
-                let has_worker = others().count() < workers::count();
+
                 let has_room = memory.has_room_for_poll(job.broker, job.work_bytes);
-                if !has_worker || !(is_first || has_room && job.room_bytes.is_some()) {
-                    if has_worker && !has_room {
+                let fits = has_room && job.room_bytes.is_some();
+                let admission = admit(others().count(), is_first, fits);
+                if admission != Admission::Granted {
+                    if admission == Admission::NoMemory && !has_room {
                         wanted = Some((job.broker, job.work_bytes));
                     }
                     jobs.push_front(job);
@@ -243,7 +247,7 @@ impl Recoder {
 }
 
 /// Gives a job to a worker, which stops at the first batch that it cannot encode.
-fn send(job: &Job, limits: RecodeLimits, effects: &mut Effects) {
+fn send(job: &Recoding, limits: RecodeLimits, effects: &mut Effects) {
     let batches = job.parts.iter().filter_map(|part| match part {
         Part::Recode(batch, from) => Some((batch.clone(), *from)),
         Part::Batch(_) | Part::Hole(..) => None,
@@ -268,7 +272,7 @@ fn send(job: &Job, limits: RecodeLimits, effects: &mut Effects) {
 
 /// The entries of a job up to the first batch that cannot be encoded, and the reason for that.
 fn entries(
-    job: Job,
+    job: Recoding,
     results: Vec<Result<Vec<Piece>, RecodeError>>,
     memory: &mut Memory,
 ) -> (Vec<Entry>, Option<String>) {
@@ -319,13 +323,13 @@ fn unreadable(error: Option<&RecodeError>) -> String {
         Some(RecodeError::Read(_)) => "is the source log damaged?",
         Some(RecodeError::Write { .. }) | None => "exclude the topic",
     };
-    format!(
+    Code::RecodeFailed.with(format!(
         "truemirror must encode a batch again, because the batch lacks offsets or the source broker set its timestamps: {}; {advice}",
         error.map_or_else(
             || "the codec panicked".to_owned(),
             |error| chain(error).to_string()
         )
-    )
+    ))
 }
 
 #[cfg(test)]

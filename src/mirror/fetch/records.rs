@@ -7,6 +7,7 @@ use std::time::Duration;
 use tracing::debug;
 use truemirror_domain::append::AppendMachine;
 use truemirror_domain::partition::{Cause, Event, SourceEnds};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::types::LeaderEpoch;
 use truemirror_kafka::records::fetcher::Fetched;
 use truemirror_kafka::records::log::Log;
@@ -86,7 +87,7 @@ pub(super) fn take(
         partition
             .queue_mut()
             .reading_mut()
-            .block("unfaithful", reason);
+            .block("unfaithful", Code::SourceDamaged.with(reason));
     } else if fillers.is_some() {
         partition.queue_mut().reading_mut().found_fillers();
         delay_by(FILLERS_PAUSE, partition, effects);
@@ -137,7 +138,8 @@ fn refused(
         (ErrorCode::TOPIC_AUTHORIZATION_FAILED, _) => {
             let tools = cx.parts.source.tools();
             let remedy = tools.remedy(&["Read"], &["--topic", &name.topic]);
-            let reason = format!("the source refuses Fetch with {code}; {remedy}");
+            let reason =
+                Code::FetchRefused.with(format!("the source refuses Fetch with {code}; {remedy}"));
             partition.fail("refused", reason, Cause::Passing, cx, effects);
         }
         _ => {
@@ -164,12 +166,12 @@ fn diverged(
         partition.queue_mut().reading_mut().epoch_is_unknown();
         return partition.drive(effects, AppendMachine::leader_moved);
     }
-    let reason = format!(
+    let reason = Code::SourceLogReplaced.with(format!(
         "the source's log was replaced from offset {end} on: epoch {epoch} ends there at the source, but truemirror copied records up to \
          offset {} of epoch {}",
         offset.saturating_sub(1),
         partition.queue().reading().epoch
-    );
+    ));
     partition.fail(
         "diverged",
         reason,
@@ -199,10 +201,10 @@ pub(crate) fn source_log_read(
         partition.source_end_listed(end);
         partition.bridge_gap(start, cx, effects);
     } else if end < offset && !fetch_queue_again(partition, effects) {
-        let reason = format!(
+        let reason = Code::SourceLogReplaced.with(format!(
             "the source's log ends at offset {end}, but truemirror copied records up to offset {}: the log was replaced or lost its tail",
             offset.saturating_sub(1)
-        );
+        ));
         partition.fail(
             "diverged",
             reason,

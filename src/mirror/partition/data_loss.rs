@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tracing::warn;
 use truemirror_domain::partition::Cause;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::records::align::OnGap;
 use truemirror_domain::state_topic::values::DataLoss;
 use truemirror_domain::types::LeaderEpoch;
@@ -23,10 +24,10 @@ impl Partition {
             return true;
         }
         if cx.parts.config.policy.on_gap == OnGap::Fail {
-            let reason = format!(
+            let reason = Code::Gap.with(format!(
                 "the source removed offsets {from} to {last} before truemirror copied them (the source's log starts at {start}); to go on \
                  without these records, set mirror.policy.on_gap = \"fill\", then run truemirror recover"
-            );
+            ));
             self.fail("gap", reason, Cause::Permanent, cx, effects);
             return false;
         }
@@ -84,11 +85,11 @@ impl Partition {
             self.machine.acknowledged_end(),
         );
         if cx.parts.config.policy.on_gap == OnGap::Fail {
-            let reason = format!(
+            let reason = Code::MissedDeletions.with(format!(
                 "the copy lagged by {behind} at offset {from}, but the source keeps deletions for only {kept} (delete.retention.ms): some \
                  may have been missed; to go on, set mirror.policy.on_gap = \"fill\", then run truemirror recover, or mirror the topic \
                  again"
-            );
+            ));
             return self.fail("uncertain", reason, Cause::Permanent, cx, effects);
         }
         let known = self.recorded.data_loss();

@@ -61,7 +61,7 @@ impl Partition {
             method: fill.method,
             threshold: fill.threshold,
             partitions: partitions.unwrap_or(1),
-            may_lead: self.turn().may_lead(),
+            may_lead: self.takeover().may_lead(),
             may_bulk: true,
             source_offsets: source_end.saturating_sub(self.logs.source_start.unwrap_or(0)),
         }

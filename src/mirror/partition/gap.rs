@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use truemirror_domain::fill::{FillStage, Kind, progress};
 use truemirror_domain::partition::{Stop, Trim};
+use truemirror_domain::reasons::Code;
 
 use super::Partition;
 
@@ -96,9 +97,9 @@ impl Partition {
         let is_refused = matches!(self.state().trim(), Trim::Refused { .. });
         if self.stopped_in_gap().is_some() {
             return Some(match is_refused {
-                true => format!(
+                true => Code::GapNotRemoved.with(format!(
                     "cannot remove the empty records of a gap, because {REFUSED}; grant Delete on the topic"
-                ),
+                )),
                 false => "removes the empty records of a gap".to_owned(),
             });
         }
@@ -127,9 +128,9 @@ impl Partition {
             hole.end_offset,
             now.saturating_duration_since(since),
         );
-        Some(format!(
+        Some(Code::SlowGap.with(format!(
             "{filling}; this gap takes control records, which are slow, because {cause}; to fill it faster, {remedy}, or set \
              mirror.fill.method = \"takeover\""
-        ))
+        )))
     }
 }

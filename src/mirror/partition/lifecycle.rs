@@ -7,6 +7,7 @@ use truemirror_domain::failback::recreate::begins_anew;
 use truemirror_domain::partition::{
     Cause, Effect, Event, FailureReport, LogAtStop, Now, Recovery, Report, write_state,
 };
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::LastMirrorEpochsValue;
@@ -82,10 +83,10 @@ impl Partition {
             self.own.found_end(cursor);
         }
         let is_first = self.machine.resume_cause() == ResumeCause::Started;
-        // The age of the records behind a turn is no sign of an outage.
-        let follows_turn = self.turn.take_just_ended();
+        // The age of the records behind a takeover is no sign of an outage.
+        let follows_takeover = self.takeover.take_just_ended();
         let continues_copy =
-            is_first && !follows_turn && self.logs.destination_start < Some(cursor);
+            is_first && !follows_takeover && self.logs.destination_start < Some(cursor);
         self.metrics
             .offsets_filled
             .inc_by(self.queue.position(cursor, continues_copy));
@@ -173,13 +174,13 @@ impl Partition {
                 ));
                 self.destination
                     .follow(cx.parts.destination.leader(&self.name));
-                // The end of the turn starts the machine.
-                if !self.turn.is_led() {
+                // The end of the takeover starts the machine.
+                if !self.takeover.is_led() {
                     self.drive(effects, AppendMachine::start);
                 }
             }
             Effect::StandStill => {
-                self.turn.withdraw();
+                self.takeover.withdraw();
                 self.machine.end_fill();
                 self.drop_queue();
             }
@@ -290,13 +291,14 @@ impl Partition {
     fn report_failure(&self, report: &FailureReport<Instant>, cx: &Context) {
         cx.count(&cx.parts.metrics.failures, report.kind);
         let (mirror, topic, partition) = (&cx.name, &self.name.topic, self.name.partition);
-        let reason = &report.failure.reason;
+        let stored = Reason::read(&report.failure.reason);
+        let (code, reason) = (stored.name(), stored.text);
         let retry_in = match report.failure.way_out {
             _ if report.is_repaired => {
-                return info!(%mirror, %topic, partition, %reason, "partition diverged");
+                return info!(%mirror, %topic, partition, code, %reason, "partition diverged");
             }
             Recovery::Retry(_) if report.is_repeated => {
-                return debug!(%mirror, %topic, partition, attempt = report.attempt, %reason, "failed again");
+                return debug!(%mirror, %topic, partition, attempt = report.attempt, code, %reason, "failed again");
             }
             Recovery::Retry(at) => format!("{:.1?}", at.saturating_duration_since(Instant::now())),
             Recovery::Topic {
@@ -304,6 +306,6 @@ impl Partition {
             } => "metadata_refresh_interval".to_owned(),
             Recovery::Topic { is_permanent: true } | Recovery::Operator => "never".to_owned(),
         };
-        error!(%mirror, %topic, partition, %retry_in, %reason, "partition FAILED");
+        error!(%mirror, %topic, partition, %retry_in, code, %reason, "partition FAILED");
     }
 }

@@ -13,7 +13,7 @@ mod samples;
 mod shortfall;
 mod source_leader;
 mod table;
-mod turn;
+mod takeover;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +44,7 @@ use self::shortfall::LeftBehind;
 pub(crate) use self::shortfall::UNKNOWN;
 use self::source_leader::SourceLeader;
 pub(crate) use self::table::Partitions;
-pub(crate) use self::turn::{Job, RecordsJob, Turn};
+pub(crate) use self::takeover::{Leading, Order, RecordsOrder};
 use super::context::Context;
 use super::effects::Effects;
 use super::keys::{LaneKey, PartitionKey, Tag};
@@ -82,7 +82,7 @@ pub(crate) struct Partition {
     gap: Gap,
     bulk: Bulk<Instant>,
     samples: Samples,
-    turn: Turn,
+    takeover: Leading,
     metrics: PartitionMetrics,
 }
 
@@ -132,7 +132,7 @@ impl Partition {
             gap: Gap::default(),
             bulk: Bulk::new(),
             samples: Samples::default(),
-            turn: Turn::default(),
+            takeover: Leading::default(),
             metrics,
         }
     }
@@ -270,8 +270,8 @@ impl Partition {
         &mut self.samples
     }
 
-    pub(crate) fn turn(&self) -> &Turn {
-        &self.turn
+    pub(crate) fn takeover(&self) -> &Leading {
+        &self.takeover
     }
 
     pub(crate) fn metrics(&self) -> &PartitionMetrics {
@@ -314,7 +314,7 @@ impl Partition {
         self.machine = AppendMachine::new(config);
         self.tag.generation = self.tag.generation.saturating_add(1);
         self.permits = Permits::default();
-        self.turn.withdraw();
+        self.takeover.withdraw();
         self.round = self.round.saturating_add(1);
         self.destination.take_refusal();
         self.logs.removed_below = None;
@@ -352,12 +352,12 @@ impl Partition {
 
     // ---- facts
 
-    /// True if the partition awaits no response of the destination, and no end of a turn.
+    /// True if the partition awaits no response of the destination, and no end of a takeover.
     pub(crate) fn is_drained(&self) -> bool {
         self.machine.in_flight() == 0
             && !self.machine.is_filling()
             && self.state().trim() != Trim::InFlight
-            && !self.turn.is_led()
+            && !self.takeover.is_led()
     }
 
     /// True if the copy is complete and waits for nothing, so that a tick has no work. Most partitions of a cluster are idle.

@@ -10,6 +10,8 @@ use truemirror_domain::append::ResumeCause;
 use truemirror_domain::failback::history::behind_stop;
 use truemirror_domain::fill::progress;
 use truemirror_domain::partition::{Failure, Gate, State};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::join;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::PartitionStatus;
 use truemirror_domain::throughput::memory_need::memory_need;
@@ -60,10 +62,7 @@ pub(super) fn status(
         reason: waits_for(partition, now, cx).or_else(|| {
             let remark = remark(partition, limits, now, cx);
             let blocker = partition.stands_still().then(|| blocker(partition, cx));
-            blocker
-                .into_iter()
-                .chain(remark)
-                .reduce(|first, second| format!("{first}; {second}"))
+            join([blocker, remark])
         }),
         retry_attempt: partition.lifecycle().attempts(),
         next_retry_seconds: retry_at.map(|at| at.saturating_duration_since(now).as_secs_f64()),
@@ -101,7 +100,7 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         .failure()
         .map(|failure| failure.reason.clone());
     failure
-        .or_else(|| turn(partition, now))
+        .or_else(|| takeover(partition, now))
         .or_else(|| bulk_fill(partition, now, cx))
         .or_else(|| partition.gap_reason(now))
         .or_else(|| filling(partition, now))
@@ -132,18 +131,14 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         })
 }
 
-/// The partition waits for its turn as a broker, has this turn, or needs a turn and may not have it.
-fn turn(partition: &Partition, now: Instant) -> Option<String> {
-    let reason = partition.turn().reason(now)?;
-    if partition.turn().is_led() {
+/// The partition waits for its takeover, has this takeover, or needs a takeover and may not have it.
+fn takeover(partition: &Partition, now: Instant) -> Option<String> {
+    let reason = partition.takeover().reason(now)?;
+    if partition.takeover().is_led() {
         return Some(reason);
     }
     partition.stretch().filter(|_| partition.state().works())?;
-    let parts = [Some(reason), filling(partition, now)];
-    parts
-        .into_iter()
-        .flatten()
-        .reduce(|first, second| format!("{first}; {second}"))
+    join([Some(reason), filling(partition, now)])
 }
 
 /// The progress of a bulk fill, or the reason why control records do its work.
@@ -152,8 +147,11 @@ fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         return None;
     }
     let obstacle = partition.bulk_obstacle(cx);
-    let obstacle =
-        obstacle.map(|text| format!("control records fill the holes, which is slow: {text}"));
+    let obstacle = obstacle.map(|text| {
+        Code::SlowHoles.with(format!(
+            "control records fill the holes, which is slow: {text}"
+        ))
+    });
     let progress = partition.bulk().reason(now);
     if progress.is_none() && obstacle.is_none() {
         return None;
@@ -163,13 +161,8 @@ fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         && partition.state().copies()
         && partition.lag_records() > Some(0);
     let blocker = is_blocked.then(|| blocker(partition, cx));
-    let parts = [
-        progress.or_else(|| filling(partition, now)),
-        blocker,
-        obstacle,
-    ];
-    let parts: Vec<_> = parts.into_iter().flatten().collect();
-    Some(parts.join("; "))
+    let progress = progress.or_else(|| filling(partition, now));
+    join([progress, blocker, obstacle])
 }
 
 /// A loss of the copy, or the cause of a lag.
@@ -188,7 +181,7 @@ fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) ->
         ))
     };
     let lags = state.has_work() && partition.lag_records() > Some(0);
-    let loss = partition.recorded().value().doubts.words();
+    let loss = partition.recorded().value().doubts.reason();
     loss.or_else(|| {
         partition
             .source_ends_at()

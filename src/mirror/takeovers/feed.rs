@@ -1,4 +1,4 @@
-//! Reads the source for the partitions of a turn, and passes their chunks to the takeover. Must not lead, nor repair an error: a feed
+//! Reads the source for the partitions of a takeover, and passes their chunks to the takeover. Must not lead, nor repair an error: a feed
 //! ends, and the append path finds the error again.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -26,7 +26,7 @@ use truemirror_wire::recode::RecodeLimits;
 
 use super::chunks::Chunks;
 use crate::context::Context;
-use crate::partition::{Partition, RecordsJob};
+use crate::partition::{Partition, RecordsOrder};
 use crate::rate_limit::SharedPace;
 use crate::response::Served;
 
@@ -39,10 +39,10 @@ const QUEUED_CHUNKS: usize = 32;
 /// More memory does not make a feed faster.
 const FEED_BYTES_AT_MOST: usize = 32 << 20;
 
-/// Clients of the destination wait during a turn, so a turn does not wait for the source for longer.
+/// Clients of the destination wait during a takeover, so a takeover does not wait for the source for longer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// A hole that takes this long to read is ended, so that the end of the turn does not lose the work.
+/// A hole that takes this long to read is ended, so that the end of the takeover does not lose the work.
 const LONG_HOLE: Duration = Duration::from_secs(5);
 
 /// The pause after a response without partitions. A quota causes such a response.
@@ -51,7 +51,7 @@ const EMPTY_PAUSE: Duration = Duration::from_millis(50);
 /// The fetchers of the append path count their lanes from 1.
 const LANE: Lane = Lane::Fetch(0);
 
-/// The records of one partition during a turn.
+/// The records of one partition during a takeover.
 #[derive(Debug)]
 pub(super) struct Feed {
     pub(super) partition: TopicPartition,
@@ -59,9 +59,9 @@ pub(super) struct Feed {
     pub(super) served: Vec<Served>,
     pub(super) error: Option<String>,
     topic_id: TopicId,
-    job: RecordsJob,
+    job: RecordsOrder,
     chunks: Chunks,
-    /// The last stable offset of the first response. A busy source would otherwise make each turn as long as possible.
+    /// The last stable offset of the first response. A busy source would otherwise make each takeover as long as possible.
     until: Option<i64>,
     has_ended: bool,
     /// Dropping it tells the takeover that no more chunks come.
@@ -79,7 +79,7 @@ impl Feed {
     /// half for the chunks that the followers fetch.
     pub(super) fn new(
         partition: &Partition,
-        (end, job): (i64, RecordsJob),
+        (end, job): (i64, RecordsOrder),
         memory_bytes: usize,
         cx: &Context,
     ) -> (Self, mpsc::Receiver<Chunk>) {
@@ -152,7 +152,7 @@ impl Feed {
             return Ok(());
         }
         let sum = self.chunks.sum();
-        // A turn that leaves the log as it was would be repeated.
+        // A takeover that leaves the log as it was would be repeated.
         let is_only_hole = sum.bytes == 0;
         if is_only_hole && self.has_ended {
             self.chunks.skip_to(&self.job.behind_hole);

@@ -1,5 +1,5 @@
-//! Turns as a broker: gathers the partitions whose offsets without records are left out, and gives them to [`takeover`](truemirror_takeover),
-//! one turn at a time. Gives back the partitions that a dead process has led. Must not choose between a turn and fillers:
+//! Takeovers: gathers the partitions whose offsets without records are left out, and gives them to [`takeover`](truemirror_takeover),
+//! one takeover at a time. Gives back the partitions that a dead process has led. Must not choose between a takeover and fillers:
 //! [`choose`](truemirror_domain::fill::choose) does.
 
 mod chunks;
@@ -16,39 +16,39 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use truemirror_domain::fill::{FillStage, Method, Way};
-use truemirror_domain::memory::{served_partitions, turn_bytes};
+use truemirror_domain::memory::{served_partitions, takeover_bytes};
 use truemirror_domain::partition::{CatchUp, Goal, Reading, Stop};
 use truemirror_domain::types::{BrokerId, ProducerEpoch, TopicPartition};
 use truemirror_host::random::random;
-use truemirror_takeover::{Content, Load, TURN_PARTITIONS, Takeover, TakeoverError};
+use truemirror_takeover::{Content, Load, TAKEOVER_PARTITIONS, Takeover, TakeoverError};
 
 use self::feed::{Feed, Source};
 use super::context::Context;
 use super::effects::{Effects, Step, Timer};
 use super::keys::PartitionKey;
 use super::memory::{Held, Memory};
-use super::partition::{Job, Partition, Partitions, RecordsJob};
+use super::partition::{Order, Partition, Partitions, RecordsOrder};
 use super::rate_limit::SharedPace;
-use super::response::{Response, TurnOutcome};
+use super::response::{Response, TakeoverOutcome};
 
-/// The partitions of a topic ask for their turn at almost the same time. They share a turn if the first partition waits this long.
+/// The partitions of a topic ask for their takeover at almost the same time. They share a takeover if the first partition waits this long.
 const GATHER: Duration = Duration::from_millis(300);
 
-/// The shortest pause after a turn with an error. The longest is twice this time, so that two processes do not collide again.
+/// The shortest pause after a takeover with an error. The longest is twice this time, so that two processes do not collide again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The pause between two attempts to give back the partitions of a dead process, and the same after a refusal.
 const TIDY_PAUSE: Duration = Duration::from_secs(2);
 const REFUSED_TIDY_PAUSE: Duration = Duration::from_secs(60);
 
-/// True if the partition's next offsets without records are left to a turn, now or soon. Then no filler may go out.
+/// True if the partition's next offsets without records are left to a takeover, now or soon. Then no filler may go out.
 pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
     let fill = cx.parts.config.fill;
     let takeover = cx.parts.takeover.as_ref();
     let Some(takeover) = takeover.filter(|_| fill.method == Method::Takeover) else {
         return false;
     };
-    if partition.turn().is_led() {
+    if partition.takeover().is_led() {
         return true;
     }
     let reached = partition.machine().acknowledged_end();
@@ -68,16 +68,16 @@ pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effec
         return false;
     };
     if is_ready(partition, cx) {
-        partition.wait_for_turn(job);
-        effects.step(partition.key(), Step::Turn);
+        partition.wait_for_takeover(job);
+        effects.step(partition.key(), Step::Takeover);
     }
     true
 }
 
-/// The work of a turn behind offset `end`. `None` if only appends can do it.
-fn job(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Option<Job> {
+/// The work of a takeover behind offset `end`. `None` if only appends can do it.
+fn job(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Option<Order> {
     let jump = |goal: i64| {
-        (goal > end).then_some(Job {
+        (goal > end).then_some(Order {
             broker,
             end,
             goal,
@@ -103,11 +103,11 @@ fn job(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Optio
     }
     let source = partition.source();
     let stable = logs.source_ends.map_or(end, |ends| ends.last_stable_offset);
-    Some(Job {
+    Some(Order {
         broker,
         end,
         goal: stable.max(hole.end_offset),
-        records: Some(RecordsJob {
+        records: Some(RecordsOrder {
             source: (source.broker()?, source.epoch()),
             last_epoch: queue.cursor_epoch(),
             behind_hole: Reading::at(hole.end_offset, hole.epoch),
@@ -128,7 +128,7 @@ fn is_ready(partition: &Partition, cx: &Context) -> bool {
             ..
         }))
     );
-    partition.turn().may_lead()
+    partition.takeover().may_lead()
         && partition.is_drained()
         && partition.is_replicated()
         && (partition.may_append() || partition.state().prefix().is_some())
@@ -142,20 +142,20 @@ fn is_ready(partition: &Partition, cx: &Context) -> bool {
 /// The task that has the broker id, or waits for it.
 #[derive(Debug)]
 enum Running {
-    Turn {
+    Leading {
         members: Vec<PartitionKey>,
         begun_at: Instant,
     },
     Tidy,
 }
 
-/// The turns of one mirror.
+/// The takeovers of one mirror.
 #[derive(Debug)]
-pub(super) struct Turns {
+pub(super) struct Takeovers {
     source: Source,
     /// In the order of their arrival. Some of them may have withdrawn.
     waiting: VecDeque<PartitionKey>,
-    /// No turn begins before this time.
+    /// No takeover begins before this time.
     begin_at: Instant,
     running: Option<Running>,
     /// The memory of the feeds, and its size.
@@ -164,7 +164,7 @@ pub(super) struct Turns {
     may_be_registered: bool,
     /// The replicas of the partitions may have changed since none of them was on the broker id.
     may_have_leftovers: bool,
-    /// A tidy has ended since the last turn, with or without success.
+    /// A tidy has ended since the last takeover, with or without success.
     is_tidied: bool,
     /// No tidy begins before this time.
     tidy_at: Instant,
@@ -172,7 +172,7 @@ pub(super) struct Turns {
     tidy_error: Option<TakeoverError>,
 }
 
-impl Turns {
+impl Takeovers {
     /// The feeds share the rate limits of the fetchers and of the lanes.
     pub(super) fn new(fetch_pace: SharedPace, append_pace: SharedPace, cx: &Context) -> Self {
         Self {
@@ -196,7 +196,7 @@ impl Turns {
 
     /// True if this mirror may lead partitions.
     pub(super) fn leads(&self) -> bool {
-        matches!(self.running, Some(Running::Turn { .. }))
+        matches!(self.running, Some(Running::Leading { .. }))
     }
 
     pub(super) fn queue(&mut self, key: PartitionKey, effects: &mut Effects) {
@@ -213,10 +213,10 @@ impl Turns {
 
     fn pause(&mut self, time: Duration, effects: &mut Effects) {
         self.begin_at = self.begin_at.max(Instant::now() + time);
-        effects.wake_at(self.begin_at, Timer::Turn);
+        effects.wake_at(self.begin_at, Timer::Takeover);
     }
 
-    /// Watches the partitions that wait or are led, and begins the next turn or tidy if it is due.
+    /// Watches the partitions that wait or are led, and begins the next takeover or tidy if it is due.
     pub(super) fn advance(
         &mut self,
         partitions: &mut Partitions,
@@ -228,18 +228,18 @@ impl Turns {
             return;
         };
         partitions.each(self.waiting.make_contiguous(), |partition| {
-            partition.watch_turn(cx, effects)
+            partition.watch_takeover(cx, effects)
         });
         self.waiting
             .retain(|key| waiting_job(partitions, *key).is_some());
         match &self.running {
-            Some(Running::Turn { members, .. }) => {
-                partitions.each(members, |partition| partition.watch_turn(cx, effects))
+            Some(Running::Leading { members, .. }) => {
+                partitions.each(members, |partition| partition.watch_takeover(cx, effects))
             }
             Some(Running::Tidy) => {}
             None => {
                 self.tidy(takeover, partitions, cx, effects);
-                // A turn fails for a partition that is not given back yet. If a tidy does not change that, these failures let
+                // A takeover fails for a partition that is not given back yet. If a tidy does not change that, these failures let
                 // appends take over.
                 let awaits_tidy = self.is_running() || self.may_have_leftovers && !self.is_tidied;
                 if self.waiting.is_empty() {
@@ -252,7 +252,7 @@ impl Turns {
         }
     }
 
-    /// The partitions of the next turn, and the memory for each feed. Jumps take a moment, so they do not wait in a turn with records.
+    /// The partitions of the next takeover, and the memory for each feed. Jumps take a moment, so they do not wait in a takeover with records.
     fn next_members(
         &mut self,
         partitions: &Partitions,
@@ -263,12 +263,12 @@ impl Turns {
             waiting_job(partitions, *key).is_some_and(|job| job.records.is_none())
         };
         let jumps = self.waiting.iter().copied().filter(is_jump);
-        let jumps: Vec<_> = jumps.take(TURN_PARTITIONS).collect();
+        let jumps: Vec<_> = jumps.take(TAKEOVER_PARTITIONS).collect();
         if !jumps.is_empty() {
             return (jumps, 0);
         }
         let (_, bytes) = self.reserved.get_or_insert_with(|| {
-            let bytes = turn_bytes(cx.parts.memory_bytes.load(Ordering::Relaxed));
+            let bytes = takeover_bytes(cx.parts.memory_bytes.load(Ordering::Relaxed));
             (memory.reserve(bytes), bytes)
         });
         let bytes = *bytes;
@@ -276,7 +276,7 @@ impl Turns {
         if !memory.is_within_limit() {
             return (Vec::new(), 0);
         }
-        let places = served_partitions(bytes).min(TURN_PARTITIONS);
+        let places = served_partitions(bytes).min(TAKEOVER_PARTITIONS);
         let keys: Vec<_> = self.waiting.iter().copied().take(places).collect();
         let feed_bytes = bytes / keys.len().max(1);
         (keys, feed_bytes)
@@ -292,7 +292,7 @@ impl Turns {
     ) {
         let (mut members, mut loads, mut feeds) = (Vec::new(), Vec::new(), Vec::new());
         partitions.each(keys, |partition| {
-            let Some((job, permit, reached)) = partition.begin_turn(cx) else {
+            let Some((job, permit, reached)) = partition.begin_takeover(cx) else {
                 return;
             };
             let content = match job.records {
@@ -321,7 +321,7 @@ impl Turns {
             mirror = %cx.name, broker = takeover.broker_id().0, partitions = members.len(), with_records = feeds.len(),
             "leading partitions as a broker to leave out offsets without records; their clients wait meanwhile"
         );
-        self.running = Some(Running::Turn {
+        self.running = Some(Running::Leading {
             members,
             begun_at: Instant::now(),
         });
@@ -330,19 +330,19 @@ impl Turns {
         task.spawn(lead(takeover.clone(), loads, self.source.clone(), feeds));
         effects.send(async move {
             let outcomes = task.join_next().await.and_then(Result::ok);
-            Response::TurnEnded(outcomes.unwrap_or_default())
+            Response::TakeoverEnded(outcomes.unwrap_or_default())
         });
     }
 
-    /// Whatever the outcome, each partition of the turn reads the end of its log again, and compares it.
+    /// Whatever the outcome, each partition of the takeover reads the end of its log again, and compares it.
     pub(super) fn ended(
         &mut self,
-        mut outcomes: BTreeMap<TopicPartition, TurnOutcome>,
+        mut outcomes: BTreeMap<TopicPartition, TakeoverOutcome>,
         partitions: &mut Partitions,
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let Some(Running::Turn { members, begun_at }) = self.running.take() else {
+        let Some(Running::Leading { members, begun_at }) = self.running.take() else {
             return;
         };
         self.reserved = None;
@@ -352,27 +352,27 @@ impl Turns {
         let (mut errors, mut paused) = (Vec::new(), Vec::new());
         partitions.each(&members, |partition| {
             let outcome = outcomes.remove(partition.name()).unwrap_or_else(|| {
-                let error = "the task of the turn has ended without a result".to_owned();
-                TurnOutcome::of(Err(TakeoverError::Passing(error)))
+                let error = "the task of the takeover has ended without a result".to_owned();
+                TakeoverOutcome::of(Err(TakeoverError::Passing(error)))
             });
             errors.extend(outcome.result.clone().err());
-            let error = partition.end_turn(outcome, cx, effects);
+            let error = partition.end_takeover(outcome, cx, effects);
             paused.extend(error.map(|error| (partition.name().clone(), error)));
         });
         let (mirror, took) = (&cx.name, begun_at.elapsed());
         match errors.first() {
             None => {
                 cx.count(&cx.parts.metrics.turns, "done");
-                info!(%mirror, partitions = members.len(), ?took, "turn as a broker ended");
+                info!(%mirror, partitions = members.len(), ?took, "takeover ended");
             }
             Some(error) if errors.iter().all(TakeoverError::is_busy) => {
-                debug!(%mirror, %error, "another process has its turn as a broker");
+                debug!(%mirror, %error, "another process has its takeover");
             }
             Some(error) => {
                 cx.count(&cx.parts.metrics.turns, "failed");
                 info!(
                     %mirror, partitions = members.len(), failed = errors.len(), ?took, %error,
-                    "turn as a broker ended early; the partitions continue at the ends of their logs"
+                    "takeover ended early; the partitions continue at the ends of their logs"
                 );
             }
         }
@@ -446,17 +446,17 @@ impl Turns {
     }
 }
 
-fn waiting_job(partitions: &Partitions, key: PartitionKey) -> Option<&Job> {
-    partitions.get(key)?.turn().waiting()
+fn waiting_job(partitions: &Partitions, key: PartitionKey) -> Option<&Order> {
+    partitions.get(key)?.takeover().waiting()
 }
 
-/// One turn. The feeds run until the real brokers have the partitions back.
+/// One takeover. The feeds run until the real brokers have the partitions back.
 async fn lead(
     takeover: Takeover,
     loads: Vec<Load>,
     source: Source,
     mut feeds: Vec<Feed>,
-) -> BTreeMap<TopicPartition, TurnOutcome> {
+) -> BTreeMap<TopicPartition, TakeoverOutcome> {
     let results = {
         let feeding = Box::pin(async {
             source.read(&mut feeds).await;
@@ -470,7 +470,7 @@ async fn lead(
     };
     let mut outcomes = BTreeMap::new();
     for (partition, result) in results {
-        outcomes.insert(partition, TurnOutcome::of(result));
+        outcomes.insert(partition, TakeoverOutcome::of(result));
     }
     for feed in feeds {
         if let Some(outcome) = outcomes.get_mut(&feed.partition) {

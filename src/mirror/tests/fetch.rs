@@ -185,7 +185,7 @@ fn with(first: i64, end: i64) -> FetchOutcome {
 }
 
 /// The source responds to the request for a backlog that begins at offset 20.
-fn end_turn(harness: &mut Harness, key: PartitionKey, outcome: FetchOutcome) {
+fn end_fetch(harness: &mut Harness, key: PartitionKey, outcome: FetchOutcome) {
     harness.fetch_ended(key, (Lane::Fetch(99), Duration::from_secs(1)), 20, outcome);
 }
 
@@ -195,7 +195,7 @@ async fn a_small_backlog_backs_off_and_a_small_response_of_the_long_poll_does_no
         let mut harness = Harness::new();
         let key = harness.mirroring(20);
         match is_backlog {
-            true => end_turn(&mut harness, key, with(20, 40)),
+            true => end_fetch(&mut harness, key, with(20, 40)),
             false => harness.fetched(key, with(20, 40)),
         }
         let (listed, is_empty) = harness.listed(key);
@@ -226,7 +226,7 @@ async fn a_long_queue_is_a_backlog_until_its_last_batch() {
 async fn a_stop_ends_the_back_off() {
     let mut harness = Harness::new();
     let key = harness.mirroring(20);
-    end_turn(&mut harness, key, with(20, 40));
+    end_fetch(&mut harness, key, with(20, 40));
     harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
     assert_eq!(harness.listed(key).0, [key]);
 }
@@ -239,7 +239,7 @@ async fn a_partition_stays_in_the_backlog_while_it_advances_and_is_behind() {
         let key = harness.mirroring(10);
         harness.fetched(key, with(10, 20));
         assert!(harness.is_in_backlog(key) && !harness.is_fetching(key));
-        end_turn(&mut harness, key, outcome);
+        end_fetch(&mut harness, key, outcome);
         assert_eq!(harness.is_in_backlog(key), stays);
         assert_eq!(harness.is_fetching(key), !stays, "in the long poll");
     }

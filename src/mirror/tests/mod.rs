@@ -9,7 +9,7 @@ mod ownership;
 mod queue;
 mod retention;
 mod stop;
-mod turns;
+mod takeovers;
 
 use std::collections::BTreeMap;
 

@@ -93,7 +93,9 @@ impl Log {
             Record {
                 offset,
                 timestamp: TIME + self.end() + offset,
-                key: (number % 3 > 0).then(|| format!("k{number}").into()),
+                key: !number
+                    .is_multiple_of(3)
+                    .then(|| format!("k{number}").into()),
                 value: Some(format!("value {number}").into()),
                 headers: Vec::new(),
             }

@@ -44,7 +44,7 @@ pub async fn run(context: MirrorContext, filter: AclFilter, upstream: Upstream) 
         interval: context.refresh_interval,
         deadline: DEADLINE,
     };
-    let job = Job {
+    let job = AclCopy {
         context: context.clone(),
         filter,
         upstream,
@@ -74,7 +74,7 @@ impl RoundStats {
     }
 }
 
-struct Job {
+struct AclCopy {
     context: MirrorContext,
     filter: AclFilter,
     upstream: Upstream,
@@ -86,7 +86,7 @@ struct Job {
     without_authorizer: Option<Side>,
 }
 
-impl Round for Job {
+impl Round for AclCopy {
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         if !self.is_due() {
             debug!(mirror = %self.context.mirror, "nothing is mirrored, ACLs stay as they are");
@@ -114,7 +114,7 @@ impl Round for Job {
     }
 }
 
-impl Job {
+impl AclCopy {
     /// True if the mirror has a topic that is not to be stopped, and the source is still the cluster that the mirror began with.
     fn is_due(&self) -> bool {
         self.context

@@ -29,7 +29,7 @@ pub async fn run(context: MirrorContext, client_id: Arc<str>) {
         // Two connections and three responses.
         deadline: context.request_timeout.saturating_mul(5),
     };
-    let job = Job {
+    let job = QuotaCopy {
         context: context.clone(),
         client_id,
         logged_unsupported: false,
@@ -37,14 +37,14 @@ pub async fn run(context: MirrorContext, client_id: Arc<str>) {
     rounds(&context, JobName::Quotas, schedule, job).await;
 }
 
-struct Job {
+struct QuotaCopy {
     context: MirrorContext,
     client_id: Arc<str>,
     /// The log says already that the source has no quotas to copy.
     logged_unsupported: bool,
 }
 
-impl Round for Job {
+impl Round for QuotaCopy {
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let is_mirrored = |desired| desired == DesiredState::Mirroring;
         if !self.context.has_topic(is_mirrored) || !self.context.copies_cluster_settings() {
@@ -67,7 +67,7 @@ impl Round for Job {
     }
 }
 
-impl Job {
+impl QuotaCopy {
     /// False if the source does not support quotas.
     async fn copy(&self) -> Result<bool, RoundError> {
         let limit = self.context.request_timeout;

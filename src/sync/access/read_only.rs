@@ -141,6 +141,7 @@ impl ReadOnly {
 
     /// Removes the ACLs of these topics, so that clients can write to them again. Returns when the topics' leaders do not apply the ACLs
     /// any more.
+    #[doc(hidden)]
     pub async fn lift(&self, topics: &[Arc<str>]) -> Result<(), AclError> {
         let _turn = self.shared_turn().await;
         let connection = self.context.destination.any(Lane::Control).await?;
@@ -228,7 +229,7 @@ pub async fn run(read_only: Arc<ReadOnly>) {
         deadline: DEADLINE,
     };
     let context = read_only.context.clone();
-    let job = Job {
+    let job = ReadOnlyCheck {
         read_only,
         states_version: context.states.model().watch(),
         context: context.clone(),
@@ -277,7 +278,7 @@ impl Checks {
     }
 }
 
-struct Job {
+struct ReadOnlyCheck {
     read_only: Arc<ReadOnly>,
     context: MirrorContext,
     states_version: watch::Receiver<u64>,
@@ -286,7 +287,7 @@ struct Job {
     principal: Option<(Principal, Instant)>,
 }
 
-impl Round for Job {
+impl Round for ReadOnlyCheck {
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let now = Instant::now();
         let outcome = self.check(now).await?;
@@ -312,7 +313,7 @@ fn round_error(error: AclError) -> RoundError {
     }
 }
 
-impl Job {
+impl ReadOnlyCheck {
     /// `None` if there is nothing to do, or it is not time.
     async fn check(&mut self, now: Instant) -> Option<Result<(), RoundError>> {
         let (policy, interval) = (self.read_only.policy, self.context.refresh_interval);

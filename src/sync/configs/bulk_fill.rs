@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::fill::FillStage;
@@ -22,6 +22,7 @@ use truemirror_kafka::network::connection::Connection;
 
 use crate::configs::alter::alter;
 use crate::jobs::context::MirrorContext;
+use crate::jobs::periodic::{Pause, Periodic, repeat};
 use crate::jobs::source_topics::is_same;
 
 /// The pause between two observations of unchanged stages. Another program may change the configs.
@@ -45,22 +46,22 @@ struct Filled {
 /// Runs until the mirror stops.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext) {
-    let stop = context.stop.clone();
-    let mut job = Job {
-        context,
+    let job = FillConfigs {
+        context: context.clone(),
+        observed: BTreeMap::new(),
+        next: Instant::now(),
         begun: Instant::now(),
         rolls: BTreeMap::new(),
         logged: BTreeSet::new(),
     };
-    tokio::select! {
-        biased;
-        () = stop.cancelled() => {}
-        () = job.follow() => {}
-    }
+    repeat(&context, job).await;
 }
 
-struct Job {
+struct FillConfigs {
     context: MirrorContext,
+    /// The topics of the last round, and the time at which they are observed again.
+    observed: BTreeMap<Arc<str>, Filled>,
+    next: Instant,
     /// The rolls count their times from here.
     begun: Instant,
     rolls: BTreeMap<Arc<str>, Rolls>,
@@ -72,37 +73,26 @@ fn message(error: impl std::error::Error + 'static) -> String {
     chain(&error).to_string()
 }
 
-impl Job {
-    async fn follow(&mut self) {
-        let mut model = self.context.states.model().watch();
-        let (mut observed, mut next) = (BTreeMap::new(), Instant::now());
-        loop {
-            model.mark_unchanged();
-            let begun = Instant::now();
-            let Some(topics) = self.topics() else {
-                sleep(OBSERVE_EVERY).await;
-                continue;
-            };
-            // With very many partitions a read takes long, and the pause leaves time for other work.
-            let pause = PAUSE.max(begun.elapsed().saturating_mul(10));
-            if !topics.is_empty() && (topics != observed || next <= begun) {
-                if let Err(error) = Box::pin(self.round(&topics)).await {
-                    debug!(mirror = %self.context.mirror, error, "the configs of a bulk fill are set later");
-                }
-                next = Instant::now() + OBSERVE_EVERY;
+impl Periodic for FillConfigs {
+    async fn round(&mut self) -> Pause {
+        let begun = Instant::now();
+        let Some(topics) = self.topics() else {
+            return Pause::For(OBSERVE_EVERY);
+        };
+        // With very many partitions a read takes long, and the pause leaves time for other work.
+        let pause = PAUSE.max(begun.elapsed().saturating_mul(10));
+        if !topics.is_empty() && (topics != self.observed || self.next <= begun) {
+            if let Err(error) = self.set_configs(&topics).await {
+                debug!(mirror = %self.context.mirror, error, "the configs of a bulk fill are set later");
             }
-            observed = topics;
-            sleep(pause).await;
-            if !observed.is_empty() {
-                let left = next.saturating_duration_since(Instant::now());
-                timeout(left, model.changed()).await.ok();
-            } else if model.changed().await.is_err() {
-                // The context keeps the model alive. A job that ends would end the mirror.
-                sleep(OBSERVE_EVERY).await;
-            }
+            self.next = Instant::now() + OBSERVE_EVERY;
         }
+        self.observed = topics;
+        Pause::UntilChange(pause, (!self.observed.is_empty()).then_some(self.next))
     }
+}
 
+impl FillConfigs {
     /// `None` while another process coordinates the mirror, or while the state topic is read only in part.
     fn topics(&mut self) -> Option<BTreeMap<Arc<str>, Filled>> {
         let (states, mirror) = (&self.context.states, &self.context.mirror);
@@ -128,7 +118,7 @@ impl Job {
     }
 
     /// The error is a message: the destination or the state topic has not responded.
-    async fn round(&mut self, topics: &BTreeMap<Arc<str>, Filled>) -> Result<(), String> {
+    async fn set_configs(&mut self, topics: &BTreeMap<Arc<str>, Filled>) -> Result<(), String> {
         let connection = self.context.destination.any(Lane::Control).await;
         let connection = connection.map_err(message)?;
         let differing = self.differing(&connection, topics).await?;

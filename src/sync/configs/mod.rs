@@ -117,8 +117,8 @@ impl ConfigSync {
         debug!(mirror = %job.context.mirror, ?outcome, "topic configs compared before a stop");
     }
 
-    fn job(self, is_last: bool) -> Job {
-        Job {
+    fn job(self, is_last: bool) -> ConfigCopy {
+        ConfigCopy {
             context: self.context,
             exclude: self.exclude,
             hold: self.hold,
@@ -133,7 +133,7 @@ impl ConfigSync {
     }
 }
 
-struct Job {
+struct ConfigCopy {
     context: MirrorContext,
     exclude: NamePatterns,
     hold: mpsc::Sender<Arc<str>>,
@@ -185,7 +185,7 @@ impl Due {
     }
 }
 
-impl Round for Job {
+impl Round for ConfigCopy {
     /// `None` if no topic is held, if only the retention was checked, or if the source is unreachable.
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let set = Arc::clone(&self.context.topics.borrow());
@@ -236,7 +236,7 @@ impl Round for Job {
     }
 }
 
-impl Job {
+impl ConfigCopy {
     /// Topics that are mirrored and held, as far as this process has read the state topic.
     fn held(&self, set: &TopicSet) -> BTreeMap<Arc<str>, Held> {
         let known = self.context.states.model().topics(&self.context.mirror);

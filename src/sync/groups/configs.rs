@@ -34,7 +34,7 @@ pub async fn run(context: MirrorContext, filter: NameFilter, interval: Duration)
         // The next round does what is left.
         deadline: context.request_timeout.saturating_mul(10),
     };
-    let job = Job {
+    let job = GroupConfigCopy {
         context: context.clone(),
         filter,
         logged_denied: false,
@@ -43,7 +43,7 @@ pub async fn run(context: MirrorContext, filter: NameFilter, interval: Duration)
     rounds(&context, JobName::GroupConfigs, schedule, job).await;
 }
 
-struct Job {
+struct GroupConfigCopy {
     context: MirrorContext,
     filter: NameFilter,
     /// The log says already that the source does not show the configs of a group.
@@ -52,7 +52,7 @@ struct Job {
     failure: Option<RoundError>,
 }
 
-impl Round for Job {
+impl Round for GroupConfigCopy {
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let is_mirrored = |desired| desired == DesiredState::Mirroring;
         if !self.context.has_topic(is_mirrored)
@@ -81,7 +81,7 @@ fn record(group: &Arc<str>, keys: BTreeSet<Arc<str>>) -> Change {
     (GroupKey::Configs { group }, value)
 }
 
-impl Job {
+impl GroupConfigCopy {
     /// Returns false if there are no configs to copy.
     async fn copy(&mut self) -> Result<bool, RoundError> {
         let context = self.context.clone();

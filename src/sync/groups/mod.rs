@@ -76,7 +76,7 @@ pub async fn run(
     (mut wanted, mut switches): (mpsc::Receiver<Wanted>, mpsc::Receiver<SwitchRound>),
 ) {
     let stop = context.stop.clone();
-    let mut job = Job {
+    let mut job = OffsetCopy {
         context,
         filter,
         ours: OurOffsets::new(),
@@ -147,7 +147,7 @@ fn repeats(source: &Offsets, here: &Offsets, logs: &Logs) -> i64 {
     counts.fold(0, i64::saturating_add)
 }
 
-struct Job {
+struct OffsetCopy {
     context: MirrorContext,
     /// `None` if no offsets are copied.
     filter: Option<NameFilter>,
@@ -162,7 +162,7 @@ struct Job {
     logged_others: bool,
 }
 
-impl Job {
+impl OffsetCopy {
     /// Waits until the next round is due, or until a topic has new inherited commits: its groups must go back at once.
     async fn wait(&mut self, until: Instant) {
         let MirrorContext { mirror, states, .. } = &self.context;

@@ -59,6 +59,7 @@ impl fmt::Debug for MirrorContext {
 
 impl MirrorContext {
     /// The commands for one cluster, for messages to operators.
+    #[doc(hidden)]
     pub fn tools(&self, side: Side) -> Tools {
         match side {
             Side::Source => self.source.tools(),
@@ -73,6 +74,7 @@ impl MirrorContext {
     }
 
     /// True if the source is the cluster that the mirror was begun with, and the mirror has a topic whose desired state fits.
+    #[doc(hidden)]
     pub fn has_topic(&self, fits: impl Fn(DesiredState) -> bool) -> bool {
         let model = self.states.model();
         let Some(found) = self.source.cluster_id() else {

@@ -1,6 +1,7 @@
 //! The outcomes of the jobs of one mirror: each round is counted, and a failure is logged once and shown. Must not run a job.
 
 pub mod context;
+pub mod periodic;
 pub(crate) mod rounds;
 pub mod source_topics;
 

@@ -1,12 +1,13 @@
-//! Repeats a job on its schedule, in the process that coordinates the mirror; every round has a deadline. Must not know the job.
+//! Jobs that report the outcome of each round. They run in the process that coordinates the mirror; every round has a deadline. Must not know the job.
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 use truemirror_domain::status::JobName;
 
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
+use crate::jobs::periodic::{Pause, Periodic, repeat};
 
 /// When the rounds of a job run.
 #[derive(Clone, Copy, Debug)]
@@ -33,47 +34,29 @@ pub(crate) async fn rounds(
     context: &MirrorContext,
     job: JobName,
     schedule: Schedule,
-    mut work: impl Round,
+    work: impl Round,
 ) {
-    let MirrorContext {
-        mirror,
-        jobs,
-        states,
-        stop,
-        ..
-    } = context;
-    let mut next = Instant::now();
-    loop {
-        let round = async {
-            sleep_until(next).await;
-            if !states.coordinates(mirror) {
-                jobs.rest(job);
-                // The next call does what is left.
-                timeout(schedule.deadline, work.rest()).await.ok();
-                return;
-            }
-            // A model that is read only in part may show a stopped topic as mirrored.
-            let model = states.model();
-            let mut changes = model.watch();
-            while !model.is_loaded() {
-                if changes.changed().await.is_err() {
-                    return;
-                }
-            }
-            let begun = Instant::now();
-            match timeout(schedule.deadline, work.round()).await {
-                Ok(None) => {}
-                Ok(Some(outcome)) => jobs.ended(job, begun, outcome),
-                Err(_) => {
-                    let message = format!("the round took longer than {:?}", schedule.deadline);
-                    jobs.ended(job, begun, Err(RoundError::Failed(message)));
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            () = round => next = Instant::now() + schedule.interval,
+    repeat(context, Reported(context, job, schedule, work)).await;
+}
+
+struct Reported<'c, R>(&'c MirrorContext, JobName, Schedule, R);
+
+impl<R: Round> Periodic for Reported<'_, R> {
+    async fn round(&mut self) -> Pause {
+        let Self(context, job, Schedule { interval, deadline }, work) = self;
+        if !context.states.coordinates(&context.mirror) {
+            context.jobs.rest(*job);
+            // The next call does what is left.
+            timeout(*deadline, work.rest()).await.ok();
+            return Pause::For(*interval);
         }
+        // A model that is read only in part may show a stopped topic as mirrored.
+        context.states.model().until_loaded().await;
+        let late = || RoundError::Failed(format!("the round took longer than {deadline:?}"));
+        let (begun, outcome) = (Instant::now(), timeout(*deadline, work.round()).await);
+        if let Some(outcome) = outcome.unwrap_or_else(|_| Some(Err(late()))) {
+            context.jobs.ended(*job, begun, outcome);
+        }
+        Pause::For(*interval)
     }
 }

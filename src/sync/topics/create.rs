@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tracing::{info, warn};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::desired::{
     HeldRule, Policy, Step, Values, creation, held_configs, next_step, restored_configs,
@@ -35,7 +36,9 @@ pub(super) async fn prepare(
         Step::Create => create(context, topic, partitions, source_topic_id, was_refused).await?,
         Step::Grow { to } => grow(context, topic, to).await?,
         Step::Nothing => {}
-        Step::Refuse { reason } => return Err(StepError::Refused(reason)),
+        Step::Refuse { reason } => {
+            return Err(StepError::Refused(Code::TooManyPartitions.with(reason)));
+        }
     }
     let found = wait_for_leaders(context, topic, partitions).await?;
     // Somebody else may have created the topic meanwhile, with another number of partitions.
@@ -44,7 +47,7 @@ pub(super) async fn prepare(
             destination_topic_id: found.topic_id,
             partitions,
         }),
-        Step::Refuse { reason } => Err(StepError::Refused(reason)),
+        Step::Refuse { reason } => Err(StepError::Refused(Code::TooManyPartitions.with(reason))),
         Step::Create | Step::Grow { .. } => Err(StepError::Waiting(
             "the destination has not added all partitions yet".into(),
         )),

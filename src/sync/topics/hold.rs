@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::configs::to_be_held;
@@ -124,12 +125,12 @@ async fn hold(
 
     let held = wait_until_held(context, topic, &there, &known).await?;
     let max_message_bytes = held.map_err(|reason| {
-        StepError::Refused(format!(
+        StepError::Refused(Code::ConfigsNotHeld.with(format!(
             "the configs that a mirrored topic needs are not in force after {} s: {reason}; something may change them \
              back: look at the topic with {}",
             HOLD_DEADLINE.as_secs(),
             context.destination.tools().topic_configs("--describe", topic)
-        ))
+        )))
     })?;
     if !missing.is_empty() {
         let set: Vec<_> = missing.iter().map(|(k, v)| format!("{k}={v}")).collect();

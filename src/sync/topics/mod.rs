@@ -46,6 +46,7 @@ use truemirror_config::{NameFilter, NamePatterns, OnUnselected};
 use truemirror_coordinator::{Deletion, Upstream};
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::turns::{Link, Listed};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::topics::desired::{TopicGate, TopicSet, may_be_mirrored};
@@ -459,7 +460,7 @@ impl TopicReconciler {
                 // Known topics are shown, and can be stopped, as without a source.
                 self.take_destination(None, destination);
                 for (_, topic) in self.topics.iter_mut() {
-                    topic.halt(context, &reason);
+                    topic.halt(context, &Code::OtherSourceCluster.with(&reason));
                 }
                 return;
             }

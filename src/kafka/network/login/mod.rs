@@ -37,7 +37,7 @@ use crate::record_format::printable;
 
 /// How long a login waits for another one that tries the same new secret. Only one connection at a time tries a secret that no
 /// broker has accepted yet. The wait has a limit, so that a broker that does not answer delays only its own logins.
-const TURN: Duration = Duration::from_secs(2);
+const FIRST_LOGIN_LIMIT: Duration = Duration::from_secs(2);
 
 /// Brokers refuse to renew a login within a second (`SaslServerAuthenticator`, MIN_REAUTH_INTERVAL_ONE_SECOND_NANOS).
 const SOONEST_RENEWAL: Duration = Duration::from_millis(1_100);
@@ -60,7 +60,7 @@ pub struct Login {
     extensions: Vec<(String, String)>,
     refusals: Mutex<Refusals>,
     /// The login that has this lock tries a secret that no broker has accepted yet.
-    turn: tokio::sync::Mutex<()>,
+    first_login: tokio::sync::Mutex<()>,
 }
 
 /// The source of the secret.
@@ -121,7 +121,7 @@ impl Login {
             secrets,
             extensions,
             refusals: Mutex::default(),
-            turn: tokio::sync::Mutex::default(),
+            first_login: tokio::sync::Mutex::default(),
         }
     }
 
@@ -140,14 +140,16 @@ impl Login {
         if let Some(paused) = self.paused(broker, &tried) {
             return Err(paused);
         }
-        let mut turn = None;
+        let mut first_login = None;
         if !self.refusals().is_good(&tried) {
-            turn = tokio::time::timeout(TURN, self.turn.lock()).await.ok();
+            first_login = tokio::time::timeout(FIRST_LOGIN_LIMIT, self.first_login.lock())
+                .await
+                .ok();
             if let Some(paused) = self.paused(broker, &tried) {
                 return Err(paused);
             }
             if self.refusals().is_good(&tried) {
-                turn = None;
+                first_login = None;
             }
         }
         let outcome = self.exchange(connection, &secret, timeout).await;
@@ -162,7 +164,7 @@ impl Login {
             }
             Err(_) => {}
         }
-        drop(turn);
+        drop(first_login);
         outcome
     }
 

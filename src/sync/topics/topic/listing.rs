@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tracing::debug;
 use truemirror_domain::failover::additions::is_new;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
@@ -140,7 +141,7 @@ impl Topic {
             TopicIdentity::Deleted => {
                 let reason = "the destination topic was deleted while it was mirrored: truemirror recover mirrors it from \
                               the beginning, and then it can be stopped, too";
-                self.fail(context, reason, true);
+                self.fail(context, &Code::DestinationTopicReplaced.with(reason), true);
             }
             TopicIdentity::Recreated { known, found } => {
                 self.fail(context, &recreated(Side::Destination, known, found), true);
@@ -191,9 +192,9 @@ impl Topic {
         }
         // The way back of a stopped topic is no loop. A start lists the topic again before it compares the logs.
         if let Some(mirror) = reverse_mirror.filter(|_| !(self.outdated && self.ready)) {
-            let reason = format!(
+            let reason = Code::MirrorLoop.with(format!(
                 "mirror loop: mirror {mirror} of the source cluster mirrors this topic from this destination; stop it there first"
-            );
+            ));
             return self.put_off(context, &reason);
         }
         if let Some(mirror) = context.rival(name) {
@@ -205,7 +206,7 @@ impl Topic {
         {
             return self.put_off(
                 context,
-                &belongs_to_its_owner(&context.mirror, name, &other),
+                &Code::StoppedElsewhere.with(belongs_to_its_owner(&context.mirror, name, &other)),
             );
         }
         // A paused or stopped topic is not widened or held.
@@ -216,7 +217,9 @@ impl Topic {
             next_step(partitions, there.map(count)),
             there.filter(|there| is_led(there)),
         ) {
-            (Step::Refuse { reason }, _) => self.put_off(context, &reason),
+            (Step::Refuse { reason }, _) => {
+                self.put_off(context, &Code::TooManyPartitions.with(reason))
+            }
             (Step::Nothing, led) if self.ready => {
                 // The mirror's coordinator or an operator may have added partitions.
                 if led.is_some() {
@@ -275,7 +278,7 @@ impl Topic {
             self.deleted = true;
             self.fail_if_wanted(
                 context,
-                "the source topic was deleted; its copy is kept",
+                &Code::SourceTopicDeleted.with("the source topic was deleted; its copy is kept"),
                 true,
             );
         } else {
@@ -353,8 +356,12 @@ fn is_recovered(value: &PartitionValue) -> bool {
 }
 
 fn recreated(side: Side, known: TopicId, found: TopicId) -> String {
-    format!(
+    let code = match side {
+        Side::Source => Code::SourceTopicRecreated,
+        Side::Destination => Code::DestinationTopicReplaced,
+    };
+    code.with(format!(
         "the topic was deleted and created again on the {side}: topic id changed from {known} to {found}; to copy the \
          source's topic, first save the records of the destination topic, then delete it and run truemirror recover"
-    )
+    ))
 }

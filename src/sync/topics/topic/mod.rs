@@ -8,6 +8,8 @@ mod results;
 use std::sync::Arc;
 
 use tracing::{error, warn};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::status::with_command;
@@ -175,7 +177,7 @@ impl Topic {
                 Event::Written(context.remove_record(&name).await.is_ok())
             }));
         }
-        self.put_off(context, &refused_for(mirror));
+        self.put_off(context, &Code::MirroredElsewhere.with(refused_for(mirror)));
     }
 
     /// Refuses the topic for now. When the reason is gone, the data path compares both logs anew and requests the hold again.
@@ -227,10 +229,12 @@ impl Topic {
             return;
         }
         let (mirror, topic) = (&context.mirror, &self.name);
+        let stored = Reason::read(reason);
+        let (code, reason) = (stored.name(), stored.text);
         if permanent {
-            error!(%mirror, %topic, %reason, "topic is not mirrored any more");
+            error!(%mirror, %topic, code, %reason, "topic is not mirrored any more");
         } else {
-            warn!(%mirror, %topic, %reason, "topic cannot be mirrored now: truemirror retries");
+            warn!(%mirror, %topic, code, %reason, "topic cannot be mirrored now: truemirror retries");
         }
     }
 }

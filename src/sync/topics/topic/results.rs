@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::topics::desired::{Hold, RefusedPartitions, TopicGate};
 
 use super::Topic;
@@ -39,6 +40,7 @@ impl Topic {
                 effects.push(Effect::Retry);
                 self.log_failure(context, &reason, false);
                 let partitions = self.entry.partitions..partitions;
+                let reason = Code::TopicRequestRefused.unless_in(reason);
                 self.entry.refused = Some(RefusedPartitions { partitions, reason });
             }
             StepResult::Held(Ok(hold)) => self.held(context, hold, effects),
@@ -66,7 +68,9 @@ impl Topic {
 
     fn step_failed(&mut self, context: &Context, error: StepError) {
         match error {
-            StepError::Refused(reason) => self.fail(context, &reason, false),
+            StepError::Refused(reason) => {
+                self.fail(context, &Code::TopicRequestRefused.unless_in(reason), false)
+            }
             // The contact of the cluster reports that it is unreachable, once for all topics.
             StepError::Unreached(reason) => {
                 debug!(mirror = %context.mirror, topic = %self.name, %reason, "topic waits");

@@ -43,8 +43,10 @@ fn every_reason_of_the_manual_has_a_test() {
     let read = |name: &str| std::fs::read_to_string(root.join(name)).unwrap();
     let manual = read("docs/failures.md");
     let tests = read("tests/with_brokers/states/remedies/long.rs");
-    let (_, tables) = manual.split_once("\n## Reasons").unwrap();
-    let cells = tables.lines().filter_map(|line| line.split('|').nth(1));
+    let (failures, _) = manual.split_once("\n## Other reasons").unwrap();
+    let cells = failures
+        .lines()
+        .filter_map(|line| line.strip_prefix("- Text: "));
     for reason in cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)) {
         let is_followed = match FOLLOWED_ELSEWHERE.iter().find(|row| row.0 == reason) {
             Some((_, file, test)) => {

@@ -1,4 +1,4 @@
-//! Turns as a broker: when a partition asks for one, what it may do meanwhile, and how it goes on.
+//! Takeovers: when a partition asks for one, what it may do meanwhile, and how it goes on.
 
 #![cfg(test)]
 
@@ -8,7 +8,7 @@ use truemirror_takeover::{Takeover, TakeoverError};
 
 use super::*;
 use crate::example::CONFIG;
-use crate::response::TurnOutcome;
+use crate::response::TakeoverOutcome;
 
 const TAKEOVER: &str = r#"
 [destination.takeover]
@@ -21,7 +21,7 @@ bind = "127.0.0.1:9095"
 const START: i64 = 300_000_000_000;
 
 impl Harness {
-    /// No test awaits anything, so the task of a turn never runs.
+    /// No test awaits anything, so the task of a takeover never runs.
     fn with_takeover() -> Self {
         let mut harness = Self::new();
         let config = Config::parse("test", &format!("{CONFIG}{TAKEOVER}")).unwrap();
@@ -43,10 +43,10 @@ impl Harness {
         key
     }
 
-    fn end_turn(&mut self, result: Result<(), TakeoverError>) {
-        assert!(self.mirror.turns.leads());
-        let outcome = (TopicPartition::new("t", 0), TurnOutcome::of(result));
-        self.handle(Response::TurnEnded([outcome].into()));
+    fn end_takeover(&mut self, result: Result<(), TakeoverError>) {
+        assert!(self.mirror.takeovers.leads());
+        let outcome = (TopicPartition::new("t", 0), TakeoverOutcome::of(result));
+        self.handle(Response::TakeoverEnded([outcome].into()));
     }
 
     fn reason(&self, key: PartitionKey) -> String {
@@ -55,12 +55,12 @@ impl Harness {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_slow_hole_gets_a_turn() {
+async fn only_a_slow_hole_gets_a_takeover() {
     for (end_offset, is_led) in [(1_000, false), (60_000_000, true)] {
         let mut harness = Harness::with_takeover();
         let key = harness.before_hole(end_offset);
         let partition = harness.partition(key);
-        assert_eq!(partition.turn().is_led(), is_led);
+        assert_eq!(partition.takeover().is_led(), is_led);
         assert_eq!(partition.machine().is_filling(), !is_led);
     }
 }
@@ -69,7 +69,7 @@ async fn only_a_slow_hole_gets_a_turn() {
 async fn a_led_partition_stands_still_and_compares_its_log_afterwards() {
     let mut harness = Harness::with_takeover();
     let key = harness.before_hole(60_000_000);
-    assert_eq!(harness.reason(key), "waits for its turn as broker 900");
+    assert_eq!(harness.reason(key), "waits for a takeover as broker 900");
     harness.pass(TICK);
     let reason = harness.reason(key);
     assert!(
@@ -85,16 +85,16 @@ async fn a_led_partition_stands_still_and_compares_its_log_afterwards() {
 
     harness.lead(Side::Destination, 1, 3);
     harness.mirror.follow_destination_leaders();
-    harness.end_turn(Ok(()));
+    harness.end_takeover(Ok(()));
     assert_eq!(harness.partition(key).machine().cursor(), None);
     harness.align(key, 60_000_000);
     let partition = harness.partition(key);
-    assert!(partition.is_copied() && !partition.turn().is_led());
+    assert!(partition.is_copied() && !partition.takeover().is_led());
     assert!(!partition.queue_mut().take_continues_copy());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_waits_for_a_running_turn_only() {
+async fn a_pause_waits_for_a_running_takeover_only() {
     for has_begun in [false, true] {
         let mut harness = Harness::with_takeover();
         let key = harness.before_hole(60_000_000);
@@ -105,15 +105,15 @@ async fn a_pause_waits_for_a_running_turn_only() {
         assert_eq!(harness.partition(key).is_drained(), !has_begun);
         if has_begun {
             assert!(harness.reason(key).contains("has given the partition back"));
-            harness.end_turn(Err(TakeoverError::Refused("withdrawn".to_owned())));
+            harness.end_takeover(Err(TakeoverError::Refused("withdrawn".to_owned())));
             let partition = harness.partition(key);
-            assert!(partition.is_drained() && partition.turn().may_lead());
+            assert!(partition.is_drained() && partition.takeover().may_lead());
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_reads_the_log_only_after_the_turn() {
+async fn a_stop_reads_the_log_only_after_the_takeover() {
     let mut harness = Harness::with_takeover();
     let key = harness.before_hole(60_000_000);
     harness.pass(TICK);
@@ -121,7 +121,7 @@ async fn a_stop_reads_the_log_only_after_the_turn() {
     harness.pass(TICK);
     let partition = harness.partition(key);
     assert!(partition.machine().is_idle() && !partition.is_drained());
-    harness.end_turn(Ok(()));
+    harness.end_takeover(Ok(()));
     let partition = harness.partition(key);
     assert!(!partition.machine().is_idle());
     assert!(partition.state().stop().is_some_and(Stop::copies));
@@ -132,7 +132,7 @@ async fn after_a_refusal_control_records_fill_the_hole() {
     let mut harness = Harness::with_takeover();
     let key = harness.before_hole(60_000_000);
     harness.pass(TICK);
-    harness.end_turn(Err(TakeoverError::Refused("no rights".to_owned())));
+    harness.end_takeover(Err(TakeoverError::Refused("no rights".to_owned())));
     harness.align(key, 10);
     harness.partition(key).push_hole(60_000_000, LeaderEpoch(1));
     harness.fill(key);
@@ -151,19 +151,19 @@ async fn a_prefix_above_the_limit_jumps_or_waits() {
         harness.on(key, Event::Compared { unread: true });
         harness.partition(key).logs_mut().compared(START, 0);
         harness.step(key, Step::Begin);
-        assert!(harness.with(key, takeovers::takes));
+        assert!(harness.with(key, crate::takeovers::takes));
     };
     find_prefix(&mut harness);
-    let job = harness.partition(key).turn().waiting().unwrap();
+    let job = harness.partition(key).takeover().waiting().unwrap();
     assert_eq!(
         (job.end, job.goal, job.records.is_some()),
         (0, START, false)
     );
 
     harness.pass(TICK);
-    harness.end_turn(Err(TakeoverError::Refused("no rights".to_owned())));
+    harness.end_takeover(Err(TakeoverError::Refused("no rights".to_owned())));
     find_prefix(&mut harness);
     let partition = harness.partition(key);
-    assert!(!partition.turn().is_led() && partition.state().failure().is_none());
+    assert!(!partition.takeover().is_led() && partition.state().failure().is_none());
     assert!(harness.reason(key).contains("no rights"));
 }

@@ -1,4 +1,4 @@
-//! A partition while it waits for a turn as a broker, and during this turn. Must not decide whether it needs a turn, nor lead.
+//! A partition while it waits for a takeover, and during this takeover. Must not decide whether it needs a takeover, nor lead.
 //!
 //! Such a partition has an idle append machine. So it fetches, appends, fills and verifies nothing, and ignores new leaders.
 
@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use tokio::time::Instant;
 use truemirror_domain::fill::{Means, progress, rough_time};
-use truemirror_domain::partition::{Event, Reading, TurnFailures, TurnResult};
+use truemirror_domain::partition::{Event, Reading, TakeoverFailures, TakeoverResult};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerEpoch};
 use truemirror_takeover::TakeoverError;
 
@@ -15,11 +16,11 @@ use super::{Partition, Queue};
 use crate::context::Context;
 use crate::effects::Effects;
 use crate::ownership::{Permit, Permits};
-use crate::response::{Served, TurnOutcome};
+use crate::response::{Served, TakeoverOutcome};
 
-/// The work of a partition in a turn.
+/// The work of a partition in a takeover.
 #[derive(Clone, Debug)]
-pub(crate) struct Job {
+pub(crate) struct Order {
     /// The broker id of truemirror.
     pub(crate) broker: BrokerId,
     /// The end of the destination's log.
@@ -27,12 +28,12 @@ pub(crate) struct Job {
     /// The new start of the log, or the last known end of the source's decided records.
     pub(crate) goal: i64,
     /// `None` if the log jumps to `goal`.
-    pub(crate) records: Option<RecordsJob>,
+    pub(crate) records: Option<RecordsOrder>,
 }
 
-/// Where the records of a turn come from.
+/// Where the records of a takeover come from.
 #[derive(Clone, Debug)]
-pub(crate) struct RecordsJob {
+pub(crate) struct RecordsOrder {
     /// The leader of the source that has confirmed the copied records.
     pub(crate) source: (BrokerId, LeaderEpoch),
     /// The source's epoch of the last copied batch.
@@ -46,38 +47,38 @@ pub(crate) struct RecordsJob {
 
 #[derive(Debug)]
 struct Led {
-    job: Job,
-    /// `None` while the partition waits for its turn.
+    job: Order,
+    /// `None` while the partition waits for its takeover.
     begun_at: Option<Instant>,
-    /// `None` once the partition has withdrawn from the running turn.
+    /// `None` once the partition has withdrawn from the running takeover.
     permits: Option<Permits>,
     /// The offset that all replicas have reached.
     reached: Arc<AtomicI64>,
 }
 
-/// The turns of one partition.
+/// The takeovers of one partition.
 #[derive(Debug, Default)]
-pub(crate) struct Turn {
+pub(crate) struct Leading {
     led: Option<Box<Led>>,
-    failures: TurnFailures<Instant>,
-    /// The error that has paused the turns.
+    failures: TakeoverFailures<Instant>,
+    /// The error that has paused the takeovers.
     error: Option<Box<str>>,
-    /// The append machine has not found its position since the last turn.
+    /// The append machine has not found its position since the last takeover.
     has_just_ended: bool,
 }
 
-impl Turn {
+impl Leading {
     pub(crate) fn may_lead(&self) -> bool {
         self.failures.paused_until(Instant::now()).is_none()
     }
 
-    /// True from the request for a turn until the real brokers have the partition back.
+    /// True from the request for a takeover until the real brokers have the partition back.
     pub(crate) fn is_led(&self) -> bool {
         self.led.is_some()
     }
 
-    /// The job of a partition that waits for its turn.
-    pub(crate) fn waiting(&self) -> Option<&Job> {
+    /// The job of a partition that waits for its takeover.
+    pub(crate) fn waiting(&self) -> Option<&Order> {
         let led = self.led.as_ref().filter(|led| led.begun_at.is_none())?;
         Some(&led.job)
     }
@@ -86,15 +87,15 @@ impl Turn {
         let Some(led) = &self.led else {
             let (until, error) = (self.failures.paused_until(now)?, self.error.as_ref()?);
             let pause = rough_time(until.saturating_duration_since(now));
-            return Some(format!(
+            return Some(Code::TakeoverFailed.with(format!(
                 "cannot lead the partition as a broker, and tries again in {pause}: {error}"
-            ));
+            )));
         };
-        let Job {
+        let Order {
             broker, end, goal, ..
         } = led.job;
         Some(match (led.begun_at, &led.permits) {
-            (None, _) => format!("waits for its turn as broker {broker}"),
+            (None, _) => format!("waits for a takeover as broker {broker}"),
             (Some(_), None) => {
                 format!("waits until truemirror has given the partition back as broker {broker}")
             }
@@ -107,7 +108,7 @@ impl Turn {
         })
     }
 
-    /// A waiting partition is free at once. In a running turn, it gets nothing more, and stays led until the turn ends.
+    /// A waiting partition is free at once. In a running takeover, it gets nothing more, and stays led until the takeover ends.
     pub(super) fn withdraw(&mut self) {
         self.led.take_if(|led| led.begun_at.is_none());
         if let Some(led) = &mut self.led {
@@ -115,17 +116,17 @@ impl Turn {
         }
     }
 
-    /// True once after each turn.
+    /// True once after each takeover.
     pub(super) fn take_just_ended(&mut self) -> bool {
         std::mem::take(&mut self.has_just_ended)
     }
 }
 
 impl Partition {
-    /// Forgets the append machine, the queue and all responses, and waits for a turn.
-    pub(crate) fn wait_for_turn(&mut self, job: Job) {
+    /// Forgets the append machine, the queue and all responses, and waits for a takeover.
+    pub(crate) fn wait_for_takeover(&mut self, job: Order) {
         self.renew(self.machine.config().clone());
-        self.turn.led = Some(Box::new(Led {
+        self.takeover.led = Some(Box::new(Led {
             reached: Arc::new(AtomicI64::new(job.end)),
             job,
             begun_at: None,
@@ -134,8 +135,11 @@ impl Partition {
     }
 
     /// Returns the job of a waiting partition, the right to do it, and the counter for its progress.
-    pub(crate) fn begin_turn(&mut self, cx: &Context) -> Option<(Job, Permit, Arc<AtomicI64>)> {
-        let led = self.turn.led.as_mut();
+    pub(crate) fn begin_takeover(
+        &mut self,
+        cx: &Context,
+    ) -> Option<(Order, Permit, Arc<AtomicI64>)> {
+        let led = self.takeover.led.as_mut();
         let led = led.filter(|led| led.begun_at.is_none())?;
         let permit = led.permits.as_ref()?.issue(&cx.ownership);
         led.begun_at = Some(Instant::now());
@@ -143,8 +147,8 @@ impl Partition {
     }
 
     /// Shows the progress as lag, and withdraws a partition whose job may be outdated.
-    pub(crate) fn watch_turn(&mut self, cx: &Context, effects: &mut Effects) {
-        let Some(led) = &self.turn.led else {
+    pub(crate) fn watch_takeover(&mut self, cx: &Context, effects: &mut Effects) {
+        let Some(led) = &self.takeover.led else {
             return;
         };
         let reached = led.reached.load(Ordering::Relaxed);
@@ -153,43 +157,43 @@ impl Partition {
         let has_new_source =
             self.source.unconfirmed_since().is_some() && self.lifecycle.state().prefix().is_none();
         if cx.is_ending || has_new_source || !cx.ownership.holds(&self.name) {
-            self.turn.withdraw();
-            if !self.turn.is_led() {
-                self.resume_after_turn(cx, effects);
+            self.takeover.withdraw();
+            if !self.takeover.is_led() {
+                self.resume_after_takeover(cx, effects);
             }
         }
     }
 
-    /// The real brokers have the partition back. Returns the error that pauses its turns, if there is such an error.
-    pub(crate) fn end_turn(
+    /// The real brokers have the partition back. Returns the error that pauses its takeovers, if there is such an error.
+    pub(crate) fn end_takeover(
         &mut self,
-        outcome: TurnOutcome,
+        outcome: TakeoverOutcome,
         cx: &Context,
         effects: &mut Effects,
     ) -> Option<String> {
-        let led = self.turn.led.take()?;
+        let led = self.takeover.led.take()?;
         let served = self.take_served(&led, &outcome, cx);
         let (result, error) = match outcome.result {
-            _ if served => (TurnResult::Advanced, String::new()),
-            _ if led.permits.is_none() => (TurnResult::Void, String::new()),
-            Err(error) if error.is_busy() => (TurnResult::Void, String::new()),
-            Err(TakeoverError::Refused(error)) => (TurnResult::Refused, error),
-            Err(TakeoverError::Passing(error)) => (TurnResult::Retriable, error),
+            _ if served => (TakeoverResult::Advanced, String::new()),
+            _ if led.permits.is_none() => (TakeoverResult::Void, String::new()),
+            Err(error) if error.is_busy() => (TakeoverResult::Void, String::new()),
+            Err(TakeoverError::Refused(error)) => (TakeoverResult::Refused, error),
+            Err(TakeoverError::Passing(error)) => (TakeoverResult::Retriable, error),
             Ok(()) => {
                 let error = outcome.source_error;
                 let error = error.unwrap_or_else(|| "the source has sent no batch".to_owned());
-                (TurnResult::Retriable, error)
+                (TakeoverResult::Retriable, error)
             }
         };
-        let pauses = self.turn.failures.ended(result, Instant::now());
-        self.turn.error = pauses.then(|| error.as_str().into());
-        self.resume_after_turn(cx, effects);
+        let pauses = self.takeover.failures.ended(result, Instant::now());
+        self.takeover.error = pauses.then(|| error.as_str().into());
+        self.resume_after_takeover(cx, effects);
         pauses.then_some(error)
     }
 
     /// Notes the offsets that all replicas have got. False if there are none. A stop may end without another comparison, so the history
     /// needs them now.
-    fn take_served(&mut self, led: &Led, outcome: &TurnOutcome, cx: &Context) -> bool {
+    fn take_served(&mut self, led: &Led, outcome: &TakeoverOutcome, cx: &Context) -> bool {
         let (job, reached) = (&led.job, led.reached.load(Ordering::Relaxed));
         let served = match job.records {
             Some(_) => {
@@ -220,8 +224,8 @@ impl Partition {
         true
     }
 
-    fn resume_after_turn(&mut self, cx: &Context, effects: &mut Effects) {
-        self.turn.has_just_ended = self.lifecycle.state().copies();
-        self.on(Event::TurnEnded, cx, effects);
+    fn resume_after_takeover(&mut self, cx: &Context, effects: &mut Effects) {
+        self.takeover.has_just_ended = self.lifecycle.state().copies();
+        self.on(Event::TakeoverEnded, cx, effects);
     }
 }

@@ -1,4 +1,4 @@
-//! Decides whether a partition may ask for another turn as a broker after failed turns. Must not lead.
+//! Decides whether a partition may ask for another takeover after failed takeovers. Must not lead.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ const RETRIES: u8 = 3;
 /// A partition does not lead for this time after a refusal. Each attempt can make its clients wait.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// The result of a turn for one partition.
+/// The result of a takeover for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TurnResult {
+pub enum TakeoverResult {
     /// The log has grown, or has jumped.
     Advanced,
-    /// The turn says nothing about the next turn: another process had the broker id, or the owner had other plans.
+    /// The takeover says nothing about the next takeover: another process had the broker id, or the owner had other plans.
     Void,
     /// A retry may succeed.
     Retriable,
@@ -23,14 +23,14 @@ pub enum TurnResult {
     Refused,
 }
 
-/// The failed turns of a partition. `T` is a point in time.
+/// The failed takeovers of a partition. `T` is a point in time.
 #[derive(Clone, Copy, Debug)]
-pub struct TurnFailures<T> {
+pub struct TakeoverFailures<T> {
     in_a_row: u8,
     paused_until: Option<T>,
 }
 
-impl<T> Default for TurnFailures<T> {
+impl<T> Default for TakeoverFailures<T> {
     fn default() -> Self {
         Self {
             in_a_row: 0,
@@ -39,19 +39,19 @@ impl<T> Default for TurnFailures<T> {
     }
 }
 
-impl<T: TimePoint> TurnFailures<T> {
+impl<T: TimePoint> TakeoverFailures<T> {
     /// The time of the next attempt, while the partition may not lead.
     pub fn paused_until(&self, now: T) -> Option<T> {
         self.paused_until.filter(|until| now < *until)
     }
 
     /// True if a pause begins.
-    pub fn ended(&mut self, result: TurnResult, now: T) -> bool {
+    pub fn ended(&mut self, result: TakeoverResult, now: T) -> bool {
         self.in_a_row = match result {
-            TurnResult::Advanced => 0,
-            TurnResult::Void => return false,
-            TurnResult::Retriable => self.in_a_row.saturating_add(1),
-            TurnResult::Refused => RETRIES,
+            TakeoverResult::Advanced => 0,
+            TakeoverResult::Void => return false,
+            TakeoverResult::Retriable => self.in_a_row.saturating_add(1),
+            TakeoverResult::Refused => RETRIES,
         };
         let pauses = self.in_a_row >= RETRIES;
         if pauses {
@@ -66,8 +66,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_or_three_failures_in_a_row_pause_the_turns() {
-        use TurnResult::{Advanced, Refused, Retriable, Void};
+    fn a_refusal_or_three_failures_in_a_row_pause_the_takeovers() {
+        use TakeoverResult::{Advanced, Refused, Retriable, Void};
         for (results, pauses) in [
             (vec![Advanced], false),
             (vec![Refused], true),
@@ -77,7 +77,7 @@ mod tests {
             (vec![Retriable, Void, Retriable, Retriable], true),
             (vec![Retriable, Retriable, Advanced, Retriable], false),
         ] {
-            let (mut failures, now) = (TurnFailures::default(), Duration::from_secs(5));
+            let (mut failures, now) = (TakeoverFailures::default(), Duration::from_secs(5));
             let mut began = false;
             for result in &results {
                 began = failures.ended(*result, now);

@@ -1,0 +1,239 @@
+//! The calls that run a decision on the draft of a mirror's state partition, and return after its records are written. Must not
+//! decide anything: `Draft` does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::shard::{EpochChange, Refusal, Selected, StopOptions};
+use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
+use truemirror_domain::state_topic::source_watch::SourceWatch;
+use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
+use truemirror_domain::state_topic::values::{Addition, MirrorValue, TopicValue};
+use truemirror_domain::topics::desired::{Values, Wanted};
+use truemirror_domain::topics::write_fence::FenceChange;
+use truemirror_domain::types::TopicId;
+
+use super::handle::{Handle, Unavailable};
+
+/// Makes an async method of [`Handle`] of each function. It fails unless this process coordinates the mirror.
+macro_rules! decisions {
+    ($(
+        $(#[$doc:meta])*
+        fn $name:ident($draft:ident, $mirror:ident: $text:ty $(, $argument:ident: $kind:ty)*) -> $result:ty $body:block
+    )*) => {
+        impl Handle {$(
+            $(#[$doc])*
+            pub async fn $name(&self, $mirror: $text $(, $argument: $kind)*) -> Result<$result, Unavailable> {
+                self.decide(&$mirror, move |$draft, $mirror| $body).await
+            }
+        )*}
+    };
+}
+
+decisions! {
+    /// The recorded ACLs of a mirror that this process coordinates.
+    fn copied_acls_here(draft, mirror: Arc<str>) -> BTreeSet<AclRule> {
+        draft.copied_acls(mirror)
+    }
+
+    /// Records ACLs as the mirror's before it creates them. See [`Draft::own_acls`].
+    fn own_acls(draft, mirror: Arc<str>, rules: Vec<AclRule>, time_ms: i64) -> Result<(), Refusal> {
+        draft.own_acls(mirror, rules, time_ms)
+    }
+
+    /// Removes the records of a mirror's ACLs.
+    fn forget_acls(draft, mirror: Arc<str>, rules: Vec<AclRule>) -> () {
+        draft.forget_acls(mirror, rules)
+    }
+
+    /// Records the ACLs that deny Write to topics as ours, and returns the topics with a record. See [`Draft::own_denials`].
+    fn own_denials(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> BTreeSet<Arc<str>> {
+        draft.own_denials(mirror, topics)
+    }
+
+    /// Removes the records of ACLs that deny Write to topics.
+    fn forget_denials(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> () {
+        draft.forget_denials(mirror, topics)
+    }
+
+    /// Records a topic before the mirror works on it.
+    fn remember_topic(draft, mirror: Arc<str>, topic: Arc<str>, value: TopicValue) -> () {
+        draft.remember_topic(mirror, &topic, value)
+    }
+
+    /// Gives a topic to the mirror, unless the mirror has begun with the topic.
+    fn begin_topic(draft, mirror: Arc<str>, topic: Arc<str>) -> () {
+        draft.begin_topic(mirror, &topic)
+    }
+
+    /// Removes the record of a topic that does not belong to the mirror.
+    fn forget_topic(draft, mirror: Arc<str>, topic: Arc<str>) -> () {
+        draft.forget_topic(mirror, &topic)
+    }
+
+    /// Records the values that `stop` sets back for held configs, each topic independently. True if the topic is held now. See
+    /// [`Draft::renew_restored`].
+    fn renew_restored(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, Vec<Wanted>)>) -> Vec<bool> {
+        let each = topics.into_iter();
+        each.map(|(topic, restored)| draft.renew_restored(mirror, &topic, restored))
+            .collect()
+    }
+
+    /// The topics that are mirrored and held now. The response gives the right to change their configs.
+    fn held_topics(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> BTreeSet<Arc<str>> {
+        let held = topics.into_iter();
+        held.filter(|topic| draft.topic(mirror, topic).is_some_and(TopicValue::is_held))
+            .collect()
+    }
+
+    /// The record of a topic that this process coordinates. The response gives the right to decide by it.
+    fn topic_here(draft, mirror: Arc<str>, topic: Arc<str>) -> Option<TopicValue> {
+        draft.topic(mirror, &topic).cloned()
+    }
+
+    /// Records the name of a topic's rescue topic. See [`Draft::name_rescue_topic`].
+    fn name_rescue_topic(draft, mirror: Arc<str>, topic: Arc<str>, rescue_topic: Option<Arc<str>>) -> () {
+        draft.name_rescue_topic(mirror, &topic, rescue_topic)
+    }
+
+    /// See [`Draft::close_rescue`].
+    #[doc(hidden)]
+    fn close_rescue(draft, mirror: Arc<str>, topic: Arc<str>) -> () {
+        draft.close_rescue(mirror, &topic)
+    }
+
+    /// Records the source cluster id at the first contact, or the id that an operator confirmed, and the fingerprint of the configuration.
+    fn remember_mirror(draft, mirror: Arc<str>, source_cluster_id: Arc<str>, confirmed: bool, fingerprint: i64) -> () {
+        draft.remember_mirror(mirror, &source_cluster_id, confirmed, fingerprint)
+    }
+
+    /// Stops topics, each independently. See `Draft::stop_topic`.
+    #[doc(hidden)]
+    fn stop_topics(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, Option<Addition>)>, options: StopOptions) -> Vec<Result<(), Refusal>> {
+        let each = topics
+            .iter()
+            .map(|(topic, addition)| draft.stop_topic(mirror, topic, *addition, options));
+        each.collect()
+    }
+
+    /// Records an unknown topic as stopped. See `Draft::leave_topic`.
+    #[doc(hidden)]
+    fn leave_topic(draft, mirror: Arc<str>, topic: Arc<str>) -> bool {
+        draft.leave_topic(mirror, &topic)
+    }
+
+    /// Ends the wait of stops for new partitions. See `Draft::end_additions`.
+    #[doc(hidden)]
+    fn end_additions(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, bool)>) -> () {
+        for (topic, exists) in &topics {
+            draft.end_additions(mirror, topic, *exists);
+        }
+    }
+
+    /// Changes the records of many topics with one append.
+    #[doc(hidden)]
+    fn change_epochs(draft, mirror: &Arc<str>, changes: Vec<(Arc<str>, EpochChange)>) -> () {
+        for (topic, change) in changes {
+            draft.change_epochs(mirror, &topic, change);
+        }
+    }
+
+    /// Takes topics with their ids at the destination and their own values. Returns the topics whose configs may change now, with these
+    /// values and the values to restore.
+    #[doc(hidden)]
+    fn record_fill_configs(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, TopicId, Values)>) -> Vec<(Arc<str>, Values, Vec<Wanted>)> {
+        let recorded = topics.into_iter().filter_map(|(topic, topic_id, own)| {
+            let restored = draft.record_fill_configs(mirror, &topic, topic_id, &own)?;
+            Some((topic, own, restored))
+        });
+        recorded.collect()
+    }
+
+    /// Records that these topics have their usual configs again.
+    #[doc(hidden)]
+    fn forget_fill_configs(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
+        for topic in topics {
+            draft.forget_fill_configs(mirror, &topic);
+        }
+    }
+
+    /// Records watches, each with its topic and the state epoch that it is based on. See `Draft::record_watch`.
+    #[doc(hidden)]
+    fn record_watches(draft, mirror: &Arc<str>, watches: Vec<(Arc<str>, i32, SourceWatch)>) -> Vec<bool> {
+        let each = watches.into_iter();
+        each.map(|(topic, epoch, watch)| draft.record_watch(mirror, &topic, epoch, watch))
+            .collect()
+    }
+
+    /// See `Draft::acknowledge_late_writes`.
+    #[doc(hidden)]
+    fn acknowledge_late_writes(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
+        for topic in &topics {
+            draft.acknowledge_late_writes(mirror, topic);
+        }
+    }
+
+    /// The current record. The response gives the right to decide by it.
+    #[doc(hidden)]
+    fn switch_here(draft, mirror: &Arc<str>) -> Option<SwitchValue> {
+        draft.switch(mirror).cloned()
+    }
+
+    /// See `Draft::begin_switch`.
+    #[doc(hidden)]
+    fn begin_switch(draft, mirror: &Arc<str>, options: SwitchOptions, is_meant: impl Fn(&Arc<str>) -> bool + Send + 'static, dry_run: bool) -> Result<Selected, String> {
+        draft.begin_switch(mirror, options, is_meant, dry_run)
+    }
+
+    /// See `Draft::advance_switch`.
+    #[doc(hidden)]
+    fn advance_switch(draft, mirror: &Arc<str>, from: SwitchStep, value: SwitchValue) -> bool {
+        draft.advance_switch(mirror, from, value)
+    }
+
+    /// The records of a mirror that this process coordinates, and of its topics, at one moment. The response gives the right to decide by
+    /// them.
+    #[doc(hidden)]
+    fn records_here(draft, mirror: &Arc<str>) -> (Option<MirrorValue>, BTreeMap<Arc<str>, TopicValue>) {
+        (draft.mirror(mirror).cloned(), draft.all_topics(mirror))
+    }
+
+    /// Changes the records of write fences. See `Draft::change_fences`.
+    #[doc(hidden)]
+    fn record_fences(draft, mirror: &Arc<str>, changes: Vec<(Arc<str>, FenceChange)>) -> BTreeMap<Arc<str>, TopicValue> {
+        draft.change_fences(mirror, changes)
+    }
+
+    /// See `Draft::remember_within_turn`.
+    #[doc(hidden)]
+    fn remember_within_turn(draft, mirror: Arc<str>, topic: Arc<str>, value: TopicValue) -> bool {
+        draft.remember_within_turn(mirror, &topic, value)
+    }
+
+    /// See `Draft::start_within_turn`.
+    #[doc(hidden)]
+    fn start_within_turn(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>, seen_offset: Option<i64>, dry_run: bool) -> Vec<Result<bool, Refusal>> {
+        let each = topics.iter();
+        each.map(|topic| draft.start_within_turn(mirror, topic, seen_offset, dry_run))
+            .collect()
+    }
+
+    /// All records of the mirror about groups. The response gives the right to decide by them.
+    #[doc(hidden)]
+    fn group_records(draft, mirror: &Arc<str>) -> GroupRecords {
+        draft.group_records(mirror)
+    }
+
+    /// See `Draft::write_groups`.
+    #[doc(hidden)]
+    fn write_groups(draft, mirror: &Arc<str>, inherited: BTreeMap<Arc<str>, Ends>, changes: Vec<(GroupKey, Option<GroupValue>)>) -> bool {
+        draft.write_groups(mirror, &inherited, changes)
+    }
+
+    /// See `Draft::inherit_commits`.
+    #[doc(hidden)]
+    fn inherit_commits(draft, mirror: &Arc<str>, topic: Arc<str>, ends: Ends) -> () {
+        draft.inherit_commits(mirror, &topic, &ends);
+    }
+}

@@ -1,0 +1,57 @@
+//! The loop of the periodic jobs of a mirror. Must not know a job.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::context::MirrorContext;
+
+/// The time between two rounds.
+#[derive(Clone, Copy, Debug)]
+pub enum Pause {
+    For(Duration),
+    /// At least this long. Then until the state topic or its coordinator has changed since the round began, or until the deadline.
+    UntilChange(Duration, Option<Instant>),
+}
+
+pub trait Periodic: Send {
+    fn round(&mut self) -> impl Future<Output = Pause> + Send;
+
+    /// Another event that counts as a change. Must be cancel safe.
+    fn changed(&mut self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+}
+
+/// Runs rounds until the mirror stops. Never ends earlier, because the end of a job ends its mirror.
+pub async fn repeat(context: &MirrorContext, mut job: impl Periodic) {
+    let (mut records, mut loaded) = (
+        context.states.model().watch(),
+        context.states.watch_loaded(),
+    );
+    let rounds = async {
+        loop {
+            records.mark_unchanged();
+            loaded.mark_unchanged();
+            let pause = job.round().await;
+            let (Pause::For(least) | Pause::UntilChange(least, _)) = pause;
+            if !least.is_zero() {
+                sleep(least).await;
+            }
+            if let Pause::UntilChange(_, deadline) = pause {
+                tokio::select! {
+                    biased;
+                    () = job.changed() => {}
+                    Ok(()) = records.changed() => {}
+                    Ok(()) = loaded.changed() => {}
+                    () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
+                }
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = context.stop.cancelled() => {}
+        () = Box::pin(rounds) => {}
+    }
+}
