@@ -16,12 +16,12 @@ COPY src ./src
 # The status page shows the remedies of this page.
 COPY docs/failures.md ./docs/failures.md
 COPY deploy/licenses ./deploy/licenses
-RUN cargo build --locked --release --bin truemirror
+RUN cargo build --locked --profile dist --bin truemirror
 RUN deploy/licenses > LICENSES-third-party.txt
 
 FROM debian:12.12-slim
 COPY LICENSE /usr/share/doc/truemirror/LICENSE
-COPY --from=build /build/target/release/truemirror /usr/local/bin/truemirror
+COPY --from=build /build/target/dist/truemirror /usr/local/bin/truemirror
 COPY --from=build /build/LICENSES-third-party.txt /usr/share/doc/truemirror/LICENSES-third-party.txt
 # The public authorities, for clusters without ca_file.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt

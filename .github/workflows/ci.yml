@@ -27,8 +27,9 @@ jobs:
           persist-credentials: false
       - name: Let root use the clone of the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # The tests install Helm and Docker Compose with it.
+      # The tests install Helm, Docker Compose and cargo-deny with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - uses: Swatinem/rust-cache@v2
       - run: .ci/run

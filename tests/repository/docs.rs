@@ -38,11 +38,11 @@ fn files(dir: &str, suffixes: &[&str]) -> Vec<String> {
     found
 }
 
-/// README.md and every page of docs/, by name.
+/// The pages of the root and of docs/, by name.
 fn pages() -> BTreeMap<String, String> {
     let mut names = files("docs", &[".md"]);
     assert!(names.len() > 10, "{names:?}");
-    names.push("README.md".to_owned());
+    names.extend(["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(str::to_owned));
     let pages = names.into_iter().map(|name| (name.clone(), read(&name)));
     pages.collect()
 }
@@ -409,7 +409,7 @@ fn metric_names(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn every_metric_is_documented_and_no_other() {
-    let source = read("src/metrics/mod.rs");
+    let source = read("src/metrics/lib.rs");
     // Names end at the quote; the prefix alone, in the comment on top, is none.
     let known: BTreeSet<_> = source
         .split("#[cfg(test)]")

@@ -54,7 +54,7 @@ pub struct ReadOnly {
     context: MirrorContext,
     policy: ReadOnlyPolicy,
     /// Exclusive while ACLs that deny Write are created. Removals share it, so that the stops of many topics do not wait for each other.
-    turn: RwLock<()>,
+    lock: RwLock<()>,
 }
 
 /// An error that names the first of several refusals.
@@ -76,18 +76,18 @@ impl ReadOnly {
         Self {
             context,
             policy,
-            turn: RwLock::new(()),
+            lock: RwLock::new(()),
         }
     }
 
-    /// The turn to create ACLs that deny Write at the destination.
-    pub(crate) async fn exclusive_turn(&self) -> RwLockWriteGuard<'_, ()> {
-        self.turn.write().await
+    /// The lock to create ACLs that deny Write at the destination.
+    pub(crate) async fn exclusive_lock(&self) -> RwLockWriteGuard<'_, ()> {
+        self.lock.write().await
     }
 
-    /// The turn to remove such ACLs.
-    pub(crate) async fn shared_turn(&self) -> RwLockReadGuard<'_, ()> {
-        self.turn.read().await
+    /// The lock to remove such ACLs.
+    pub(crate) async fn shared_lock(&self) -> RwLockReadGuard<'_, ()> {
+        self.lock.read().await
     }
 
     fn mirror(&self) -> Arc<str> {
@@ -97,7 +97,7 @@ impl ReadOnly {
     /// Creates ACLs that deny everybody to write to these topics. The state topic lists each ACL as the mirror's first. Skips topics that
     /// were stopped meanwhile.
     async fn deny(&self, connection: &Connection, topics: &[Arc<str>]) -> Result<(), AclError> {
-        let _turn = self.exclusive_turn().await;
+        let _lock = self.exclusive_lock().await;
         for some in topics.chunks(ACLS_AT_ONCE) {
             let ours = self
                 .context
@@ -143,7 +143,7 @@ impl ReadOnly {
     /// any more.
     #[doc(hidden)]
     pub async fn lift(&self, topics: &[Arc<str>]) -> Result<(), AclError> {
-        let _turn = self.shared_turn().await;
+        let _lock = self.shared_lock().await;
         let connection = self.context.destination.any(Lane::Control).await?;
         for some in topics.chunks(ACLS_AT_ONCE) {
             let rules: Vec<AclRule> = some.iter().map(rule).collect();

@@ -64,7 +64,7 @@ pub(super) async fn take_over(context: &Context, topic: &Arc<str>) -> Result<(),
     let (states, mirror) = (&context.states, &context.mirror);
     let begun = states.begin_topic(Arc::clone(mirror), Arc::clone(topic));
     begun.await?;
-    let _turn = context.read_only.exclusive_turn().await;
+    let _lock = context.read_only.exclusive_lock().await;
     let (mut new, mut open) = (Vec::new(), Records::new());
     let mut is_stopped = false;
     let (_, records) = states.records_here(mirror).await?;
@@ -241,7 +241,7 @@ pub(super) async fn lift(
     if rules.is_empty() {
         return Ok(());
     }
-    let _turn = context.read_only.shared_turn().await;
+    let _lock = context.read_only.shared_lock().await;
     denials(context).remove(&rules).await?;
     let (states, mirror) = (&context.states, &context.mirror);
     let lifted: Vec<_> = changes.iter().map(|(topic, _)| Arc::clone(topic)).collect();

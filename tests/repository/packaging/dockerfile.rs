@@ -163,7 +163,7 @@ fn the_image_starts_what_the_build_made_and_not_as_root() {
     let binary = copies.iter().find_map(|rest| rest.strip_prefix(&from));
     let (made, installed) = binary.unwrap().split_once(' ').unwrap();
     let place = build.only("WORKDIR");
-    assert_eq!(made, format!("{place}/target/release/truemirror"));
+    assert_eq!(made, format!("{place}/target/dist/truemirror"));
     assert_eq!(words(image.only("ENTRYPOINT")), [installed]);
     assert_eq!(words(image.only("CMD")), ["run"]);
 
@@ -179,7 +179,10 @@ fn the_build_command_works_on_what_is_copied() {
     let [command, licenses] = build.all("RUN")[..] else {
         panic!("other commands");
     };
-    assert_eq!(command, "cargo build --locked --release --bin truemirror");
+    assert_eq!(
+        command,
+        "cargo build --locked --profile dist --bin truemirror"
+    );
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     for (sources, target) in build.copied() {
         for source in sources {
@@ -199,7 +202,7 @@ fn the_build_command_works_on_what_is_copied() {
             .env("CARGO_TARGET_DIR", directory.path().join("target"))
             .status();
         assert!(status.unwrap().success());
-        let made = directory.path().join("target/release/truemirror");
+        let made = directory.path().join("target/dist/truemirror");
         let output = Command::new(made).arg("--version").output().unwrap();
         assert_eq!(
             String::from_utf8(output.stdout).unwrap(),

@@ -1,7 +1,12 @@
 //! The released Rust API neither shrinks nor grows. `caller.rs.in` uses all of it as of commit a15f72d. It stops compiling when an item loses
 //! its path, a signature changes, or an exhaustive type gets a variant or a field.
 
+use std::collections::BTreeSet;
+
+use regex::Regex;
 use truemirror::domain::align::first_difference;
+
+use crate::tidy::source::{code_text, files, module, report};
 
 #[allow(
     warnings,
@@ -31,4 +36,46 @@ fn the_first_difference_is_found() {
     ] {
         assert_eq!(first_difference(&source, &destination, |a, b| a == b), at);
     }
+}
+
+const CALLER: &str = include_str!("caller.rs.in");
+
+#[test]
+fn the_root_exports_no_new_name() {
+    let name = Regex::new(r"(\w+|\*)[,;}]").unwrap();
+    let exports = files("src/api", ".rs")
+        .into_iter()
+        .filter(|(file, _)| !file.ends_with("/mod.rs"));
+    let count: usize = exports
+        .map(|(_, text)| name.find_iter(&code_text(&text)).count())
+        .sum();
+    assert_eq!(count, CALLER.matches("\nuse ").count());
+}
+
+#[test]
+fn a_new_method_of_a_released_type_is_hidden() {
+    let block = Regex::new(r"(?ms)^impl(?:<[^\n]*?>)? (\w+)\S* \{$.*?^\}").unwrap();
+    let method = Regex::new(r"(?m)^(.*)\n    pub (?:async |const )?fn (\w+)").unwrap();
+    let call = Regex::new(r"= <(\w+)::(?:\w+::)*(\w+)[^=]*?>::(\w+)").unwrap();
+    let released: BTreeSet<[&str; 3]> = call
+        .captures_iter(CALLER)
+        .map(|found| found.extract().1)
+        .collect();
+    let mut faults = Vec::new();
+    for (file, text) in files("src", ".rs") {
+        for found in block.captures_iter(&code_text(&text)) {
+            let owner = [module(&file), &found[1]];
+            for (_, [above, name]) in method.captures_iter(&found[0]).map(|one| one.extract()) {
+                let is_new = released.iter().any(|one| one.starts_with(&owner))
+                    && !released.contains(&[owner[0], owner[1], name]);
+                if is_new && above.trim() != "#[doc(hidden)]" {
+                    faults.push(format!(
+                        "{file}: {}::{name} needs #[doc(hidden)]",
+                        &found[1]
+                    ));
+                }
+            }
+        }
+    }
+    report(&faults);
 }

@@ -173,7 +173,7 @@ sys.exit(child.wait())
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_person_is_asked_for_what_the_clusters_want() {
+async fn a_person_is_asked_for_what_the_clusters_want_with_python() {
     let (secure, login) = (tls_pair().await, login_pair().await);
     let topic = unique("init-asked");
     secure.source.create_topic(&topic, 1, 1, &[]).await;

@@ -141,7 +141,7 @@ async fn a_topic_that_could_not_get_its_replicas_is_not_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn start_and_resume_show_a_deletion_and_ask_at_a_terminal() {
+async fn start_and_resume_show_a_deletion_and_ask_at_a_terminal_with_python() {
     let (source, destination) = shared_pair().await;
     let topic = unique("announced");
     source.create_topic(&topic, 1, 1, &[]).await;

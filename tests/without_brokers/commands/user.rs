@@ -145,7 +145,7 @@ fn an_entry_that_cannot_be_written_is_not_passed_over() {
 }
 
 #[test]
-fn a_terminal_is_asked_twice_and_shows_nothing() {
+fn a_terminal_is_asked_twice_and_shows_nothing_with_python() {
     // Python is there for other tests too, and has terminals of its own to give.
     const SCRIPT: &str = r#"
 import os, pty, subprocess, sys, termios, time

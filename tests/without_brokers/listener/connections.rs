@@ -897,7 +897,7 @@ async fn an_ordinary_client_ends_with_a_clear_error_and_does_not_loop_wildly() {
 
 /// The tables of the KIP, read by somebody else: a few lines of Python.
 #[tokio::test]
-async fn a_second_implementation_reads_and_writes_states() {
+async fn a_second_implementation_reads_and_writes_states_with_python() {
     let listening = listening(options()).await;
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/mirror_client.py");
     let asking = tokio::process::Command::new("python3")

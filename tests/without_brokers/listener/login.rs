@@ -300,7 +300,7 @@ async fn nothing_is_answered_before_a_login_and_no_more_than_the_role_allows_aft
 }
 
 #[tokio::test]
-async fn another_implementation_logs_in_with_scram_and_over_tls_with_plain() {
+async fn another_implementation_logs_in_with_scram_and_over_tls_with_plain_with_python() {
     let plain = Listening::start(Tls::No, options()).await;
     let (code, answer) = plain
         .python(&["-", "SCRAM-SHA-512", "peter", PASSWORD])

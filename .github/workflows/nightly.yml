@@ -1,0 +1,38 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  nightly:
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - tests/run full
+          - TRUEMIRROR_JOURNEYS=6667 TRUEMIRROR_SCHEDULES=100000 cargo simulate
+          - tests/deploy/tool deny --locked check advisories
+    runs-on: ubuntu-24.04
+    timeout-minutes: 330
+    # As root on Debian, tests/run installs the missing packages itself.
+    container:
+      image: rust:1.95.0-bookworm
+      # The tests kill processes, which need a reaper. Chromium needs shared memory. The test of the packages needs mounts.
+      options: --init --privileged --shm-size 1g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Let root use the clone of the runner's user
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # The tests install Helm, Docker Compose and cargo-deny with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - uses: Swatinem/rust-cache@v2
+      - run: ${{ matrix.command }}
