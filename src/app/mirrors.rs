@@ -71,7 +71,7 @@ pub(super) struct Mirrors {
     work: watch::Sender<Arc<[MirrorWork]>>,
     /// Memory limit of each mirror.
     memory_share: Arc<AtomicUsize>,
-    /// The takeover of the first mirror. All mirrors share its takeover, because the process has one broker id and one port.
+    /// The takeover of the first mirror. All mirrors share its lock, because the process has one broker id and one port.
     takeover: Option<Takeover>,
 }
 
@@ -359,7 +359,7 @@ impl Mirrors {
         let takeover = takeover.map(|table| Takeover::new(destination.clone(), table, connection));
         let takeover = takeover.map(|own| {
             let first = self.takeover.get_or_insert_with(|| own.clone());
-            own.sharing_takeover(first)
+            own.sharing_broker_id(first)
         });
         let (switch_rounds, for_switches) = SwitchRounds::channel();
         let switcher = Switcher {

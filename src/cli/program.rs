@@ -18,8 +18,9 @@ use crate::check::GrantFlags;
 use crate::drill::{DrillArgs, DrillError};
 use crate::init::{InitArgs, InitFlags};
 use crate::logging::start_logging;
+use crate::mirrors::UnknownMirror;
 use crate::operate::{self, OperateError};
-use crate::plan::PlanArgs;
+use crate::plan::{Plan, PlanArgs};
 use crate::reverse::{ReverseArgs, ReverseError};
 use crate::strimzi::{StrimziArgs, StrimziError};
 use crate::user::UserArgs;
@@ -132,9 +133,17 @@ fn report(config: &Config, runtime: &Runtime, flags: &GrantFlags, json: bool) ->
     Ok(print(&text, findings.report.failed()))
 }
 
+/// The work of `plan`, compiled once for the program and the journeys.
+pub fn planning<'a>(
+    config: &'a Config,
+    mirror: Option<&'a str>,
+) -> LocalBoxFuture<'a, Result<Plan, UnknownMirror>> {
+    crate::plan::plan(config, mirror).boxed_local()
+}
+
 fn plan(args: &PlanArgs) -> Result<u8, u8> {
     let (config, runtime) = prepare(&args.config, Some("error"))?;
-    let planned = runtime.block_on(crate::plan::plan(&config, args.mirror.as_deref()));
+    let planned = runtime.block_on(planning(&config, args.mirror.as_deref()));
     let plan = planned.map_err(|unknown| fail(exit::USAGE, unknown))?;
     let text = if args.json {
         plan.json()

@@ -293,6 +293,7 @@ impl Handle {
 #[allow(clippy::unwrap_used, reason = "only tests call this code")]
 impl Handle {
     /// Where nobody coordinates anything.
+    #[doc(hidden)]
     pub fn of_nobody(metrics: Metrics) -> Self {
         Self {
             shards: watch::Sender::default().subscribe(),
@@ -307,6 +308,7 @@ impl Handle {
     }
 
     /// Of a process that has read this in a state topic of one partition, and coordinates nothing.
+    #[doc(hidden)]
     pub fn of_reader(records: Vec<StateRecord>) -> Self {
         let handle = Self::of_nobody(Metrics::new("0").unwrap());
         handle.model.begin(1);
@@ -315,6 +317,7 @@ impl Handle {
     }
 
     /// The process reads on.
+    #[doc(hidden)]
     pub fn read_on(&self, records: Vec<StateRecord>) {
         let records: Vec<_> = (self.model.end(0)..).zip(records).collect();
         let end = records.last().map_or(0, |(offset, _)| offset + 1);

@@ -119,7 +119,7 @@ pub struct Takeover {
     client_id: Arc<str>,
     timeout: Duration,
     /// Topics and mirrors take turns, because there is one broker id. Each step of a takeover has a deadline.
-    takeover: Arc<Mutex<()>>,
+    alone: Arc<Mutex<()>>,
 }
 
 impl Takeover {
@@ -136,25 +136,25 @@ impl Takeover {
             config: config.clone(),
             client_id: connection.client_id.as_str().into(),
             timeout: limit,
-            takeover: Arc::default(),
+            alone: Arc::default(),
         }
     }
 
-    /// The same takeovers through other connections to the cluster. Does not wait for the takeover of this one, so it is only for checks.
+    /// The same takeovers through other connections to the cluster. Has a lock of its own, so it is only for checks.
     #[doc(hidden)]
     pub fn of(&self, cluster: Cluster) -> Self {
         Self {
             cluster,
-            takeover: Arc::default(),
+            alone: Arc::default(),
             ..self.clone()
         }
     }
 
     /// The same takeovers, which wait for those of `other`, and let them wait.
     #[doc(hidden)]
-    pub fn sharing_takeover(self, other: &Self) -> Self {
+    pub fn sharing_broker_id(self, other: &Self) -> Self {
         Self {
-            takeover: Arc::clone(&other.takeover),
+            alone: Arc::clone(&other.alone),
             ..self
         }
     }
@@ -199,7 +199,7 @@ impl Takeover {
     /// The first error, with its remedy.
     #[truemirror_host::boxed]
     pub async fn check(&self) -> Result<(), TakeoverError> {
-        let _takeover = self.takeover.lock().await;
+        let _alone = self.alone.lock().await;
         let cluster_info = self.cluster_info().await?;
         Admission::new(&self.config, &cluster_info.listener).await?;
         // Empty requests need the same rights.
@@ -291,6 +291,7 @@ impl Takeover {
     }
 
     /// Checks that tiered storage has none of the records to remove. Changes nothing. Returns the tiering of each topic.
+    #[truemirror_host::boxed]
     #[doc(hidden)]
     pub async fn check_uploads(
         &self,
@@ -317,13 +318,14 @@ impl Takeover {
     }
 
     /// Like [`Takeover::cut`]. Asks for the `permission` before it joins the replicas of a partition, and again before its election.
+    #[truemirror_host::boxed]
     #[doc(hidden)]
-    pub async fn cut_if(
-        &self,
+    pub async fn cut_if<'a>(
+        &'a self,
         cuts: &[Cut],
-        permission: Permission<'_>,
+        permission: Permission<'a>,
     ) -> Result<(), TakeoverError> {
-        let _takeover = self.takeover.lock().await;
+        let _alone = self.alone.lock().await;
         let cluster_info = self.cluster_info().await?;
         self.strays().check_id().await?;
         let partitions: Vec<_> = cuts.iter().map(|cut| cut.partition.clone()).collect();

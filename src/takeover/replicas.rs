@@ -100,6 +100,7 @@ impl Replicas<'_> {
     }
 
     /// Gives each partition these replicas; `None` cancels a pending change. Returns the refusals.
+    #[truemirror_host::boxed]
     pub async fn assign(
         &self,
         parts: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,
@@ -142,6 +143,7 @@ impl Replicas<'_> {
     }
 
     /// Requests an election in each partition. The metadata shows the result.
+    #[truemirror_host::boxed]
     pub async fn elect(
         &self,
         election: Election,
@@ -204,6 +206,7 @@ impl Replicas<'_> {
     }
 
     /// The partitions among these whose replicas are being changed.
+    #[truemirror_host::boxed]
     pub async fn all_pending(
         &self,
         parts: &[TopicPartition],

@@ -25,9 +25,9 @@ impl Takeover {
     pub async fn serve(&self, loads: Vec<Load>) -> Outcomes {
         let partitions: Vec<TopicPartition> =
             loads.iter().map(|load| load.partition.clone()).collect();
-        let _takeover = self.takeover.lock().await;
+        let _alone = self.alone.lock().await;
         let mut known = Known::new();
-        let of_all = Box::pin(self.serve_fit(loads, &mut known)).await;
+        let of_all = self.serve_fit(loads, &mut known).await;
         let outcomes = partitions.into_iter().map(|partition| {
             let outcome = known.remove(&partition);
             (partition, outcome.unwrap_or_else(|| of_all.clone()))
@@ -40,7 +40,7 @@ impl Takeover {
     #[truemirror_host::boxed]
     #[doc(hidden)]
     pub async fn tidy(&self) -> Result<(), TakeoverError> {
-        let _takeover = self.takeover.lock().await;
+        let _alone = self.alone.lock().await;
         let cluster_info = self.cluster_info().await?;
         let leftovers = self.strays().leftovers(cluster_info.cordons).await?;
         let incomplete = leftovers.incomplete.clone();
@@ -51,6 +51,7 @@ impl Takeover {
     }
 
     /// Returns the error of all loads that have no outcome in `known`.
+    #[truemirror_host::boxed]
     async fn serve_fit(&self, loads: Vec<Load>, known: &mut Known) -> Result<(), TakeoverError> {
         let cluster_info = self.cluster_info().await?;
         let leftovers = self.strays().leftovers(cluster_info.cordons).await?;

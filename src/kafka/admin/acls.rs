@@ -34,6 +34,7 @@ const SUBJECT: &str = "ACLs";
 ///
 /// # Errors
 /// See [`AdminError`]; SECURITY_DISABLED from a cluster without an authorizer.
+#[truemirror_host::boxed]
 pub async fn describe_acls(
     connection: &Connection,
     timeout: Duration,

@@ -343,6 +343,7 @@ pub(crate) async fn alter_configs<'r>(
 ///
 /// # Errors
 /// See [`AdminError`].
+#[truemirror_host::boxed]
 pub async fn incremental_alter_configs(
     connection: &Connection,
     topic: &Arc<str>,

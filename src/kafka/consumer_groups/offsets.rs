@@ -65,6 +65,7 @@ pub enum GroupCallError {
 ///
 /// # Errors
 /// [`GroupCallError`].
+#[truemirror_host::boxed]
 pub async fn list_groups(
     connection: &Connection,
     timeout: Duration,
@@ -228,6 +229,7 @@ pub async fn fetch_offsets(
 }
 
 /// With `require_stable`, the result of a group with an open transactional commit is UNSTABLE_OFFSET_COMMIT.
+#[truemirror_host::boxed]
 async fn fetch(
     connection: &Connection,
     groups: &[Arc<str>],
@@ -304,6 +306,7 @@ fn offsets<'a>(code: i16, partitions: impl Iterator<Item = FetchedOffset<'a>>) -
 ///
 /// # Errors
 /// [`GroupCallError`] if no broker answers.
+#[truemirror_host::boxed]
 pub async fn coordinators(
     cluster: &Cluster,
     groups: &[Arc<str>],

@@ -145,7 +145,6 @@ impl Secured {
     ///
     /// # Errors
     /// The reason why there is no connection.
-    #[truemirror_host::boxed]
     pub async fn dial(
         &self,
         address: &Address,

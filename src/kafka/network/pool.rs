@@ -201,6 +201,7 @@ impl Pool {
         dialed
     }
 
+    #[truemirror_host::boxed]
     async fn dial(&self, address: &Address) -> Result<Connection, ConnectError> {
         if self.tasks.is_closed() {
             return Err(ConnectError::Closed);

@@ -53,12 +53,10 @@ impl<'c, const N: usize> LogEnds<'c, N> {
 
     /// The ends of each partition at its leader.
     pub async fn of_all(self, names: &[TopicPartition]) -> BTreeMap<TopicPartition, Found<N>> {
-        let leaders = by_leader(self.0, names);
-        let found = join_all(leaders.iter().map(|(id, parts)| self.at(*id, parts))).await;
-        let no_leader = std::iter::repeat(Err(EndsError::NoLeader(self.0.side())));
-        let mut all: BTreeMap<_, _> = names.iter().cloned().zip(no_leader).collect();
-        let led = leaders.into_values().flatten().map(|(name, _)| name);
-        all.extend(led.zip(found.into_iter().flatten()));
+        let (Self(cluster, lane, limit, kinds), mut all) = (self, BTreeMap::new());
+        for (name, row) in of_all(cluster, (lane, limit), &kinds, names).await {
+            all.insert(name, sized(row));
+        }
         all
     }
 
@@ -77,21 +75,54 @@ impl<'c, const N: usize> LogEnds<'c, N> {
     /// The ends of the logs that `broker` leads, in the order of `parts`.
     pub async fn at(self, broker: BrokerId, parts: &[InEpoch]) -> Vec<Found<N>> {
         let Self(cluster, lane, limit, kinds) = self;
-        let responses = request(cluster, (broker, lane, limit), &kinds, parts).await;
-        let ends_at = |index: usize| {
-            let (mut ends, responses) = ([0; N], responses.as_ref().map_err(Clone::clone)?);
-            for (end, response) in ends.iter_mut().zip(responses) {
-                let (_, listed) = response.get(index).ok_or(PartitionError::LeftOut)?;
-                *end = listed.clone()?.offset;
-            }
-            Ok(ends)
-        };
-        (0..parts.len()).map(ends_at).collect()
+        let rows = at(cluster, (broker, lane, limit), &kinds, parts).await;
+        rows.into_iter().map(sized).collect()
     }
 }
 
-/// Queues all requests at once on one connection, which keeps their order.
+/// The functions below are not generic, so that they are compiled once.
+type Row = Result<Vec<i64>, EndsError>;
+
+fn sized<const N: usize>(row: Row) -> Found<N> {
+    Ok(row?.try_into().or(Err(PartitionError::LeftOut))?)
+}
+
 #[truemirror_host::boxed]
+async fn of_all(
+    cluster: &Cluster,
+    (lane, limit): (Lane, Duration),
+    kinds: &[OffsetKind],
+    names: &[TopicPartition],
+) -> BTreeMap<TopicPartition, Row> {
+    let (leaders, mut requests) = (by_leader(cluster, names), Vec::new());
+    for (id, parts) in &leaders {
+        requests.push(at(cluster, (*id, lane, limit), kinds, parts));
+    }
+    let found = join_all(requests).await;
+    let no_leader = std::iter::repeat(Err(EndsError::NoLeader(cluster.side())));
+    let mut all: BTreeMap<_, _> = names.iter().cloned().zip(no_leader).collect();
+    let led = leaders.into_values().flatten().map(|(name, _)| name);
+    all.extend(led.zip(found.into_iter().flatten()));
+    all
+}
+
+#[truemirror_host::boxed]
+async fn at(
+    cluster: &Cluster,
+    way: (BrokerId, Lane, Duration),
+    kinds: &[OffsetKind],
+    parts: &[InEpoch],
+) -> Vec<Row> {
+    let responses = request(cluster, way, kinds, parts).await;
+    let row = |index: usize| {
+        let of_kinds = responses.as_ref().map_err(Clone::clone)?.iter();
+        let listed = of_kinds.filter_map(|response| response.get(index));
+        listed.map(|(_, one)| Ok(one.clone()?.offset)).collect()
+    };
+    (0..parts.len()).map(row).collect()
+}
+
+/// Queues all requests at once on one connection, which keeps their order.
 async fn request(
     cluster: &Cluster,
     (broker, lane, limit): (BrokerId, Lane, Duration),

@@ -21,6 +21,7 @@ pub struct Timed {
 }
 
 /// The first record of this time or a later time. A control record counts too.
+#[truemirror_host::boxed]
 pub async fn look_up(
     cluster: &Cluster,
     partition: &TopicPartition,

@@ -42,6 +42,7 @@ impl Tail {
 ///
 /// # Errors
 /// See [`ReadError`].
+#[truemirror_host::boxed]
 pub async fn tail(
     log: &Log,
     range: Range<i64>,

@@ -412,7 +412,7 @@ impl Takeovers {
         }
         self.running = Some(Running::Tidy);
         let (mut task, takeover) = (JoinSet::new(), takeover.clone());
-        task.spawn(async move { Box::pin(takeover.tidy()).await });
+        task.spawn(async move { takeover.tidy().await });
         effects.send(async move { Response::Tidied(task.join_next().await.and_then(Result::ok)) });
     }
 

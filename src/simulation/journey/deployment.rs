@@ -11,8 +11,7 @@ use tokio::time::Instant;
 use tracing::{Instrument, debug, info, info_span};
 use truemirror_app::Daemon;
 use truemirror_cli::operate::OperateError;
-use truemirror_cli::plan;
-use truemirror_cli::program::call;
+use truemirror_cli::program::{call, planning};
 use truemirror_cli::{AnyCommand, CommandLine};
 use truemirror_config::FullConfig;
 use truemirror_host::simulated::Output;
@@ -208,7 +207,7 @@ impl Deployment {
     pub(super) fn plan(&self) -> impl Future<Output = Vec<Value>> + use<> {
         let config = self.config(self.processes[0].port);
         async move {
-            let plan = Box::pin(plan::plan(&config, None)).await.unwrap().json();
+            let plan = planning(&config, None).await.unwrap().json();
             let mut plan: Value = serde_json::from_str(&plan).unwrap();
             serde_json::from_value(plan["rows"].take()).unwrap()
         }
@@ -268,7 +267,7 @@ impl Outcome {
 
 async fn run(config: FullConfig, mut file: watch::Receiver<Option<FullConfig>>) {
     let metrics = Metrics::new("0").unwrap();
-    let mut daemon = Box::pin(Daemon::start(&config, &metrics)).await.unwrap();
+    let mut daemon = Daemon::start(&config, &metrics).await.unwrap();
     loop {
         tokio::select! {
             ended = daemon.parts.join_next() => panic!("a process ends by itself: {ended:?}"),

@@ -93,9 +93,7 @@ impl Log {
             Record {
                 offset,
                 timestamp: TIME + self.end() + offset,
-                key: !number
-                    .is_multiple_of(3)
-                    .then(|| format!("k{number}").into()),
+                key: (!number.is_multiple_of(3)).then(|| format!("k{number}").into()),
                 value: Some(format!("value {number}").into()),
                 headers: Vec::new(),
             }

@@ -119,7 +119,7 @@ impl<'w> Operator<'w> {
         assert_eq!(alarm, None, "an alarm has no forgotten producer");
         self.check(standby, |pair| pair.has_first_configs())
             .unwrap_or_else(|fault| panic!("at the active cluster {fault}"));
-        let sentence = format!("The active cluster is {}", active.address());
+        let sentence = format!("The active cluster is {}", active.bootstrap_servers()[0]);
         let names_it = |outcome: &Outcome| outcome.output.contains(&sentence);
         self.command(self.copying(), "describe", names_it).await;
     }
