@@ -140,12 +140,15 @@ pub mod quotas {
 
 pub mod read_error {
     pub use crate::legacy::renamed::ReadTrouble as Trouble;
-    pub use truemirror_kafka::records::read_error::{ReadError, TransientError, may_pass};
+    pub use truemirror_kafka::records::read_error::{ReadError, TransientError};
+    pub use truemirror_kafka::records::reader::may_pass;
 }
 
 pub mod reader {
-    pub use truemirror_kafka::records::read_error::{ReadError, TransientError, may_pass};
-    pub use truemirror_kafka::records::reader::{ReadOptions, VisibleBatch, VisibleReader};
+    pub use truemirror_kafka::records::read_error::{ReadError, TransientError};
+    pub use truemirror_kafka::records::reader::{
+        ReadOptions, VisibleBatch, VisibleReader, may_pass,
+    };
 }
 
 pub mod record_format {
@@ -171,8 +174,10 @@ pub mod visible {
     pub use crate::legacy::logs::tail;
     pub use crate::legacy::renamed::ReadTrouble as Trouble;
     pub use truemirror_kafka::record_format::{describe, same};
-    pub use truemirror_kafka::records::read_error::{ReadError, TransientError, may_pass};
-    pub use truemirror_kafka::records::reader::{ReadOptions, VisibleBatch, VisibleReader};
+    pub use truemirror_kafka::records::read_error::{ReadError, TransientError};
+    pub use truemirror_kafka::records::reader::{
+        ReadOptions, VisibleBatch, VisibleReader, may_pass,
+    };
     pub use truemirror_kafka::records::tail::{Tail, content_bytes};
 }
 

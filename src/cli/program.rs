@@ -9,8 +9,7 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use tokio::runtime::Runtime;
 use tracing::error;
-use truemirror_config::FullConfig;
-use truemirror_config::{Config, Log, LogFormat};
+use truemirror_config::{Config, FullConfig, Log, LogFormat};
 use truemirror_domain::error_chain::chain;
 use truemirror_kafka::record_format::hide_records;
 

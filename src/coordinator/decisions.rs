@@ -37,7 +37,7 @@ decisions! {
         draft.copied_acls(mirror)
     }
 
-    /// Records ACLs as the mirror's before it creates them. See [`Draft::own_acls`].
+    /// Records ACLs as the mirror's before it creates them. See `Draft::own_acls`.
     fn own_acls(draft, mirror: Arc<str>, rules: Vec<AclRule>, time_ms: i64) -> Result<(), Refusal> {
         draft.own_acls(mirror, rules, time_ms)
     }
@@ -47,7 +47,7 @@ decisions! {
         draft.forget_acls(mirror, rules)
     }
 
-    /// Records the ACLs that deny Write to topics as ours, and returns the topics with a record. See [`Draft::own_denials`].
+    /// Records the ACLs that deny Write to topics as ours, and returns the topics with a record. See `Draft::own_denials`.
     fn own_denials(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> BTreeSet<Arc<str>> {
         draft.own_denials(mirror, topics)
     }
@@ -73,7 +73,7 @@ decisions! {
     }
 
     /// Records the values that `stop` sets back for held configs, each topic independently. True if the topic is held now. See
-    /// [`Draft::renew_restored`].
+    /// `Draft::renew_restored`.
     fn renew_restored(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, Vec<Wanted>)>) -> Vec<bool> {
         let each = topics.into_iter();
         each.map(|(topic, restored)| draft.renew_restored(mirror, &topic, restored))
@@ -92,12 +92,12 @@ decisions! {
         draft.topic(mirror, &topic).cloned()
     }
 
-    /// Records the name of a topic's rescue topic. See [`Draft::name_rescue_topic`].
+    /// Records the name of a topic's rescue topic. See `Draft::name_rescue_topic`.
     fn name_rescue_topic(draft, mirror: Arc<str>, topic: Arc<str>, rescue_topic: Option<Arc<str>>) -> () {
         draft.name_rescue_topic(mirror, &topic, rescue_topic)
     }
 
-    /// See [`Draft::close_rescue`].
+    /// See `Draft::close_rescue`.
     #[doc(hidden)]
     fn close_rescue(draft, mirror: Arc<str>, topic: Arc<str>) -> () {
         draft.close_rescue(mirror, &topic)
@@ -182,7 +182,9 @@ decisions! {
 
     /// See `Draft::begin_switch`.
     #[doc(hidden)]
-    fn begin_switch(draft, mirror: &Arc<str>, options: SwitchOptions, is_meant: impl Fn(&Arc<str>) -> bool + Send + 'static, dry_run: bool) -> Result<Selected, String> {
+    fn begin_switch(
+        draft, mirror: &Arc<str>, options: SwitchOptions, is_meant: impl Fn(&Arc<str>) -> bool + Send + 'static, dry_run: bool
+    ) -> Result<Selected, String> {
         draft.begin_switch(mirror, options, is_meant, dry_run)
     }
 
@@ -213,7 +215,9 @@ decisions! {
 
     /// See `Draft::start_within_turn`.
     #[doc(hidden)]
-    fn start_within_turn(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>, seen_offset: Option<i64>, dry_run: bool) -> Vec<Result<bool, Refusal>> {
+    fn start_within_turn(
+        draft, mirror: &Arc<str>, topics: Vec<Arc<str>>, seen_offset: Option<i64>, dry_run: bool
+    ) -> Vec<Result<bool, Refusal>> {
         let each = topics.iter();
         each.map(|topic| draft.start_within_turn(mirror, topic, seen_offset, dry_run))
             .collect()

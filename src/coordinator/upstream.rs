@@ -42,7 +42,7 @@ impl Upstream {
         self.0.get().map(|topic| &topic.model)
     }
 
-    /// Waits until the model has the records that the state topic has now, at most for [`CATCH_UP_TIMEOUT`]. A source that dies meanwhile
+    /// Waits until the model has the records that the state topic has now, at most for `CATCH_UP_TIMEOUT`. A source that dies meanwhile
     /// ends the wait too, so the caller must reach the source again before it records a config.
     #[truemirror_host::boxed]
     pub async fn catch_up(&self, source: &Cluster) {

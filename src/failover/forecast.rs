@@ -24,8 +24,7 @@ use truemirror_kafka::consumer_groups::offsets::{
 };
 use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LastStable, LogStart};
 use truemirror_kafka::offsets::describe_producers;
-use truemirror_kafka::offsets::log_ends::EndsError;
-use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds};
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
 use truemirror_sync::groups::read_all;

@@ -5,8 +5,7 @@ use std::ops::Range;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::records::log::Log;
-use truemirror_kafka::records::reader::ReadOptions;
-use truemirror_kafka::records::reader::{ReadError, VisibleReader};
+use truemirror_kafka::records::reader::{ReadError, ReadOptions, VisibleReader};
 use truemirror_kafka::records::tail::Tail;
 use truemirror_wire::records::Record;
 

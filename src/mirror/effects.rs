@@ -37,7 +37,7 @@ pub(crate) enum Step {
     Release,
     Fetch,
     Append,
-    /// An effect of the append machine that cannot wait for its takeover.
+    /// An effect of the append machine that cannot wait for the next step.
     Machine(Effect),
     WriteState,
     HoldConfigs,

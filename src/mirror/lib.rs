@@ -615,7 +615,7 @@ impl Mirror {
                         .map(Response::ProducerExpiration),
                 );
             }
-            // The next takeover of the loop takes the topics.
+            // The next pass of the loop takes the topics.
             Timer::Topics => {}
             Timer::ReadStates => {
                 self.state_reader.timer_fired();

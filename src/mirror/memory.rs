@@ -45,7 +45,7 @@ impl Held {
         self
     }
 
-    /// For bytes that were made of `origin`'s bytes. They keep its takeover.
+    /// For bytes that were made of `origin`'s bytes. They keep its rank.
     pub(crate) fn in_place_of(mut self, origin: &Self) -> Self {
         (self.serial, self.is_backlog) = (origin.serial, origin.is_backlog);
         self

@@ -9,9 +9,7 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::offsets::OffsetKind;
-use truemirror_kafka::offsets::log_ends::EndsError;
-use truemirror_kafka::offsets::log_ends::Found;
-use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_kafka::offsets::log_ends::{EndsError, Found, LogEnds};
 
 /// A broker that does not respond to such a small request in this time gets it again over a new connection.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);

@@ -115,7 +115,8 @@ pub struct RescueParts {
     pub destination_topic_id: TopicId,
     /// Its number of partitions at the destination.
     pub partitions: i32,
-    /// The name of the rescue topic, by [`rescue_topic`](truemirror_domain::topics::rescue::rescue_topic). After a crash it must be the same again.
+    /// The name of the rescue topic, by [`rescue_topic`](truemirror_domain::topics::rescue::rescue_topic). After a crash
+    /// it must be the same again.
     pub rescue_topic: Arc<str>,
     /// The number of replicas of the rescue topic; -1 for the broker's default.
     pub replication_factor: i16,

@@ -16,8 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use truemirror_config::{ClientTls, Identity, Location, SecretSource, ServerTls};
 
-use super::certificate::has_locked_key;
-use super::certificate::{CertificateFacts, read_certificates, read_chain};
+use super::certificate::{CertificateFacts, has_locked_key, read_certificates, read_chain};
 use super::store::Chain;
 use super::subject::subject;
 use super::trusted::{SelfSigned, Trusted};

@@ -1,8 +1,7 @@
 //! The error of a takeover.
 
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 
 /// Why a takeover could not be done. Every partition has its real brokers again, or `heal` gives it back to them.

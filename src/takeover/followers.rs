@@ -1,6 +1,6 @@
 //! The port that the real brokers fetch from while we lead their partitions. Must not know the content of a log.
 //!
-//! A client that comes here by mistake gets no response, so it takeovers to another broker.
+//! A client that comes here by mistake gets no response, so it goes to another broker.
 
 use std::io;
 use std::net::SocketAddr;
@@ -272,7 +272,7 @@ mod tests {
         }
     }
 
-    /// A consumer, and a follower of a leader that the controllers have given up, must takeover to another broker.
+    /// A consumer, and a follower of a leader that the controllers have given up, must go to another broker.
     #[tokio::test]
     async fn consumers_get_no_response_and_followers_none_of_a_leader() {
         let (_sent, heartbeats) = watch::channel(None);

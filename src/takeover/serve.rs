@@ -1,5 +1,5 @@
-//! A takeover: checks the logs of its loads, and leads those that are fit. Also gives back the partitions of a takeover that was killed. Must not
-//! decide which partitions get a takeover.
+//! A takeover: checks the logs of its loads, and leads those that are fit. Also gives back the partitions of a takeover that was killed.
+//! Must not decide which partitions get a takeover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -89,7 +89,7 @@ impl Takeover {
                     "{partition} has tiered storage at the destination, and truemirror leads no such partition: set method = \"append\""
                 ))),
                 Ok(_) if number >= TAKEOVER_PARTITIONS => Err(TakeoverError::Passing(format!(
-                    "a takeover takes at most {TAKEOVER_PARTITIONS} partitions"
+                    "a takeover has at most {TAKEOVER_PARTITIONS} partitions"
                 ))),
                 Ok(_) if pending.contains(&partition) => Err(TakeoverError::reassigned(&partition)),
                 Ok(_) => check_replicas(self.broker_id(), load, &metadata)

@@ -12,8 +12,7 @@ use truemirror_domain::records::align::{
 use truemirror_domain::types::{LeaderEpoch, ProducerId, TopicPartition};
 use truemirror_kafka::cluster::{Lane, Side};
 use truemirror_kafka::offsets::OffsetKind;
-use truemirror_kafka::offsets::log_ends::EndsError;
-use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds};
 use truemirror_kafka::records::reader::{ReadError, VisibleReader};
 use truemirror_kafka::records::tail::{proof_start, tail};
 use truemirror_wire::empties::is_empty;
@@ -23,8 +22,7 @@ use super::bounds::Bounds;
 use super::comparison::{Comparison, Mismatch, Rules};
 use super::read_ends;
 use super::sides::Sides;
-use super::uncompared::Uncompared;
-use super::uncompared::is_replaced;
+use super::uncompared::{Uncompared, is_replaced};
 use super::zip::{DESTINATION, Step, ZipReader};
 use crate::comparer::Comparer;
 

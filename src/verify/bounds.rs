@@ -6,8 +6,7 @@ use truemirror_domain::types::{LeaderEpoch, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::offsets::OffsetKind::{LastStable, LogEnd, LogStart};
 use truemirror_kafka::offsets::PartitionError;
-use truemirror_kafka::offsets::log_ends::EndsError;
-use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds};
 
 /// The time limit for reading offsets, or one batch.
 pub const TIMEOUT: Duration = Duration::from_secs(5);

@@ -9,8 +9,7 @@ use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::Side;
 
 use super::guarantees::Guarantees;
-use super::sides::Sides;
-use super::sides::Unread;
+use super::sides::{Sides, Unread};
 use super::zip::{DESTINATION, ZipReader};
 use crate::comparer::Comparer;
 

@@ -11,8 +11,7 @@ use truemirror_kafka::cluster::{Cluster, Lane, Topics};
 use truemirror_kafka::network::backoff::Backoff;
 use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LastStable, LogStart};
 use truemirror_kafka::offsets::PartitionError;
-use truemirror_kafka::offsets::log_ends::EndsError;
-use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds};
 use truemirror_kafka::records::reader::may_pass;
 
 use super::VerifyOptions;

@@ -13,8 +13,7 @@ use super::ends::Ends;
 use super::guarantees::Guarantees;
 use super::pass::{Counted, MISSING, Pass, SURPLUS};
 use super::report::{Difference, LogRange, Outcome, PartitionReport};
-use super::sides::Sides;
-use super::sides::Unread;
+use super::sides::{Sides, Unread};
 use crate::comparer::Comparer;
 
 /// How often a comparison may begin again because retention has removed the first offsets.

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::types::{TopicId, TopicPartition};
-use truemirror_kafka::cluster::Cluster;
-use truemirror_kafka::cluster::Side;
+use truemirror_kafka::cluster::{Cluster, Side};
 
 use super::guarantees::Guarantees;
 use super::partition::PartitionCheck;

@@ -65,6 +65,7 @@ impl BothTopics<'_> {
     }
 
     /// An alignment that waits for a slow broker ends soon, so that others can run. It is repeated later.
+    #[doc(hidden)]
     pub fn to_align(self, partition: &TopicPartition, timeout: Duration) -> Sides {
         let options = VerifyOptions {
             request_timeout: timeout.min(TIMEOUT),

@@ -16,9 +16,7 @@ use super::VerifyOptions;
 use super::cleaned::Beginning;
 use super::comparison::{Comparison, Rules};
 use super::guarantees::Guarantees;
-use super::sides::BothTopics;
-use super::sides::Sides;
-use super::sides::Unread;
+use super::sides::{BothTopics, Sides, Unread};
 use super::uncompared::{Uncompared, is_replaced};
 use super::zip::ZipReader;
 

@@ -12,8 +12,7 @@ use truemirror_kafka::cluster::Side;
 use truemirror_wire::empties::is_empty;
 
 use super::ends::Ends;
-use super::sides::Sides;
-use super::sides::Unread;
+use super::sides::{Sides, Unread};
 
 /// True if the source has got other records at these offsets since a stopped round copied them. The destination has `removed` the offsets.
 pub(super) async fn is_replaced(

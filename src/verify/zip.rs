@@ -145,7 +145,7 @@ impl Zip {
     }
 }
 
-/// A [`Zip`] that reads its batches from the brokers.
+/// Reads the batches of all logs from the brokers, and puts them side by side.
 #[derive(Debug)]
 pub struct ZipReader {
     pub(crate) zip: Zip,

@@ -120,6 +120,13 @@ pub async fn take_turn(
     }
 }
 
+/// A source and a destination of one broker each, which may be restarted, and which truemirror may join as a broker.
+pub async fn plain_pair() -> Turn {
+    static KIND: Kind<2> = Kind::new(1);
+    let side = ClusterOptions::new;
+    take_turn(&KIND, side("own-source"), side("own-destination")).await
+}
+
 /// A source and a destination of one broker each, behind proxies.
 pub async fn proxied_pair() -> Turn {
     static KIND: Kind<2> = Kind::new(3);

@@ -24,8 +24,7 @@ use std::sync::Arc;
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::ReadModel;
 use truemirror_domain::error_chain::chain;
-use truemirror_kafka::admin::describe_broker_configs;
-use truemirror_kafka::admin::permissions;
+use truemirror_kafka::admin::{describe_broker_configs, permissions};
 
 use self::clusters::connect;
 pub use self::grants::{GrantFlags, Grants, grants};

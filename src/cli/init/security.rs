@@ -4,8 +4,7 @@ use truemirror_config::{ConfigErrors, Security};
 use truemirror_kafka::cluster::ClusterError;
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::errors::LoginError;
-use truemirror_security::TlsError;
-use truemirror_security::UnusablePart;
+use truemirror_security::{TlsError, UnusablePart};
 
 use crate::quoting;
 

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use truemirror_domain::failover::forecast::{Count, StopTime};
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,

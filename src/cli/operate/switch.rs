@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::time::{Instant, sleep};
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use truemirror_host as host;
 use truemirror_kafka::network::connect::Address;

@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::StreamExt;
-use futures::stream;
+use futures::{StreamExt, stream};
 use truemirror_coordinator::{Earlier, Pairing, Upstream};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::turns::{Listed, Turn};

@@ -951,7 +951,7 @@ mod tests {
             assert!(
                 bulk.reason(at(31))
                     .unwrap()
-                    .starts_with("waits for broker 2")
+                    .starts_with("[replica-has-fillers] waits for broker 2")
             );
         }
     }

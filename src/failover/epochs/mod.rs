@@ -9,8 +9,7 @@ mod survey;
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::debug;
 use truemirror_domain::state_topic::values::Raise;
 use truemirror_sync::jobs::context::MirrorContext;

@@ -135,7 +135,7 @@ function details(one, status, remedies, now) {
   const figure = (number) => (isKnown(number) ? String(number) : one.state === "STOPPED" ? "-" : "unknown");
   const scope = scopeOf([one], serverOf(status));
   const reason = reasonInWords(one);
-  const remedy = (one.state === "FAILED" ? remedyOf(one.reason ?? "", remedies) : slowFillOf(one))?.remedy;
+  const remedy = one.state === "FAILED" || isSlowFill(one) ? remedyOf(one, remedies).remedy : undefined;
   const rows = [
     ["State", `${one.state}: ${STATES[one.state]}`],
     ["Reason", reason && withCommands(reason, scope)],
@@ -165,7 +165,7 @@ const SEE_TO_DO = 'the reason and the remedy stand under "To do"';
 
 /** The line above the rows of a partition and its like. Reasons that another section has are not repeated. */
 function headingOf(one) {
-  if (one.state === "FAILED" || slowFillOf(one)) return SEE_TO_DO;
+  if (one.state === "FAILED" || isSlowFill(one)) return SEE_TO_DO;
   return one.open_transaction && !isStalled(one) ? 'the reason stands under "Open transactions"' : reasonInWords(one);
 }
 

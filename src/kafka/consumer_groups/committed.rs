@@ -6,7 +6,7 @@ use std::sync::Arc;
 use truemirror_domain::types::TopicPartition;
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::records::read_error::may_pass;
+use crate::network::errors::may_pass;
 
 /// The offset that a group has committed for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,6 +10,7 @@ use truemirror_domain::address::Address;
 use truemirror_domain::types::BrokerId;
 use truemirror_security::{SecretError, TlsError};
 use truemirror_wire::bounded::{DecodeError, EncodeError};
+use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::frame::FrameLengthError;
 use truemirror_wire::sasl::{Mechanism, ScramError};
 
@@ -458,6 +459,25 @@ impl TokenError {
             _ => false,
         }
     }
+}
+
+/// True for errors that are retriable after a moment, or at another broker.
+pub fn may_pass(code: ErrorCode) -> bool {
+    [
+        ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        ErrorCode::LEADER_NOT_AVAILABLE,
+        ErrorCode::REPLICA_NOT_AVAILABLE,
+        ErrorCode::FENCED_LEADER_EPOCH,
+        ErrorCode::UNKNOWN_LEADER_EPOCH,
+        ErrorCode::OFFSET_NOT_AVAILABLE,
+        ErrorCode::KAFKA_STORAGE_ERROR,
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode::UNKNOWN_TOPIC_ID,
+        ErrorCode::INCONSISTENT_TOPIC_ID,
+        ErrorCode::REQUEST_TIMED_OUT,
+        ErrorCode::UNKNOWN_SERVER_ERROR,
+    ]
+    .contains(&code)
 }
 
 #[cfg(test)]

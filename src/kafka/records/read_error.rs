@@ -135,28 +135,10 @@ pub enum TransientError {
     },
 }
 
-/// True for errors that are retriable after a moment, or at another broker.
-pub fn may_pass(code: ErrorCode) -> bool {
-    [
-        ErrorCode::NOT_LEADER_OR_FOLLOWER,
-        ErrorCode::LEADER_NOT_AVAILABLE,
-        ErrorCode::REPLICA_NOT_AVAILABLE,
-        ErrorCode::FENCED_LEADER_EPOCH,
-        ErrorCode::UNKNOWN_LEADER_EPOCH,
-        ErrorCode::OFFSET_NOT_AVAILABLE,
-        ErrorCode::KAFKA_STORAGE_ERROR,
-        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        ErrorCode::UNKNOWN_TOPIC_ID,
-        ErrorCode::INCONSISTENT_TOPIC_ID,
-        ErrorCode::REQUEST_TIMED_OUT,
-        ErrorCode::UNKNOWN_SERVER_ERROR,
-    ]
-    .contains(&code)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::network::errors::may_pass;
 
     #[test]
     fn only_retriable_errors_are_retried() {

@@ -52,7 +52,7 @@ impl Verifier {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        // This many comparisons at a time give every partition its takeover within the interval.
+        // This many comparisons at a time give every partition a comparison within the interval.
         let ticks = cx.parts.verify.interval.as_millis() / TICK.as_millis();
         let at_once = partitions
             .len()

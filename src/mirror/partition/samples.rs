@@ -9,7 +9,7 @@ use truemirror_domain::records::verification::Verified;
 use truemirror_domain::status::VerifiedStatus;
 use truemirror_domain::types::TopicId;
 
-/// The pause after a failed second read of offsets that differed. Other partitions have their takeover meanwhile.
+/// The pause after a failed second read of offsets that differed. Other partitions are compared meanwhile.
 const READ_AGAIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]

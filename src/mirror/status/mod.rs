@@ -208,7 +208,7 @@ impl Summary {
             let mirrored = partition.metrics().records_mirrored.get();
             sum.records_mirrored = sum.records_mirrored.saturating_add(mirrored);
             let lag = partition.lag_records();
-            // A partition with a backlog waits for its takeover, so its silence is normal.
+            // A partition with a backlog waits for its next fetch, so its silence is normal.
             let is_silent = lag <= Some(0) && partition.source().is_silent(now, long_poll(cx));
             let waits = is_silent || !source_reachable || partition.stands_still();
             match partition.shown_state() {

@@ -64,7 +64,7 @@ impl Stops {
     }
 }
 
-/// The facts for the next step of a stop. A partition that `is_in_backlog` waits for its takeover, not for the source.
+/// The facts for the next step of a stop. A partition that `is_in_backlog` waits for its next fetch, not for the source.
 pub(super) fn inputs(
     partition: &Partition,
     is_in_backlog: bool,

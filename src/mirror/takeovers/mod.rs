@@ -366,7 +366,7 @@ impl Takeovers {
                 info!(%mirror, partitions = members.len(), ?took, "takeover ended");
             }
             Some(error) if errors.iter().all(TakeoverError::is_busy) => {
-                debug!(%mirror, %error, "another process has its takeover");
+                debug!(%mirror, %error, "another process runs a takeover");
             }
             Some(error) => {
                 cx.count(&cx.parts.metrics.turns, "failed");

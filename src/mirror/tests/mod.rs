@@ -16,8 +16,7 @@ use std::collections::BTreeMap;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use truemirror_config::Config;
-use truemirror_coordinator::Handle;
-use truemirror_coordinator::WriteResponse;
+use truemirror_coordinator::{Handle, WriteResponse};
 use truemirror_domain::append::{DRAIN, EndRead, FillResponse};
 use truemirror_domain::partition::Desired;
 use truemirror_domain::shard::PartitionWrite;
@@ -30,8 +29,7 @@ use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{
     Cluster, ClusterOptions, Lane, Metadata, PartitionMetadata, TopicMetadata,
 };
-use truemirror_kafka::membership::GroupHandle;
-use truemirror_kafka::membership::Membership;
+use truemirror_kafka::membership::{GroupHandle, Membership};
 use truemirror_kafka::network::connect::{Address, BoxStream, Connect, ConnectError};
 use truemirror_kafka::records::fetcher::{FetchOutcome, Fetched, Fetcher};
 use truemirror_metrics::Metrics;

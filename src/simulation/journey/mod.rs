@@ -30,6 +30,7 @@ mod story;
 mod world;
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::join5;
 use truemirror_host::simulated;
@@ -106,13 +107,22 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
 fn assert_all_pass(kind: Kind, count: u64, wanted: &[(Phase, Fill)]) {
     let seeds = seeds::from_env("TRUEMIRROR_JOURNEYS", count);
     let taken = Mutex::new(Ways::new());
+    let has_hit_takeover = AtomicBool::new(kind == Kind::Switches);
     seeds::assert_all_pass(seeds.clone(), |seed| {
         let (story, result) = journey(kind, seed);
         if seeds.end == seeds.start + 1 {
             println!("{story}");
         }
+        has_hit_takeover.fetch_or(
+            story.contains("in_takeover=true downtime"),
+            Ordering::Relaxed,
+        );
         result.map(|ways| taken.lock().unwrap().extend(ways))
     });
+    assert!(
+        has_hit_takeover.into_inner() || seeds.end - seeds.start < count,
+        "no broker has gone down during a takeover"
+    );
     let taken = taken.into_inner().unwrap();
     let missing: Vec<_> = wanted.iter().filter(|way| !taken.contains(*way)).collect();
     assert!(

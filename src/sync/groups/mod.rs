@@ -87,6 +87,7 @@ pub async fn run(
         shares: BTreeSet::new(),
         logged_others: false,
     };
+    // Not `repeat`: the end of the mirror must not cancel a last round, because its stop would take that for the end of the round.
     let mut next = Instant::now();
     loop {
         let round = async {

@@ -1,4 +1,5 @@
-//! Jobs that report the outcome of each round. They run in the process that coordinates the mirror; every round has a deadline. Must not know the job.
+//! Jobs that report the outcome of each round. They run in the process that coordinates the mirror; every round
+//! has a deadline. Must not know the job.
 
 use std::time::Duration;
 

@@ -244,7 +244,7 @@ mod long {
     use super::*;
     use crate::failback::rescue::{only_at, rescue_topics, restored};
     use crate::support::daemon::state_topic;
-    use crate::support::kafka::ClusterOptions;
+
     use crate::support::process::free_port;
 
     const HEADING: &str = "Failback by truncation";
@@ -270,8 +270,8 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn its_commands_go_back_by_truncation() {
         let runbook = Runbook::of_docs();
-        let start = |name| KafkaCluster::start(ClusterOptions::new(name));
-        let (old, new) = &tokio::join!(start("runbook-eu"), start("runbook-us"));
+        let turn = crate::support::pairs::plain_pair().await;
+        let (old, new) = (turn.source, turn.destination);
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let directory = directory.path();
         let program = env!("CARGO_BIN_EXE_truemirror");

@@ -13,7 +13,7 @@ use crate::support::pairs::three_destinations;
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::status::{scaled, seed};
-use crate::support::steps::{end_of, produce};
+use crate::support::steps::{end_of, produce, start};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
@@ -47,12 +47,7 @@ async fn killed_in_the_middle_of_a_wide_hole_nothing_is_filled_twice() {
     produce(source, &topic, 0, &records(2, 10)).await;
     let hole_end = 10 + width as i64 + 1;
 
-    let mut daemon = Daemon::start(&config(
-        &source.bootstrap(),
-        &destination.bootstrap(),
-        &[&topic],
-        "",
-    ));
+    let mut daemon = start(source, destination, &[&topic]);
     let mut dice = StdRng::seed_from_u64(seed());
     let wanted = scaled(3, 50);
     let mut kills = 0;

@@ -12,6 +12,7 @@ use crate::support::poll_until;
 use crate::support::process::signal;
 use crate::support::producer::{Load, every_partition};
 use crate::support::status::{count, hold_to, partition, scaled};
+use crate::support::steps::start;
 use crate::support::stillness::Stillness;
 use tokio::time::Instant;
 
@@ -143,12 +144,7 @@ async fn a_second_signal_ends_it_at_once(
     topic: &'static str,
 ) {
     let load = Load::start(&source.bootstrap(), 1_000, &[(topic.to_owned(), 0)]);
-    let mut daemon = Daemon::start(&config(
-        &source.bootstrap(),
-        &destination.bootstrap(),
-        &[topic],
-        "",
-    ));
+    let mut daemon = start(source, destination, &[topic]);
     // An append connection must be there: one that is still being made has nothing unanswered.
     poll_until("records flow", async || {
         let mirrored = daemon

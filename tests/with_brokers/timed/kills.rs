@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use crate::support::checker::{CheckOptions, assert_equal};
-use crate::support::daemon::{Daemon, config};
 use crate::support::ends::{look, wait_for_same_end};
 use crate::support::kafka::{KafkaCluster, unique};
 use crate::support::pairs::{three_destinations, three_sources};
 use crate::support::poll_until;
 use crate::support::producer::{Load, LoadCounts, every_partition};
 use crate::support::status::{hold_to, scaled, seed};
+use crate::support::steps::start;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep};
@@ -75,12 +75,7 @@ async fn killed_at_random_points_under_load() {
     let topic = topic("kills");
     source.create_topic(topic, PARTITIONS, 1, &[]).await;
     let load = load(source, topic);
-    let mut daemon = Daemon::start(&config(
-        &source.bootstrap(),
-        &destination.bootstrap(),
-        &[topic],
-        "",
-    ));
+    let mut daemon = start(source, destination, &[topic]);
     let mut dice = StdRng::seed_from_u64(seed());
     flows_again(destination, topic, 0, Instant::now()).await;
     let mut slowest = Duration::ZERO;
@@ -103,12 +98,7 @@ async fn kill_leaders(
     topic: &'static str,
 ) {
     let load = load(source, topic);
-    let daemon = Daemon::start(&config(
-        &source.bootstrap(),
-        &destination.bootstrap(),
-        &[topic],
-        "",
-    ));
+    let daemon = start(source, destination, &[topic]);
     let mut dice = StdRng::seed_from_u64(seed());
     flows_again(destination, topic, 0, Instant::now()).await;
     for round in 0..scaled(2, 10) {
@@ -182,12 +172,7 @@ async fn moved_leaders(
     topic: &'static str,
 ) {
     let load = load(source, topic);
-    let daemon = Daemon::start(&config(
-        &source.bootstrap(),
-        &destination.bootstrap(),
-        &[topic],
-        "",
-    ));
+    let daemon = start(source, destination, &[topic]);
     for round in 0..scaled(2, 10) {
         for partition in 0..PARTITIONS {
             let leader = victim.leader_of(topic, partition).await;

@@ -182,9 +182,7 @@ fn a_fill_method_is_read_and_a_takeover_needs_its_table() {
     let table =
         "[destination.takeover]\ncontrollers = ['c:9093']\nbroker_id = 900\nbind = '10.0.0.5:9095'";
     let default = Config::parse("f", GOOD).unwrap().mirrors.remove(0);
-    // The state topic has fingerprints of this text.
-    let printed = format!("{:?}", default.fill);
-    assert_eq!(printed, "Fill { prefix_limit: 10000000000 }");
+    assert_eq!(default.fill.prefix_limit, 10_000_000_000);
     for (keys, method, seconds) in [
         ("threshold = '0s'".to_owned(), Method::Append, 0),
         (

@@ -389,6 +389,7 @@ async fn describe_json_has_the_references_names_and_ours() {
     let failed = json!({
         "mirror": "east", "topic": "orders", "partition": 2, "sourceOffset": -1, "destinationOffset": -1,
         "lag": -1, "state": "FAILED", "retryAttempt": -1, "errorMessage": "changed by another writer at offset 7",
+        "reasonCode": "foreign-writer",
         "lagSeconds": null, "undecidedRecords": null, "sourceLogStartOffset": null, "nextRetrySeconds": null,
         "verifiedShare": null, "verifiedOffset": null, "lastVerifiedSeconds": null, "sidecar": null, "stateEpoch": 9, "desiredState": "MIRRORING", "sourceReachable": false,
         "heldConfigs": held.clone(), "writeDenied": true, "rescueTopic": null, "writesAfterStop": null, "jobs": jobs.clone()

@@ -201,3 +201,15 @@ fn the_command_line_explains_itself() {
         }
     }
 }
+
+#[test]
+fn released_log_filters_select_lines_with_released_targets() {
+    for (format, target) in [
+        ("text", " truemirror::kafka::contact: "),
+        ("json", r#""target":"truemirror::kafka::contact""#),
+    ] {
+        let log = format!("format = '{format}'\nlevel = 'off,truemirror::kafka::contact=debug'");
+        let first = Daemon::start("bind = '127.0.0.1:0'", &log).line("");
+        assert!(first.contains(target), "{first}");
+    }
+}

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use truemirror_domain::topics::read_only::rule;
-use truemirror_kafka::admin::acls;
-use truemirror_kafka::admin::describe_groups;
 use truemirror_kafka::admin::permissions::{
     ALTER, DESCRIBE, Operation, READ, WRITE, allowed, lacks, takes_markers_with_alter,
 };
+use truemirror_kafka::admin::{acls, describe_groups};
 use truemirror_kafka::consumer_groups::configs::knows_group_configs;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;

@@ -5,7 +5,7 @@ use crate::support::producer::{Producer, ProducerOptions};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn logs_jump_to_their_start_and_keep_their_holes() {
-    let turn = old_pair().await;
+    let turn = plain_pair().await;
     let (events, changelog) = (unique("old-events"), unique("old-changelog"));
     turn.source.create_topic(&events, 3, 1, &[]).await;
     turn.source.create_topic(&changelog, 2, 1, COMPACTED).await;
@@ -24,7 +24,7 @@ async fn logs_jump_to_their_start_and_keep_their_holes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_jumps_over_a_gap() {
-    let turn = old_pair().await;
+    let turn = plain_pair().await;
     let (topic, log) = (unique("old-gap"), OldLog::starting_at(5_000_000_000));
     let mut daemon = outage(&turn, &topic, "takeover", log).await;
     daemon.start_again();
@@ -38,7 +38,7 @@ async fn a_log_jumps_over_a_gap() {
 /// The log ends with a hole, whose last offset gets a control record. kafka-go would misread an empty batch.
 #[tokio::test(flavor = "multi_thread")]
 async fn markers_and_aborted_records_stay_holes() {
-    let turn = old_pair().await;
+    let turn = plain_pair().await;
     let (source, destination) = (turn.source, turn.destination);
     let topic = unique("old-transactions");
     source.create_topic(&topic, 1, 1, &[]).await;

@@ -113,7 +113,7 @@ async fn a_stop_in_a_bulk_fill_leaves_no_filler() {
         unique("old-stopped"),
         OldLog {
             stride: 1_000_000,
-            ..OldLog::changelog(100)
+            ..OldLog::changelog(1_000)
         },
     );
     source.create_topic(&topic, 1, 1, COMPACTED).await;
@@ -149,7 +149,7 @@ async fn a_stop_in_a_bulk_fill_leaves_no_filler() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cleaner_that_is_off_is_named_and_control_records_take_over() {
-    let turn = old_pair().await;
+    let turn = plain_pair().await;
     let source = turn.source;
     let options = ClusterOptions::new("old-no-cleaner").with("log.cleaner.enable", "false");
     let destination = &KafkaCluster::start(options).await;
@@ -167,7 +167,7 @@ async fn a_cleaner_that_is_off_is_named_and_control_records_take_over() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_gets_control_records_until_its_reader_leaves() {
-    let turn = old_pair().await;
+    let turn = plain_pair().await;
     let (topic, group) = (unique("old-read"), unique("reader"));
     // Control records would take longer than the test waits.
     let log = OldLog::starting_at(100_000_000);
@@ -284,7 +284,7 @@ async fn a_partition_that_had_only_truemirror_in_sync_gets_a_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_that_reads_a_copy_waits_for_its_bulk_fill() {
-    let (turn, (_, third)) = (old_pair().await, shared_pair().await);
+    let (turn, (_, third)) = (plain_pair().await, shared_pair().await);
     let (topic, log) = (unique("old-chain"), OldLog::changelog(3_000));
     turn.source.create_topic(&topic, 1, 1, COMPACTED).await;
     age(turn.source, &[(&topic, log)]).await;

@@ -12,7 +12,7 @@ use crate::support::daemon::{Daemon, config};
 use crate::support::ends::{ends, offsets};
 use crate::support::kafka::{ClusterOptions, KafkaCluster, unique};
 use crate::support::operate::offline;
-use crate::support::pairs::{Kind, Turn, take_turn};
+use crate::support::pairs::{Kind, Turn, plain_pair, take_turn};
 use crate::support::poll_until;
 use crate::support::producer::{TestRecord, records};
 use crate::support::segments::{SegmentBatch, batches_of_replica};
@@ -22,18 +22,6 @@ const COMPACTED: &[(&str, &str)] = &[("cleanup.policy", "compact")];
 
 /// Above `mirror.fill.prefix_limit`, and above 2^32.
 const FAR: i64 = 300_000_000_000;
-
-/// A source that may be restarted, and a destination that truemirror may join as a broker.
-async fn old_pair() -> Turn {
-    static KIND: Kind<2> = Kind::new(1);
-    let (source, destination) = ("old-source", "old-destination");
-    take_turn(
-        &KIND,
-        ClusterOptions::new(source),
-        ClusterOptions::new(destination),
-    )
-    .await
-}
 
 /// Starts a daemon that uses this `mirror.fill.method` for every hole, however small.
 fn start(source: &KafkaCluster, to: &KafkaCluster, topics: &[&str], method: &str) -> Daemon {

@@ -109,7 +109,7 @@ async fn verify_names_the_copies_that_earlier_versions_made() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bulk_fill_keeps_the_versions_of_the_compaction_lag_and_needs_only_gzip() {
-    let turn = old_pair().await;
+    let turn = plain_pair().await;
     let (topic, log) = (unique("old-versions"), OldLog::changelog(100));
     turn.source
         .create_topic(
