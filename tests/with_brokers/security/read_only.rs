@@ -65,7 +65,7 @@ pub(super) async fn stranger(cluster: &KafkaCluster) -> Producer {
     Producer::new(&cluster.bootstrap(), &options).await
 }
 
-/// The record is refused for want of a right.
+/// The record is refused for want of a right. librdkafka can keep this error, so a later write needs a new producer.
 pub(super) async fn assert_refused(producer: &Producer, topic: &str) {
     let outcome = producer.try_produce(topic, 0, &records(7, 1)).await;
     let error = outcome[0].as_ref().expect_err("the record was taken");
@@ -152,7 +152,10 @@ async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     let after = [own, copied].into();
     assert_eq!(all(destination).await, after);
-    writer.produce(&topic, 0, &records(8, 1)).await;
+    stranger(destination)
+        .await
+        .produce(&topic, 0, &records(8, 1))
+        .await;
     assert!(!is_shown_denied(&mut daemon, &topic).await);
     delete_when_restored(&mut daemon).await;
     assert_eq!(all(destination).await, after);

@@ -88,7 +88,10 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
     create(standby, &[read(&topic, "u")]).await;
     done(&mut back, &SWITCH).await;
     assert_eq!(all(home).await, granted);
-    writer.produce(&topic, 0, &records(3, 1)).await;
+    stranger(home)
+        .await
+        .produce(&topic, 0, &records(3, 1))
+        .await;
     let denied = back.log_lines_with(&["TOPIC_AUTHORIZATION_FAILED"]);
     assert!(denied.is_empty(), "{denied:#?}");
     let warned = forth.log_lines_with(&["WARN", &command]);
@@ -116,5 +119,8 @@ async fn the_way_back_of_a_super_user_keeps_the_fence() {
     assert!(all(home).await.contains(&deny(&topic)));
     assert_refused(&writer, &topic).await;
     done(&mut back, &SWITCH[..5]).await;
-    writer.produce(&topic, 0, &records(3, 1)).await;
+    stranger(home)
+        .await
+        .produce(&topic, 0, &records(3, 1))
+        .await;
 }
