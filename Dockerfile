@@ -5,7 +5,7 @@
 #   docker run --read-only --cap-drop ALL --security-opt no-new-privileges ...     with the least rights
 #   docker run -v $PWD/truemirror:/etc/truemirror:ro truemirror verify             runs another command
 #
-# More: docs/install.md#container. The base images have full versions and no digests, so that tests/repository/packaging/dockerfile.rs can check this file
+# More: docs/guide/install.md#container. The base images have full versions and no digests, so that tests/repository/packaging/dockerfile.rs can check this file
 # without a registry.
 
 FROM rust:1.95.0-bookworm AS build
@@ -14,7 +14,7 @@ WORKDIR /build
 COPY Cargo.toml Cargo.lock ./
 COPY src ./src
 # The status page shows the remedies of this page.
-COPY docs/failures.md ./docs/failures.md
+COPY docs/reference/reasons.md ./docs/reference/reasons.md
 COPY deploy/licenses ./deploy/licenses
 RUN cargo build --locked --profile dist --bin truemirror
 RUN deploy/licenses > LICENSES-third-party.txt

@@ -4,9 +4,9 @@ pub use crate::legacy::cli::{Cli, parse};
 pub use truemirror_cli::{CheckArgs, Command, ConfigArgs, DEFAULT_CONFIG, Flags};
 
 pub mod check {
-    pub use crate::legacy::cli::check;
+    pub use crate::legacy::cli::{check, check_with};
     pub use truemirror_cli::check::{
-        CheckReport, Findings, GrantFlags, Grants, Row, Verdict, check as check_with, grants,
+        CheckReport, Findings, GrantFlags, Grants, Row, Verdict, grants,
     };
 }
 
@@ -28,12 +28,11 @@ pub mod mirrors {
 }
 
 pub mod operate {
-    pub use crate::legacy::cli::{recover, resume, start};
+    pub use crate::legacy::cli::{describe, recover, resume, start};
     pub use truemirror_cli::operate::{
         ChangeArgs, DeleteArgs, DescribeArgs, LimitArgs, ListArgs, MirrorArgs, OperateError,
-        RemovalFlags, ServerArgs, StartArgs, StopArgs, SwitchArgs, TopicArgs, delete, describe,
-        list, pause, recover as recover_with, resume as resume_with, start as start_with, stop,
-        switch,
+        RemovalFlags, ServerArgs, StartArgs, StopArgs, SwitchArgs, TopicArgs, delete, list, pause,
+        recover as recover_with, resume as resume_with, start as start_with, stop, switch,
     };
 }
 

@@ -1,8 +1,10 @@
 //! Builds all parts, binds ports, and starts and stops the parts in order. Must not have other logic.
 
 mod mirrors;
+mod probes;
 mod reload;
 mod state_watch;
+mod verdicts;
 mod view;
 
 use std::io;
@@ -33,8 +35,11 @@ use truemirror_kafka::membership::{
 };
 use truemirror_kafka::network::connect::{Address, BadAddress};
 use truemirror_kafka::network::dial::Secured;
+use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
+use truemirror_readiness::Depth;
 use truemirror_security::{CertificateCallback, FileError, TlsServer, Users};
+use truemirror_server::Sources;
 use truemirror_server::{
     self as server, Forecasts, ListenerOptions, ListenerSecurity, MirrorService,
 };
@@ -42,9 +47,10 @@ use truemirror_sync::topics::TopicsError;
 use truemirror_wire::mirror_rpc::MirrorMember;
 
 use self::mirrors::{Mirrors, Shared};
+use self::probes::Probes;
 use self::reload::Reload;
 use self::state_watch::StateWatch;
-use self::view::{MirrorView, MirrorViews, View};
+use self::view::View;
 
 /// Why the daemon could not start or did not end well.
 #[derive(Debug, thiserror::Error)]
@@ -134,6 +140,9 @@ const STOP_DEADLINE: Duration = Duration::from_secs(5);
 const STOP_DEADLINE_WITH_TAKEOVERS: Duration =
     truemirror_mirror::TAKEOVER_GRACE.saturating_add(Duration::from_secs(3));
 
+/// The status page shows a cluster as silent after this time.
+const PAGE_PATIENCE: Duration = Duration::from_secs(4);
+
 /// Runs the daemon until SIGTERM or SIGINT. A second signal ends the process at once. Reloads the mirrors of `path` on SIGHUP and after a
 /// change of the file.
 ///
@@ -176,7 +185,12 @@ pub async fn run(config: FullConfig, path: PathBuf) -> Result<(), AppError> {
     };
     let access = http_access(&config.http, &sources.metrics)?;
     let http_stop = CancellationToken::new();
-    parts.spawn(http::serve(listener, sources, state_error, access, http_stop.clone()).map(Ok));
+    let verdicts = move || Sources::readiness(&view, Depth::Lag.request(None, PAGE_PATIENCE));
+    let added = http::AddedSources {
+        state_error: Some(state_error),
+        verdicts: Some(Arc::new(verdicts)),
+    };
+    parts.spawn(http::serve(listener, sources, added, access, http_stop.clone()).map(Ok));
     info!(
         version = env!("CARGO_PKG_VERSION"),
         mirrors = config.mirrors.len(),
@@ -259,11 +273,7 @@ impl Daemon {
             metrics: metrics.clone(),
             shown,
         };
-        parts.spawn(
-            stop.clone()
-                .run_until_cancelled_owned(Box::pin(watching.run()))
-                .map(|_| Ok(())),
-        );
+
         let shared = Shared {
             metrics: metrics.clone(),
             to_destination: to_destination.clone(),
@@ -286,14 +296,31 @@ impl Daemon {
         parts.spawn(mirrors.run(reloaded));
         let started_at_seconds = u64::try_from(wall_clock_ms() / 1_000).ok();
         let view = View {
-            mirrors: views.clone(),
+            mirrors: views,
             this: identity.clone(),
             group: group.clone(),
             states: states.clone(),
             state_partitions: config.state.partitions,
+            inspections: Arc::new(Peers::new(context.to_peers.clone())),
         };
+        let probes = Probes {
+            view: view.clone(),
+            peers: Peers::new(context.to_peers.clone()),
+            guest: config
+                .destination
+                .takeover
+                .as_ref()
+                .map(|table| BrokerId(table.broker_id)),
+        };
+        for part in [
+            watching.run().boxed(),
+            probes.run().boxed(),
+            view.clone().watch_verdicts(metrics.clone()).boxed(),
+        ] {
+            parts.spawn(stop.clone().run_until_cancelled_owned(part).map(|_| Ok(())));
+        }
         let status = view.status(started_at_seconds, config);
-        let service = service(views, &identity, &group, &states, Arc::clone(&status));
+        let service = service(&view, Arc::clone(&status));
         let service = service.in_group(&config.group.id);
         let options = ListenerOptions::new(&config.limits);
         let security = listener_security(&config.listener, metrics)?;
@@ -419,14 +446,8 @@ fn cluster(
 }
 
 /// The service behind the listener.
-fn service(
-    views: watch::Receiver<Arc<[MirrorView]>>,
-    identity: &Identity,
-    group: &GroupHandle,
-    states: &Handle,
-    status: http::StatusSource,
-) -> MirrorService {
-    let sources = Arc::new(MirrorViews(views.clone()));
+fn service(view: &View, status: http::StatusSource) -> MirrorService {
+    let (sources, views) = (Arc::new(view.clone()), view.mirrors.clone());
     let forecasters = Arc::clone(&sources);
     let forecasts = Forecasts::new(move |mirror| {
         let forecaster = forecasters.of(mirror)?.forecaster;
@@ -436,19 +457,19 @@ fn service(
         let views = views.borrow();
         views.iter().map(|view| view.configured.clone()).collect()
     };
-    let (this, membership) = (identity.clone(), group.membership());
+    let group = view.clone();
     let members = move || {
-        let now = membership.borrow();
-        let known = now.members.iter();
-        let others = known.filter(|member| member.sidecar_id != this.sidecar_id);
-        std::iter::once(&this).chain(others).map(member).collect()
+        std::iter::once(&group.this)
+            .chain(&group.others())
+            .map(member)
+            .collect()
     };
     MirrorService::new(
-        states.clone(),
+        view.states.clone(),
         Arc::new(mirrors),
         status,
         Arc::new(members),
-        Arc::clone(&identity.sidecar_id),
+        Arc::clone(&view.this.sidecar_id),
         forecasts,
     )
     .with_sources(sources)

@@ -32,9 +32,11 @@ use truemirror_kafka::network::dial::Secured;
 use truemirror_metrics::Metrics;
 use truemirror_mirror::status::cluster_status;
 use truemirror_mirror::{self as mirror, MirrorParts};
+use truemirror_readiness::Inspector;
 use truemirror_removal::Settings;
 use truemirror_server::ConfiguredMirror;
 use truemirror_sync::access::read_only::{self, ReadOnly};
+use truemirror_sync::access::standby_fence;
 use truemirror_sync::access::{acls, quotas};
 use truemirror_sync::configs::{ConfigSync, bulk_fill};
 use truemirror_sync::groups::{self, LastRound, SwitchRounds};
@@ -343,6 +345,7 @@ impl Mirrors {
         let pairing = pair.map(|pair| {
             let names = (mirror.name.as_str(), pair, config.state.topic.as_str());
             Pairing::new(names, (&source, &destination), states.model(), &upstream)
+                .with_names(config.cluster_names(mirror))
         });
         states.set_pairing(&mirror.name, pairing);
         let write_fence = WriteFence::new(context.clone(), upstream.clone());
@@ -367,6 +370,13 @@ impl Mirrors {
             fence: write_fence.clone(),
         };
         let view = MirrorView {
+            inspector: Arc::new(Inspector::new(
+                config,
+                mirror,
+                [&source, &destination],
+                states.model(),
+                states.pairing(&mirror.name),
+            )),
             switcher: switcher.clone(),
             previews: Previews {
                 context: context.clone(),
@@ -421,6 +431,10 @@ impl Mirrors {
         sync_jobs.extend(
             copied_groups.map(|filter| groups::configs::run(context.clone(), filter, interval)),
         );
+        let is_fenced = config.added_keys(&mirror.name).fence_standby;
+        sync_jobs.extend(states.pairing(&mirror.name).map(|pairing| {
+            standby_fence::run(context.clone(), pairing, Arc::clone(&read_only), is_fenced)
+        }));
         sync_jobs.extend([
             configs.run(),
             bulk_fill::run(context.clone()),

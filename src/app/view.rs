@@ -36,9 +36,11 @@ use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
 use truemirror_mirror::status::cluster_status;
+use truemirror_readiness::Inspector;
 use truemirror_server::{ConfiguredMirror, Sources};
 use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::jobs::Jobs;
+use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, EpochForecast, MirrorRemovals, RemovalQuery,
 };
@@ -46,6 +48,9 @@ use truemirror_wire::switch_record::SwitchResult;
 
 /// Time limit for the connection to another process, and for its response. The status page waits meanwhile.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A stop waits this long for the last ACLs, quotas and configs of groups.
+const LAST_ROUNDS: Duration = Duration::from_secs(2);
 
 /// The data of one mirror.
 #[derive(Clone)]
@@ -63,6 +68,7 @@ pub(super) struct MirrorView {
     pub(super) write_fence: WriteFence,
     pub(super) previews: Previews,
     pub(super) switcher: Switcher,
+    pub(super) inspector: Arc<Inspector>,
 }
 
 impl MirrorView {
@@ -75,18 +81,28 @@ impl MirrorView {
     }
 }
 
-/// The views of all mirrors.
-pub(super) struct MirrorViews(pub(super) watch::Receiver<Arc<[MirrorView]>>);
-
-impl MirrorViews {
+impl View {
     pub(super) fn of(&self, mirror: &str) -> Option<MirrorView> {
-        let views = self.0.borrow();
+        let views = self.mirrors.borrow();
         let view = views.iter().find(|view| *view.configured.name == *mirror);
         view.cloned()
     }
 }
 
-impl Sources for MirrorViews {
+impl Sources for View {
+    fn readiness(&self, request: DescribeReadinessRequest) -> BoxFuture<'static, Vec<u8>> {
+        let view = self.clone();
+        async move { serde_json::to_vec(&view.report(request).await).unwrap_or_default() }.boxed()
+    }
+
+    fn blocked_stop(&self, mirror: &str) -> Option<String> {
+        truemirror_readiness::blocked_stop(
+            &self.group.membership().borrow().members,
+            &self.group.offers(),
+            mirror,
+        )
+    }
+
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>> {
         let lister = self.of(mirror)?.lister;
         Some(async move { lister.list().await }.boxed())
@@ -116,7 +132,12 @@ impl Sources for MirrorViews {
         let configs = self.of(mirror).map(|view| view.configs);
         Box::pin(async move {
             if let Some(configs) = configs {
-                configs.last_round(&topics).await;
+                let jobs = Arc::clone(&configs.context.jobs);
+                // Each job logs its own failure, and a stop goes on.
+                let _outcomes = tokio::join!(
+                    configs.last_round(&topics),
+                    tokio::time::timeout(LAST_ROUNDS, jobs.last_rounds())
+                );
             }
         })
     }
@@ -132,10 +153,19 @@ pub(super) struct View {
     pub(super) states: Handle,
     /// Configured number of partitions of the state topic.
     pub(super) state_partitions: i32,
+    /// The connections for the verdicts of other processes.
+    pub(super) inspections: Arc<Peers>,
 }
 
 impl View {
-    fn mirrors(&self) -> Arc<[MirrorView]> {
+    /// The other members of the group.
+    pub(super) fn others(&self) -> Vec<Identity> {
+        let mut members = self.group.membership().borrow().members.clone();
+        members.retain(|one| one.sidecar_id != self.this.sidecar_id);
+        members
+    }
+
+    pub(super) fn mirrors(&self) -> Arc<[MirrorView]> {
         Arc::clone(&self.mirrors.borrow())
     }
 
@@ -225,12 +255,10 @@ impl View {
         // Not the connections of the coordinator: a missed deadline closes a connection, with the state changes on it.
         let (view, peers) = (self.clone(), Arc::new(Peers::new(secured)));
         Arc::new(move || {
-            let now = Arc::clone(&view.group.membership().borrow());
-            let others = now
-                .members
-                .iter()
-                .filter(|one| one.sidecar_id != view.this.sidecar_id);
-            let requests = others.map(|one| describe(Arc::clone(&peers), one.clone()));
+            let requests = view
+                .others()
+                .into_iter()
+                .map(|one| describe(Arc::clone(&peers), one));
             Box::pin(join_all(requests))
         })
     }

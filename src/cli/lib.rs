@@ -39,6 +39,8 @@ pub mod exit {
     pub const USAGE: u8 = 2;
     /// A failover now would lose more than --max-loss or --max-lag allow.
     pub const ABOVE_LIMIT: u8 = 3;
+    /// `status`: a switch would work, but an operator has tasks.
+    pub const HAS_TASKS: u8 = 4;
     /// The configuration is wrong (`EX_CONFIG` of sysexits.h).
     pub const BAD_CONFIG: u8 = 78;
 }
@@ -50,9 +52,19 @@ pub mod exit {
     version,
     about = "Mirrors topics from one Kafka cluster to another with identical offsets",
     after_help = AFTER_HELP,
-    max_term_width = 100
+    max_term_width = 100,
+    mut_subcommands = add_flags
 )]
 pub struct CommandLine {
+    /// With the file of a pair: the name of the cluster beside this host
+    #[arg(
+        long,
+        global = true,
+        value_name = "CLUSTER",
+        env = "TRUEMIRROR_SITE",
+        display_order = 900
+    )]
+    site: Option<String>,
     #[command(subcommand)]
     pub command: AnyCommand,
 }
@@ -63,6 +75,7 @@ pub enum AnyCommand {
     #[command(flatten)]
     Released(Command),
     MoveStates(MoveStatesArgs),
+    Status(operate::status::StatusArgs),
 }
 
 /// Copy the state topic to another name
@@ -82,7 +95,7 @@ pub struct MoveStatesArgs {
 }
 
 /// The flags that [`Command`] accepts but does not store. A new field in a released type would break its users.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Flags {
     /// Of the commands that can lead to a deletion.
@@ -91,6 +104,9 @@ pub struct Flags {
     pub grants: GrantFlags,
     /// Of `init`.
     pub init: InitFlags,
+    route: operate::RouteFlags,
+    site: Option<String>,
+    verbose: bool,
 }
 
 impl Flags {
@@ -100,8 +116,67 @@ impl Flags {
             removal: RemovalFlags::from_matches(matches),
             grants: GrantFlags::from_matches(matches),
             init: InitFlags::from_matches(matches),
+            route: operate::RouteFlags::from_matches(matches),
+            site: matches
+                .try_get_one::<String>("site")
+                .ok()
+                .flatten()
+                .filter(|site| !site.is_empty())
+                .cloned(),
+            verbose: matches
+                .subcommand()
+                .is_some_and(|(_, flags)| matches!(flags.try_get_one("verbose"), Ok(Some(&true)))),
         }
     }
+}
+
+/// Adds the flags that [`Flags`] stores for several commands.
+fn add_flags(command: clap::Command) -> clap::Command {
+    let verbose = |help| {
+        clap::Arg::new("verbose")
+            .long("verbose")
+            .short('v')
+            .action(clap::ArgAction::SetTrue)
+            .help(help)
+    };
+    let help = match command.get_name() {
+        "check" | "plan" => Some("Show all rows"),
+        "describe" => Some("Also show the configs that a stop sets back"),
+        _ => None,
+    };
+    operate::RouteFlags::add_to(command.args(help.map(verbose)))
+}
+
+const GROUPS: [(&str, &str); 4] = [
+    ("Set up", "init check plan run user reverse"),
+    ("Watch", "status list describe verify"),
+    ("Fail over", "switch stop drill strimzi"),
+    ("Repair", "recover start pause resume delete move-states"),
+];
+
+/// Lists the commands by groups, for which clap has no headings.
+fn with_groups(program: clap::Command) -> clap::Command {
+    let mut list = String::new();
+    for (heading, names) in GROUPS {
+        list.push_str(&format!("{heading}:\n"));
+        for command in names
+            .split(' ')
+            .filter_map(|name| program.find_subcommand(name))
+        {
+            list.push_str(&format!(
+                "  {:<13}{}\n",
+                command.get_name(),
+                command.get_about().cloned().unwrap_or_default()
+            ));
+            for alias in command.get_visible_aliases() {
+                list.push_str(&format!("  {alias:<13}The same as {command}\n"));
+            }
+        }
+        list.push('\n');
+    }
+    program.help_template(format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{list}Options:\n{{options}}{{after-help}}"
+    ))
 }
 
 impl CommandLine {
@@ -109,7 +184,7 @@ impl CommandLine {
     pub fn read<T: Into<OsString> + Clone>(
         line: impl IntoIterator<Item = T>,
     ) -> Result<(AnyCommand, Flags), clap::Error> {
-        let matches = Self::command().try_get_matches_from(line)?;
+        let matches = with_groups(Self::command()).try_get_matches_from(line)?;
         Ok((
             Self::from_arg_matches(&matches)?.command,
             Flags::from_matches(&matches),
@@ -136,7 +211,7 @@ pub enum Command {
     /// Check the configuration and print the remedy for each obstacle
     ///
     /// Tests the configuration, connections, cluster ids, API versions, rights and topics. Changes nothing. Exits with 1 if a check
-    /// fails. If a cluster lacks a right, a script below the table grants all rights there.
+    /// fails. If a cluster lacks a right, a script at the end grants all rights there.
     #[command(after_help = CHECK_HELP, args = GrantFlags::definitions())]
     Check(CheckArgs),
     /// List the changes that `run` would make at the destination
@@ -267,26 +342,24 @@ pub const AFTER_HELP: &str = "\
 Examples:
   truemirror init --config truemirror.toml
   truemirror check --config truemirror.toml
-  truemirror plan --config truemirror.toml
-  truemirror run --config truemirror.toml
-  truemirror verify --topics 'orders,payments-.*' --last 10000
+  truemirror run --config truemirror.toml --site us
+  truemirror status
+  truemirror switch --to us
   RUST_LOG=info,truemirror::kafka=debug truemirror run
-  truemirror describe --failed
-  truemirror stop --mirror eu-to-us --topics orders --dry-run
-  curl http://127.0.0.1:9495/api/v1/status
 
 Exit codes:
   0   done
   1   refused or failed
   2   wrong usage
   3   stop --dry-run: a failover now would lose more than --max-loss or --max-lag allow
+  4   status: a switch would work, but there are tasks
   78  bad configuration: the output lists every fault with line and column";
 
 const INIT_HELP: &str = "\
 Examples:
   truemirror init --config truemirror.toml
   truemirror init --config truemirror.toml --from mm2.properties
-  truemirror init --source kafka.eu.example.org:9092 --destination kafka.us.example.org:9092
+  truemirror init --source kafka.eu:9092 --destination kafka.us:9092 --pair eu,us
   truemirror init --source kafka.eu.example.org:9093 --source-security username=truemirror \\
     --source-security password_file=/etc/truemirror/eu-password --destination kafka.us.example.org:9092 \\
     --topics 'orders,payments-.*' --mirror eu-to-us";
@@ -344,13 +417,13 @@ Examples:
   truemirror stop --mirror eu-to-us --topics orders --dry-run     # shows the effect, changes nothing
   truemirror failover --mirror eu-to-us --all --dry-run --max-loss 1000 --max-lag 30s     # for schedulers
   truemirror stop --mirror eu-to-us --topics orders
-  truemirror promote --mirror eu-to-us --all --yes                # for scripts";
+  truemirror failover --to us --yes --wait                        # for scripts";
 
 const SWITCH_HELP: &str = "\
 Examples:
-  truemirror switch --mirror eu-to-us --all --dry-run     # checks, and names the active clients
-  truemirror switch --mirror eu-to-us --all
-  truemirror switch --mirror eu-to-us --all --fence --yes";
+  truemirror switch --to us --dry-run     # checks, and names the active clients
+  truemirror switch --to us --fence
+  truemirror switch --mirror eu-to-us --topics orders --yes";
 
 const RECOVER_HELP: &str = "\
 Example:
@@ -444,5 +517,15 @@ mod tests {
             panic!("not run: {cli:?}");
         };
         assert_eq!(args.config, PathBuf::from(DEFAULT_CONFIG));
+    }
+
+    #[test]
+    fn the_help_lists_each_command() {
+        let help = with_groups(CommandLine::command())
+            .render_help()
+            .to_string();
+        for command in CommandLine::command().get_subcommands() {
+            assert!(help.contains(&format!("\n  {command} ")), "{command}");
+        }
     }
 }

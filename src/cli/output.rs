@@ -1,5 +1,7 @@
 //! Tables, JSON and lists of names, as the commands print them. Must not print.
 
+use std::collections::BTreeMap;
+
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
 pub(super) use truemirror_domain::names::abridged;
@@ -34,4 +36,20 @@ pub(super) fn to_json(document: &impl Serialize) -> String {
 /// "1 topic", "2 topics".
 pub(super) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// For each key, the first row and the other rows, in the order of the first rows.
+pub(crate) fn grouped<'r, T, K: Ord>(
+    rows: impl IntoIterator<Item = &'r T>,
+    key: impl Fn(&'r T) -> K,
+) -> Vec<(&'r T, Vec<&'r T>)> {
+    let (mut places, mut groups) = (BTreeMap::new(), Vec::<(_, Vec<_>)>::new());
+    for row in rows {
+        let place = *places.entry(key(row)).or_insert(groups.len());
+        match groups.get_mut(place) {
+            Some((_, others)) => others.push(row),
+            None => groups.push((row, Vec::new())),
+        }
+    }
+    groups
 }

@@ -9,16 +9,21 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use tokio::runtime::Runtime;
 use tracing::error;
+use truemirror_config::choose_site;
+use truemirror_config::chosen_site;
 use truemirror_config::{Config, FullConfig, Log, LogFormat};
 use truemirror_domain::error_chain::chain;
 use truemirror_kafka::record_format::hide_records;
 
-use crate::check::GrantFlags;
+use crate::check::Sites;
 use crate::drill::{DrillArgs, DrillError};
 use crate::init::{InitArgs, InitFlags};
 use crate::logging::start_logging;
 use crate::mirrors::UnknownMirror;
+use crate::operate::route::Choice;
 use crate::operate::{self, OperateError};
+use crate::operate::{RouteFlags, TopicArgs};
+use crate::output::to_json;
 use crate::plan::{Plan, PlanArgs};
 use crate::reverse::{ReverseArgs, ReverseError};
 use crate::strimzi::{StrimziArgs, StrimziError};
@@ -40,45 +45,108 @@ pub struct DaemonError {
 pub fn main(daemon: Daemon) -> ExitCode {
     let (command, flags) =
         CommandLine::read(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    if let Some(site) = flags
+        .site
+        .as_ref()
+        .filter(|_| !matches!(command, AnyCommand::Released(Command::Init(_))))
+    {
+        choose_site(site);
+    }
     let done = match &command {
-        AnyCommand::Released(command) => match command {
+        AnyCommand::Released(released) => match released {
             Command::Init(args) => init(args, &flags.init),
             Command::Run(args) => run(args, daemon),
-            Command::Check(args) => check(args, &flags.grants),
-            Command::Plan(args) => plan(args),
+            Command::Check(args) => check(args, &flags),
+            Command::Plan(args) => plan(args, flags.verbose),
             Command::Verify(args) => verify(args),
             Command::Drill(args) => drill(args, daemon),
             Command::Reverse(args) => reverse(args),
             Command::Strimzi(args) => strimzi(args),
             Command::User(args) => user(args),
-            _ => call(command, &flags).map_or(Err(exit::USAGE), operate),
+            _ => operate(call(command, &flags)),
         },
         AnyCommand::MoveStates(args) => move_states(args),
+        AnyCommand::Status(_) => operate(call(command, &flags)),
     };
     ExitCode::from(done.unwrap_or_else(|code| code))
 }
 
-/// The work of a command that calls a running truemirror; `None` for another command.
-pub fn call<'a>(
-    command: &'a Command,
-    flags: &Flags,
-) -> Option<LocalBoxFuture<'a, Result<bool, OperateError>>> {
-    Some(match command {
-        Command::List(args) => operate::list(args).boxed_local(),
-        Command::Describe(args) => operate::describe(args).boxed_local(),
-        Command::Start(args) => operate::start(args, flags.removal).boxed_local(),
-        Command::Pause(args) => operate::pause(args).boxed_local(),
-        Command::Resume(args) => operate::resume(args, flags.removal).boxed_local(),
-        Command::Stop(args) => operate::stop(args).boxed_local(),
-        Command::Switch(args) => operate::switch(args).boxed_local(),
-        Command::Recover(args) => operate::recover(args, flags.removal).boxed_local(),
-        Command::Delete(args) => operate::delete(args).boxed_local(),
-        _ => return None,
-    })
+/// Runs a command that calls a running truemirror, and returns its exit code.
+pub fn call(command: AnyCommand, flags: &Flags) -> LocalBoxFuture<'_, Result<u8, OperateError>> {
+    async move {
+        let mut command = match command {
+            AnyCommand::Released(command) => command,
+            AnyCommand::Status(args) => return operate::status::status(&args, &flags.route).await,
+            AnyCommand::MoveStates(_) => return Ok(exit::USAGE),
+        };
+        Box::pin(find_process(&mut command, &flags.route)).await?;
+        let work = match &command {
+            Command::List(args) => operate::list(args).boxed_local(),
+            Command::Describe(args) => operate::describe(args, flags.verbose).boxed_local(),
+            Command::Start(args) => operate::start(args, flags.removal).boxed_local(),
+            Command::Pause(args) => operate::pause(args).boxed_local(),
+            Command::Resume(args) => operate::resume(args, flags.removal).boxed_local(),
+            Command::Stop(args) => operate::stop(args).boxed_local(),
+            Command::Switch(args) => operate::switch(args).boxed_local(),
+            Command::Recover(args) => operate::recover(args, flags.removal).boxed_local(),
+            Command::Delete(args) => operate::delete(args).boxed_local(),
+            _ => return Ok(exit::USAGE),
+        };
+        Ok(if work.await? {
+            exit::DONE
+        } else {
+            exit::FAILED
+        })
+    }
+    .boxed_local()
+}
+
+/// Completes the arguments with the mirror, the topics and the listener.
+async fn find_process(command: &mut Command, route: &RouteFlags) -> Result<(), OperateError> {
+    let select =
+        |topics: &mut TopicArgs| topics.all |= route.means_all() && topics.topics.is_empty();
+    let (of, choice) = match command {
+        Command::List(args) => return route.find_listener(&mut args.server, None).await,
+        Command::Describe(args) => {
+            return route
+                .find_listener(&mut args.server, args.mirror.as_deref())
+                .await;
+        }
+        Command::Switch(args) => {
+            select(&mut args.topics);
+            return route
+                .find(&mut args.server, &mut args.mirror, Choice::Move("switch"))
+                .await;
+        }
+        Command::Stop(args) => {
+            select(&mut args.change.topics);
+            (&mut args.change.of, Choice::Move("failover"))
+        }
+        Command::Pause(args) | Command::Resume(args) | Command::Recover(args) => {
+            (&mut args.of, Choice::Active)
+        }
+        Command::Start(args) => (&mut args.change.of, Choice::Named),
+        Command::Delete(args) => (&mut args.of, Choice::Named),
+        _ => return Ok(()),
+    };
+    route.find(&mut of.server, &mut of.mirror, choice).await
 }
 
 fn run(args: &ConfigArgs, daemon: Daemon) -> Result<u8, u8> {
     let (config, runtime) = prepare(args, None)?;
+    if let Some([one, other]) = config
+        .mirrors
+        .first()
+        .filter(|_| config.other_site.is_some() && chosen_site().is_none())
+        .map(|mirror| config.cluster_names(mirror))
+    {
+        return Err(fail(
+            exit::USAGE,
+            format_args!(
+                "the file is that of a pair: name the cluster beside this host with --site {one} or --site {other}, or in TRUEMIRROR_SITE"
+            ),
+        ));
+    }
     // The first reading had no log yet. This one logs the keys of properties files that have no effect.
     if args.config.is_file() {
         Config::load(&args.config).ok();
@@ -100,18 +168,28 @@ fn init(args: &InitArgs, flags: &InitFlags) -> Result<u8, u8> {
     let runtime = runtime()?;
     match runtime.block_on(crate::init::init(args, flags)) {
         Ok(None) => Ok(exit::DONE),
-        Ok(Some(config)) => report(&config, &runtime, &GrantFlags::default(), false),
+        Ok(Some(_)) => {
+            let path = &args.config.config;
+            let sites = Sites::load(FullConfig::load(path).map_err(bad_config)?, path)
+                .map_err(bad_config)?;
+            Ok(report(&sites, &runtime, &Flags::default(), false))
+        }
         Err(reason) if reason.is_usage() => Err(fail(exit::USAGE, reason)),
         Err(reason) => Err(failed(reason)),
     }
 }
 
-fn check(args: &CheckArgs, flags: &GrantFlags) -> Result<u8, u8> {
+fn check(args: &CheckArgs, flags: &Flags) -> Result<u8, u8> {
     let (config, runtime) = prepare(&args.config, Some("error"))?;
-    if !flags.only_grants {
-        return report(&config, &runtime, flags, args.json);
+    let sites = Sites::load(config, &args.config.config).map_err(bad_config)?;
+    if !flags.grants.only_grants {
+        return Ok(report(&sites, &runtime, flags, args.json));
     }
-    let grants = runtime.block_on(crate::check::grants(&config, flags));
+    let flags = flags
+        .grants
+        .for_sites(&sites.own, sites.other.as_ref())
+        .map_err(|reason| fail(exit::USAGE, reason))?;
+    let grants = runtime.block_on(crate::check::grants(&sites.own, &flags));
     for note in &grants.notes {
         writeln!(io::stderr(), "{note}").ok();
     }
@@ -122,14 +200,16 @@ fn check(args: &CheckArgs, flags: &GrantFlags) -> Result<u8, u8> {
 }
 
 /// Prints the findings of `check`.
-fn report(config: &Config, runtime: &Runtime, flags: &GrantFlags, json: bool) -> Result<u8, u8> {
-    let findings = runtime.block_on(crate::check::check(config, flags));
+fn report(sites: &Sites, runtime: &Runtime, flags: &Flags, json: bool) -> u8 {
+    let findings = runtime.block_on(crate::check::check(sites, &flags.grants));
     let text = if json {
-        serde_json::to_string_pretty(&findings).unwrap_or_else(|error| error.to_string())
-    } else {
+        to_json(&findings)
+    } else if flags.verbose {
         findings.to_string()
+    } else {
+        findings.short()
     };
-    Ok(print(&text, findings.report.failed()))
+    print(&text, findings.report.failed())
 }
 
 /// The work of `plan`, compiled once for the program and the journeys.
@@ -140,14 +220,16 @@ pub fn planning<'a>(
     crate::plan::plan(config, mirror).boxed_local()
 }
 
-fn plan(args: &PlanArgs) -> Result<u8, u8> {
+fn plan(args: &PlanArgs, verbose: bool) -> Result<u8, u8> {
     let (config, runtime) = prepare(&args.config, Some("error"))?;
     let planned = runtime.block_on(planning(&config, args.mirror.as_deref()));
     let plan = planned.map_err(|unknown| fail(exit::USAGE, unknown))?;
     let text = if args.json {
         plan.json()
-    } else {
+    } else if verbose {
         plan.to_string()
+    } else {
+        plan.short()
     };
     Ok(print(&text, plan.failed()))
 }
@@ -222,11 +304,10 @@ fn user(args: &UserArgs) -> Result<u8, u8> {
 }
 
 /// Runs a command that calls a running truemirror. It needs no configuration, and logs errors unless RUST_LOG is set.
-fn operate(command: impl Future<Output = Result<bool, OperateError>>) -> Result<u8, u8> {
+fn operate(command: impl Future<Output = Result<u8, OperateError>>) -> Result<u8, u8> {
     start_logging(&errors_only()).map_err(failed)?;
     match runtime()?.block_on(command) {
-        Ok(true) => Ok(exit::DONE),
-        Ok(false) => Err(exit::FAILED),
+        Ok(code) => Ok(code),
         Err(reason) if reason.is_usage() => Err(fail(exit::USAGE, reason)),
         Err(reason) if reason.is_bad_config() => Err(bad_config(reason)),
         Err(reason) if reason.is_above_limit() => Err(fail(exit::ABOVE_LIMIT, reason)),

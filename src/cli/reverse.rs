@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use clap::Args;
 use toml::{Table, Value};
 use truemirror_config::{Config, ConfigErrors, HTTP_BIND, LISTENER_BIND};
-use truemirror_domain::fill::Method;
+use truemirror_config::{tables_of, way_back};
 
 use super::ConfigArgs;
 use super::mirrors::{NotOneMirror, only};
@@ -56,7 +56,7 @@ const FILL_IN: [(&str, &str, &str); 3] = [
 const NOTES: [(&str, &str); 4] = [
     (
         "destination.security",
-        "# CHECK: this login came from the old source. It now needs the rights of a destination (docs/permissions.md).\n\
+        "# CHECK: this login came from the old source. It now needs the rights of a destination (docs/reference/permissions.md).\n\
          # Copy the files that it names to this host.",
     ),
     (
@@ -71,7 +71,7 @@ const NOTES: [(&str, &str); 4] = [
         "mirror.policy",
         "# A topic here continues if the source has all of its records, as after a planned failover. \"recreate\" DELETES each other topic,\n\
          # and copies it from the beginning. Records that only this cluster has go to a topic NAME.diverged.TIME first.\n\
-         # truemirror plan shows which topics continue. \"truncate\" removes only these records (docs/runbook.md).",
+         # truemirror plan shows which topics continue. \"truncate\" removes only these records (docs/runbook/way-back.md).",
     ),
 ];
 
@@ -82,43 +82,27 @@ const NOTES: [(&str, &str); 4] = [
 pub fn reverse(args: &ReverseArgs) -> Result<String, ReverseError> {
     let (config, tables) = Config::load_tables(&args.config.config)?;
     let mirror = only(&config, args.mirror.as_deref())?;
-    Ok(reversed(&tables, &mirror.name))
+    Ok(reversed(&tables, &mirror.name)?)
 }
 
-fn reversed(tables: &Table, name: &str) -> String {
-    let mut mirror = mirror_table(tables, name);
-    let mut tables = tables.clone();
-    tables.remove("mirror");
-    let mut source = taken(&mut mirror, "source");
-    let mut destination = taken(&mut tables, "destination");
-    // The id and the controllers of a cluster belong to its own side.
-    destination.remove("takeover");
-    if let Some(Value::Table(fill)) = mirror.get_mut("fill")
-        && fill.get("method").and_then(Value::as_str) == Some(Method::Takeover.name())
-    {
-        fill.remove("method");
-    }
-    source.remove("cluster_id");
-    let mut new_source = Table::new();
-    for key in ["bootstrap_servers", "security"] {
-        let (old, new) = (destination.remove(key), source.remove(key));
-        new_source.extend(old.map(|value| (key.to_owned(), value)));
-        destination.extend(new.map(|value| (key.to_owned(), value)));
-    }
+fn reversed(tables: &Table, name: &str) -> Result<String, ConfigErrors> {
+    let mut forth = mirror_table(tables, name);
+    let named = forth.get("pair").and_then(Value::as_str).map(str::to_owned);
+    let back = named.clone().unwrap_or_else(|| way_back(name));
+    let can_truncate = tables
+        .get("destination")
+        .is_some_and(|table| table.get("takeover").is_some());
+    let mut tables = tables_of(name, &written(tables, &forth, &Marks::default()), true)?;
+    let mut mirror = mirror_table(&tables, &back);
     let mut policy = taken(&mut mirror, "policy");
     policy.insert("on_divergence".to_owned(), "recreate".into());
+    policy.entry("fence_standby").or_insert(true.into());
+    mirror.insert("policy".to_owned(), Value::Table(policy));
     let mut topics = taken(&mut mirror, "topics");
     topics
         .entry("on_unselected")
         .or_insert_with(|| "keep".into());
     mirror.insert("topics".to_owned(), Value::Table(topics));
-    let named = mirror.insert("pair".to_owned(), name.into());
-    let named = named.as_ref().and_then(Value::as_str);
-    let back = named.map_or_else(|| way_back(name), str::to_owned);
-    mirror.insert("name".to_owned(), back.as_str().into());
-    mirror.insert("source".to_owned(), Value::Table(new_source));
-    mirror.insert("policy".to_owned(), Value::Table(policy));
-
     let mut out = format!(
         "# The way back of mirror {name}. Run truemirror with this file beside the brokers of the old source.\n\
          # Look at the lines with FILL IN and CHECK. Then run truemirror check with this file: it says what is missing.\n\
@@ -130,14 +114,23 @@ fn reversed(tables: &Table, name: &str) -> String {
              # by itself, and each later one needs: truemirror start --mirror {back} --all\n"
         ));
     }
+    if taken(&mut forth, "policy")
+        .get("on_divergence")
+        .is_none_or(|policy| policy.as_str() == Some("fail"))
+    {
+        let policy = if can_truncate { "truncate" } else { "recreate" };
+        out.push_str(&format!(
+            "# CHECK: [mirror.policy] of {name} needs on_divergence = \"{policy}\" and fence_standby = true. Without them only this\n\
+             # direction recovers from a failover. Then grant the rights of: truemirror check --grants --for drill,failback,switch\n"
+));
+    }
     move_ports(&mut tables);
-    tables.insert("destination".to_owned(), Value::Table(destination));
     let marks = Marks {
         notes: &NOTES,
         fill_in: &FILL_IN,
     };
     out.push_str(&written(&tables, &mirror, &marks));
-    out
+    Ok(out)
 }
 
 /// Moves the listener and the HTTP port up, so that both directions can run on one host. Port 0 stays.
@@ -177,17 +170,10 @@ fn taken(from: &mut Table, key: &str) -> Table {
     }
 }
 
-/// `eu-to-us` becomes `us-to-eu`.
-fn way_back(name: &str) -> String {
-    match name.split_once("-to-") {
-        Some((from, to)) if !from.is_empty() && !to.is_empty() => format!("{to}-to-{from}"),
-        _ => format!("{name}-back"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use truemirror_domain::fill::Method;
 
     const FORTH: &str = r#"
 [destination]
@@ -226,7 +212,7 @@ method = "takeover"
     #[test]
     fn the_clusters_are_swapped_and_the_result_loads() {
         let there: Table = toml::from_str(FORTH).unwrap();
-        let text = reversed(&there, "eu-to-us");
+        let text = reversed(&there, "eu-to-us").unwrap();
         let config = Config::parse("back", &text).unwrap_or_else(|error| panic!("{error}\n{text}"));
         let servers = |all: &[truemirror_domain::address::Address]| {
             all.iter().map(ToString::to_string).collect::<Vec<_>>()
@@ -279,7 +265,7 @@ method = "takeover"
 
         // Twice is the same cluster again.
         let again: Table = toml::from_str(&text).unwrap();
-        let again = reversed(&again, "us-to-eu");
+        let again = reversed(&again, "us-to-eu").unwrap();
         let again = Config::parse("forth", &again).unwrap();
         assert_eq!(again.mirrors[0].name, "eu-to-us");
         assert_eq!(servers(&again.destination.bootstrap_servers).len(), 2);

@@ -32,7 +32,9 @@ impl Checksum {
     #[rustfmt::skip]
     fn mirror(mut self, mirror: &Mirror, added: &AddedMirrorKeys) -> Self {
         let Mirror { source, topics, groups, fetch, append, fill, policy, retry, .. } = mirror;
-        let AddedMirrorKeys { join_exclude } = added;
+        let AddedMirrorKeys { join_exclude, names: _, fence_standby, ignore_principals } = added;
+        self.add("fence_standby", fence_standby.then_some(true));
+        self.add("ignore_principals", ignore_principals.texts());
         self.add("name", [&mirror.name]);
         self.add("pair", &mirror.pair);
         self.add("servers", &source.bootstrap_servers);

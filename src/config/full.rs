@@ -4,20 +4,34 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::path::Path;
 
-use super::{BROKER_ID, Changes, Config, ConfigErrors, NamePatterns, keys, parse, read_file};
+use serde::Deserialize;
+use toml::Spanned;
+use toml::de::{DeTable, Deserializer};
+
+use super::document::Document;
+use super::{BROKER_ID, Changes, Config, ConfigErrors, NamePatterns, keys, read_file};
+use super::{Mirror, read_document, sites};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FullConfig {
     pub released: Config,
+    /// In the file of a pair: the name of the source.
+    pub other_site: Option<String>,
     /// By the name of the mirror.
     pub(crate) added: BTreeMap<String, AddedMirrorKeys>,
 }
 
-/// The keys of a `[[mirror]]` table that are not in [`Mirror`](super::Mirror).
+/// The keys of a `[[mirror]]` table that are not in [`Mirror`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddedMirrorKeys {
     /// `topics.join_exclude`: the topics whose batches are not joined.
     pub join_exclude: NamePatterns,
+    /// `source.name` and `destination.name`.
+    pub names: [Option<String>; 2],
+    /// `policy.fence_standby`
+    pub fence_standby: bool,
+    /// `acls.ignore_principals`: their rights are not compared.
+    pub ignore_principals: NamePatterns,
 }
 
 impl FullConfig {
@@ -37,7 +51,36 @@ impl FullConfig {
 
     /// Checks `text`; `file` is its name in messages.
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigErrors> {
-        parse(file, text, keys::read)
+        Self::parse_site(file, text, sites::chosen_site())
+    }
+
+    /// The same for this site of a pair.
+    pub fn parse_site(file: &str, text: &str, site: Option<&str>) -> Result<Self, ConfigErrors> {
+        let (document, mut root) = Document::parse(file, text)?;
+        let other_site = resolve(file, &mut root, site)?;
+        Ok(Self {
+            other_site,
+            ..read_document(document, &root, keys::read)?
+        })
+    }
+
+    /// The configuration of the other site, if the file at `path` is that of a pair.
+    pub fn load_other_site(&self, path: &Path) -> Option<Result<Self, ConfigErrors>> {
+        let site = self.other_site.as_deref()?;
+        Some(read_file(path).and_then(|(file, text)| Self::parse_site(&file, &text, Some(site))))
+    }
+
+    /// The names of the source and of the destination. A cluster without a name has its first bootstrap server.
+    pub fn cluster_names(&self, mirror: &Mirror) -> [String; 2] {
+        let [source, destination] = self.added_keys(&mirror.name).names;
+        [
+            (source, &mirror.source.bootstrap_servers),
+            (destination, &self.destination.bootstrap_servers),
+        ]
+        .map(|(name, servers)| {
+            name.or_else(|| servers.first().map(ToString::to_string))
+                .unwrap_or_default()
+        })
     }
 
     pub fn added_keys(&self, mirror: &str) -> AddedMirrorKeys {
@@ -59,7 +102,11 @@ impl FullConfig {
 impl From<Config> for FullConfig {
     fn from(released: Config) -> Self {
         let added = BTreeMap::new();
-        Self { released, added }
+        Self {
+            released,
+            added,
+            other_site: None,
+        }
     }
 }
 
@@ -69,4 +116,24 @@ impl Deref for FullConfig {
     fn deref(&self) -> &Config {
         &self.released
     }
+}
+
+fn resolve(
+    file: &str,
+    root: &mut Spanned<DeTable<'_>>,
+    site: Option<&str>,
+) -> Result<Option<String>, ConfigErrors> {
+    sites::resolve(root.get_mut(), site)
+        .map_err(|message| ConfigErrors::whole_file(file, format!("site: {message}")))
+}
+
+/// The tables of a valid file for this site, or those of the way back of its only mirror.
+pub fn tables_of(file: &str, text: &str, is_reversed: bool) -> Result<toml::Table, ConfigErrors> {
+    let (_, mut root) = Document::parse(file, text)?;
+    resolve(file, &mut root, sites::chosen_site())?;
+    if is_reversed {
+        sites::reverse(root.get_mut());
+    }
+    toml::Table::deserialize(Deserializer::from(root))
+        .map_err(|error| ConfigErrors::whole_file(file, error.message().to_owned()))
 }

@@ -38,7 +38,9 @@ const CONFIG_EXCLUDE: [&str; 6] = [
 
 /// Reads every table. If a fault was recorded, the value is meaningless.
 pub(super) fn read(root: &Section<'_>) -> FullConfig {
-    let destination = root.read("destination", read_destination);
+    let (destination, destination_name) = root.read("destination", |table| {
+        (read_destination(table), read_cluster_name(table))
+    });
     let listener = root.read("listener", read_listener);
     let http = root.read("http", |http| read_http(http, &listener));
     let state = root.read("state", read_state);
@@ -66,8 +68,14 @@ pub(super) fn read(root: &Section<'_>) -> FullConfig {
     let mut largest_fetch_bytes = 0;
     let mut added = BTreeMap::new();
     for section in sections {
-        let mut keys = AddedMirrorKeys::default();
+        let mut keys = AddedMirrorKeys {
+            names: [None, destination_name.clone()],
+            ..AddedMirrorKeys::default()
+        };
         let mirror = read_mirror(&section, &destination, &mirrors, &mut keys);
+        if keys.fence_standby && mirror.pair.is_none() {
+            section.report_at_value("policy", "fence_standby needs the key pair in [[mirror]]");
+        }
         added.insert(mirror.name.clone(), keys);
         section.finish();
         largest_fetch_bytes =
@@ -98,7 +106,17 @@ pub(super) fn read(root: &Section<'_>) -> FullConfig {
         log,
         mirrors,
     };
-    FullConfig { released, added }
+    FullConfig {
+        released,
+        added,
+        other_site: None,
+    }
+}
+
+fn read_cluster_name(section: &Section<'_>) -> Option<String> {
+    let name = section.optional_text("name")?;
+    check_name(section, &name, &[]);
+    Some(name.text)
 }
 
 fn read_destination(section: &Section<'_>) -> Destination {
@@ -300,7 +318,11 @@ fn read_mirror(
     if pair.is_some() {
         topics.on_unselected = OnUnselected::Keep;
     }
-    let mut acls = section.read("acls", read_acls);
+    let mut acls = section.read("acls", |acls| {
+        const KEY: &str = "ignore_principals";
+        added.ignore_principals = read_patterns(acls, KEY, acls.texts(KEY, &[]));
+        read_acls(acls)
+    });
     acls.set_mirrored(topics.filter.clone());
     Mirror {
         pair,
@@ -315,7 +337,10 @@ fn read_mirror(
                 ("\"acl\"", ReadOnlyPolicy::Acl),
             ],
         ),
-        source: section.read("source", |source| read_source(source, destination)),
+        source: section.read("source", |source| {
+            added.names[0] = read_cluster_name(source);
+            read_source(source, destination)
+        }),
         topics,
         groups: section.read("groups", read_groups),
         acls,
@@ -325,7 +350,10 @@ fn read_mirror(
         }),
         append: section.read("append", read_append),
         fill: section.read("fill", |fill| read_fill(fill, destination)),
-        policy: section.read("policy", |policy| read_policy(policy, destination)),
+        policy: section.read("policy", |policy| {
+            added.fence_standby = policy.flag("fence_standby", false);
+            read_policy(policy, destination)
+        }),
         retry: section.read("retry", read_retry),
     }
 }

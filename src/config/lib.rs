@@ -19,6 +19,7 @@ mod placeholders;
 mod properties;
 mod security;
 mod servers;
+mod sites;
 mod takeover;
 mod text;
 mod variables;
@@ -45,7 +46,7 @@ pub use self::document::{ConfigError, ConfigErrors};
 use self::document::{Document, Section};
 pub use self::filter::{NameFilter, NamePatterns};
 pub use self::fingerprint::are_known_to_differ;
-pub use self::full::{AddedMirrorKeys, FullConfig};
+pub use self::full::{AddedMirrorKeys, FullConfig, tables_of};
 pub use self::keys::{HTTP_BIND, LISTENER_BIND, is_topic_name};
 pub use self::lists::split_list;
 pub use self::location::Location;
@@ -57,6 +58,7 @@ pub use self::security::{
     TokenOrigin,
 };
 pub use self::servers::{Server, split_servers};
+pub use self::sites::{choose_site, chosen_site, way_back};
 pub use self::takeover::Takeover;
 pub use self::text::decode;
 pub use self::variables::{resolved, variable_remedy};
@@ -439,17 +441,14 @@ impl Config {
         Ok(FullConfig::load(path)?.released)
     }
 
-    /// Does the same, and also returns the tables as they are in the file.
+    /// Does the same, and also returns the tables of the file for this site.
     ///
     /// # Errors
     /// All faults of the file.
     pub fn load_tables(path: &Path) -> Result<(Self, toml::Table), ConfigErrors> {
         let (file, text) = read_file(path)?;
         let config = Self::parse(&file, &text)?;
-        let tables = toml::from_str(&text);
-        let tables =
-            tables.map_err(|error| ConfigErrors::whole_file(&file, error.message().to_owned()))?;
-        Ok((config, tables))
+        Ok((config, tables_of(&file, &text, false)?))
     }
 
     /// Checks `text`; `file` is its name in messages.
@@ -467,7 +466,12 @@ impl Security {
     pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
         let (file, bytes) = read_bytes(path)?;
         let text = decode(&bytes).map_err(|why| unreadable(&file, &why));
-        let as_toml = text.and_then(|text| Self::parse(&file, &text));
+        // With a whole configuration, a command logs in as its processes do.
+        let of_peers =
+            |text: &str| FullConfig::parse(&file, text).map(|config| config.released.peers);
+        let as_toml = text.and_then(|text| {
+            Self::parse(&file, &text).or_else(|errors| of_peers(&text).or(Err(errors)))
+        });
         match Properties::parse(&bytes) {
             // A line of a long TOML text can look like a key of Kafka.
             _ if as_toml.is_ok() => as_toml,
@@ -495,6 +499,14 @@ fn parse<T>(
     read: impl FnOnce(&Section<'_>) -> T,
 ) -> Result<T, ConfigErrors> {
     let (document, table) = Document::parse(file, text)?;
+    read_document(document, &table, read)
+}
+
+fn read_document<T>(
+    document: Document<'_>,
+    table: &toml::Spanned<toml::de::DeTable<'_>>,
+    read: impl FnOnce(&Section<'_>) -> T,
+) -> Result<T, ConfigErrors> {
     let root = document.root(table.get_ref());
     let found = read(&root);
     root.finish();

@@ -28,6 +28,9 @@ pub struct Takeover {
     pub sasl: Option<Login>,
 }
 
+/// The address of this host, if `bind` has all addresses. A pod learns its address only when it starts.
+const HOST: &str = "TRUEMIRROR_HOST";
+
 /// Reads the table, if it is there.
 pub(super) fn read_takeover(section: &Section<'_>) -> Option<Takeover> {
     const BROKER_ID: &str = "a node.id that no broker and no controller has, a whole number from 0";
@@ -46,27 +49,34 @@ pub(super) fn read_takeover(section: &Section<'_>) -> Option<Takeover> {
         .collect();
     section.require("broker_id", "900");
     let broker_id = section.integer("broker_id", 0, 0..=i32::MAX, BROKER_ID);
+    let (advertised, host) = (
+        read_advertised(section),
+        std::env::var(HOST).ok().filter(|host| !host.is_empty()),
+    );
     let bind = section.required_text("bind", BIND).map(|text| {
         let bind = text.text.parse::<SocketAddr>().ok();
-        // The other brokers get this address as it is.
-        let bind = bind.filter(|bind| !bind.ip().is_unspecified() && bind.port() > 0);
+        let bind = bind.filter(|bind| bind.port() > 0 && (!bind.ip().is_unspecified() || advertised.is_some() || host.is_some()));
         if bind.is_none() {
             let message = format!(
-                "found {:?}, allowed: an IP address of this host that the brokers reach, with a port, such as {BIND}",
+                "found {:?}, allowed: an IP address of this host that the brokers reach, with a port, such as {BIND}; or 0.0.0.0 with a \
+                 port, if the key advertised or the variable {HOST} names this host",
                 text.text
             );
             section.report("bind", text.at, &message);
         }
         bind
     });
-    let advertised = read_advertised(section);
+
     let bind = bind.flatten()?;
     Some(Takeover {
         controllers,
         broker_id,
         bind,
         advertised: advertised.unwrap_or_else(|| Address {
-            host: bind.ip().to_string().into(),
+            host: host
+                .filter(|_| bind.ip().is_unspecified())
+                .unwrap_or_else(|| bind.ip().to_string())
+                .into(),
             port: bind.port(),
         }),
         security,

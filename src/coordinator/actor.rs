@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::shard::{Draft, Shard};
+use truemirror_domain::state_topic::notes::AnyRecord;
 use truemirror_domain::state_topic::values::{CoordinatorValue, StateKey, StateRecord, StateValue};
 use truemirror_host::random::random;
 use truemirror_kafka::network::backoff::Backoff;
@@ -139,7 +140,7 @@ impl Actor {
                 () = refuse(&mut self.jobs, LEASE_PAUSE) => {}
             }
         }
-        let mut first = shard.overtaken();
+        let mut first: Vec<AnyRecord> = shard.overtaken().into_iter().map(Into::into).collect();
         if !shard.is_taken_over() {
             self.log.confirm_topic().await?;
             let restored = self.model.restored(self.index, shard);
@@ -148,7 +149,8 @@ impl Actor {
                 keys = restored.len(),
                 "new state partition, restoring its states from memory"
             );
-            first.extend(restored);
+            first.extend(self.model.restored_notes(self.index));
+            first.extend(restored.into_iter().map(Into::into));
         }
         // Last, because this record marks the log as complete.
         first.extend(self.coordinator_record());
@@ -187,7 +189,7 @@ impl Actor {
                     let mut draft = Draft::new(shard);
                     let results: Vec<Reply> =
                         jobs.into_iter().map(|job| (job.0)(&mut draft)).collect();
-                    let records = draft.into_records();
+                    let records = draft.into_all_records();
                     if !records.is_empty() {
                         // Never cancel this append: a stop waits for it, at most for its time limit.
                         self.log.append(shard, records).await.inspect_err(|error| {
@@ -220,16 +222,19 @@ impl Actor {
         }
     }
 
-    fn coordinator_record(&self) -> Vec<StateRecord> {
-        vec![StateRecord {
-            key: StateKey::Coordinator,
-            value: Some(StateValue::Coordinator(CoordinatorValue {
-                sidecar: Arc::clone(&self.identity.sidecar),
-                incarnation: Arc::clone(&self.identity.incarnation),
-                address: Arc::clone(&self.identity.address),
-                time_ms: (self.wall_clock_ms)(),
-            })),
-        }]
+    fn coordinator_record(&self) -> Vec<AnyRecord> {
+        vec![
+            StateRecord {
+                key: StateKey::Coordinator,
+                value: Some(StateValue::Coordinator(CoordinatorValue {
+                    sidecar: Arc::clone(&self.identity.sidecar),
+                    incarnation: Arc::clone(&self.identity.incarnation),
+                    address: Arc::clone(&self.identity.address),
+                    time_ms: (self.wall_clock_ms)(),
+                })),
+            }
+            .into(),
+        ]
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::shard::{EpochChange, Refusal, Selected, StopOptions};
 use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
+use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::source_watch::SourceWatch;
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use truemirror_domain::state_topic::values::{Addition, MirrorValue, TopicValue};
@@ -166,11 +167,35 @@ decisions! {
             .collect()
     }
 
-    /// See `Draft::acknowledge_late_writes`.
+    /// See `Draft::acknowledge`.
     #[doc(hidden)]
-    fn acknowledge_late_writes(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
+    fn acknowledge(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in &topics {
-            draft.acknowledge_late_writes(mirror, topic);
+            draft.acknowledge(mirror, topic);
+        }
+    }
+
+    /// Gives topics a note, or removes it.
+    #[doc(hidden)]
+    fn set_notes(draft, mirror: &Arc<str>, note: Note, topics: Vec<Arc<str>>, ends: Option<Ends>) -> () {
+        for topic in &topics {
+            draft.set_note(note.of(mirror, topic), ends.clone());
+        }
+    }
+
+    /// The current note of a topic.
+    #[doc(hidden)]
+    fn note_here(draft, mirror: &Arc<str>, note: Note, topic: Arc<str>) -> Option<Ends> {
+        draft.note(&note.of(mirror, &topic)).cloned()
+    }
+
+    /// Ends each topic whose record is still at its state epoch.
+    #[doc(hidden)]
+    fn end_topics(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32)>) -> () {
+        for (topic, state_epoch) in &topics {
+            if draft.topic(mirror, topic).is_some_and(|one| one.state_epoch == *state_epoch) {
+                draft.set_note(Note::Ended.of(mirror, topic), Some(Ends::new()));
+            }
         }
     }
 

@@ -26,6 +26,7 @@
 mod actor;
 mod decisions;
 mod earlier;
+mod forgetting;
 mod groups;
 mod handle;
 #[cfg(any(test, feature = "testing"))]
@@ -59,7 +60,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use truemirror_domain::assign::STATE_TOPIC;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::state_topic::route;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_host::random::random;
 use truemirror_kafka::cluster::Cluster;
@@ -71,6 +71,7 @@ use truemirror_metrics::Metrics;
 
 use self::actor::{Actor, Decision, Identity};
 pub use self::earlier::Earlier;
+use self::forgetting::FORGET_PAUSE;
 pub use self::groups::LastRounds;
 use self::handle::ShardHandle;
 pub use self::handle::{Handle, ReadResponse, Unavailable, WriteResponse};
@@ -90,10 +91,6 @@ pub use self::writable::Unwritable;
 
 /// Maximum number of requests that wait for one state partition.
 const QUEUE: usize = 1024;
-
-/// Delay between marking a mirror as deleted and removing its states. All processes must see the mark, or they would start the mirror
-/// again.
-const FORGET_PAUSE: Duration = Duration::from_secs(2);
 
 /// At a stop, appends have this time to finish.
 const STOP_GRACE: Duration = Duration::from_millis(2_500);
@@ -279,7 +276,7 @@ impl Coordinators {
                     check_at = Some(Instant::now() + FORGET_PAUSE);
                 }
                 () = sleep_until(check_at.unwrap_or_else(Instant::now)), if check_at.is_some() => {
-                    let again = self.forget_deleted(&now.state, &mut marked);
+                    let again = self.forget_marked(&now.state, &mut marked);
                     check_at = again.then(|| Instant::now() + FORGET_PAUSE);
                 }
             }
@@ -346,48 +343,6 @@ impl Coordinators {
             .iter()
             .filter(|tp| &*tp.topic == STATE_TOPIC && !running.contains_key(&tp.partition));
         self.parts.group.given_up(now.round, silent);
-    }
-
-    /// Removes the states of deleted mirrors from the state partitions of this process. The record of the mirror goes last. True if a
-    /// deletion is not due yet.
-    fn forget_deleted(
-        &self,
-        own: &BTreeSet<i32>,
-        marked: &mut BTreeMap<Arc<str>, Instant>,
-    ) -> bool {
-        let mut again = false;
-        let mut deleting = self.model.mirrors();
-        deleting.retain(|_, value| value.deleting);
-        marked.retain(|mirror, _| deleting.contains_key(mirror));
-        for mirror in deleting.keys() {
-            let since = *marked
-                .entry(Arc::clone(mirror))
-                .or_insert_with(Instant::now);
-            if since.elapsed() < FORGET_PAUSE {
-                again = true;
-                continue;
-            }
-            let home = route::of_mirror(mirror, self.parts.topic.partitions);
-            let shard_indexes = self.model.shards_of(mirror);
-            let shards = self.shards.borrow();
-            for shard_index in &shard_indexes {
-                let last = *shard_index == home && shard_indexes.len() > 1;
-                let Some(shard) = shards
-                    .get(shard_index)
-                    .filter(|_| own.contains(shard_index) && !last)
-                else {
-                    continue;
-                };
-                let mirror = Arc::clone(mirror);
-                let job = Decision(Box::new(move |draft| {
-                    draft.forget_mirror(&mirror);
-                    Box::new(|| {})
-                }));
-                // If the queue is full, the next change of the model retries.
-                let _sent = shard.jobs.try_send(job);
-            }
-        }
-        again
     }
 
     /// Starts actors for new state partitions and stops actors of revoked partitions. Restarts all actors after a gap in the membership,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tracing::warn;
 use truemirror_domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
 use truemirror_domain::shard::Shard;
-use truemirror_domain::state_topic::values::StateRecord;
+use truemirror_domain::state_topic::notes::AnyRecord;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Topics};
 use truemirror_kafka::offsets::OffsetKind;
@@ -17,8 +17,9 @@ use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
 use truemirror_metrics::Metrics;
 use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::note_record;
 use truemirror_wire::records::Record;
-use truemirror_wire::state_record::{self, StateRecordError};
+use truemirror_wire::state_record::StateRecordError;
 
 /// Bytes of one read while a partition loads (KIP-1279: `mirror.coordinator.load.buffer.size`). A larger batch still fits.
 const LOAD_BYTES: i32 = 5 * 1024 * 1024;
@@ -164,7 +165,7 @@ impl StateLog {
             for (offset, record) in
                 decoded(batch.records, |offset, error| self.left_out(offset, &error))
             {
-                shard.apply(offset, record);
+                shard.apply_any(offset, record);
             }
         }
         self.position = end;
@@ -217,13 +218,13 @@ impl StateLog {
     pub(super) async fn append(
         &mut self,
         shard: &mut Shard,
-        records: Vec<StateRecord>,
+        records: Vec<AnyRecord>,
     ) -> Result<(), LogError> {
         let mut waiting = records.into_iter().peekable();
         while waiting.peek().is_some() {
             let (mut batch, mut encoded, mut size_bytes) = (Vec::new(), Vec::new(), 0_usize);
             while let Some(record) = waiting.next_if(|_| size_bytes < BATCH_BYTES) {
-                let (key, value) = state_record::encode(&record)?;
+                let (key, value) = note_record::encode(&record)?;
                 size_bytes = size_bytes
                     .saturating_add(key.len())
                     .saturating_add(value.as_ref().map_or(0, Bytes::len));
@@ -249,7 +250,7 @@ impl StateLog {
             match appended {
                 Appended::Yes { base_offset } => {
                     for (offset, record) in (base_offset..).zip(batch) {
-                        shard.apply(offset, record);
+                        shard.apply_any(offset, record);
                         self.position = offset.saturating_add(1);
                     }
                 }
@@ -279,9 +280,9 @@ pub(super) async fn log_start(
 pub(super) fn decoded(
     records: impl IntoIterator<Item = Record>,
     mut unknown: impl FnMut(i64, StateRecordError),
-) -> impl Iterator<Item = (i64, StateRecord)> {
+) -> impl Iterator<Item = (i64, AnyRecord)> {
     records.into_iter().filter_map(move |record| {
-        match state_record::decode(record.key.as_ref(), record.value.as_ref()) {
+        match note_record::decode(record.key.as_ref(), record.value.as_ref()) {
             Ok(decoded) => Some((record.offset, decoded)),
             Err(error) => {
                 unknown(record.offset, error);

@@ -10,7 +10,11 @@ use truemirror_domain::failback::history::History;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::shard::Shard;
+use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords};
+use truemirror_domain::state_topic::notes::AnyRecord;
+use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::notes::NoteKey;
 use truemirror_domain::state_topic::route;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{
@@ -40,15 +44,17 @@ impl Followed {
         self.remembered.as_ref().unwrap_or(&self.shard)
     }
 
-    fn apply(&mut self, offset: i64, record: StateRecord) {
-        if let StateKey::Mirror { mirror } = &record.key {
+    fn apply(&mut self, offset: i64, record: AnyRecord) {
+        if let AnyRecord::Released(record) = &record
+            && let StateKey::Mirror { mirror } = &record.key
+        {
             if record.value.is_some() {
                 self.deleted.remove(mirror);
             } else if self.caught_up {
                 self.deleted.insert(Arc::clone(mirror));
             }
         }
-        self.shard.apply(offset, record);
+        self.shard.apply_any(offset, record);
     }
 
     /// Starts to read the log of a new topic.
@@ -108,11 +114,60 @@ impl ReadModel {
         remembered.map_or_else(Vec::new, |remembered| log.restored_from(remembered))
     }
 
+    /// The notes of an earlier topic in this partition.
+    pub(super) fn restored_notes(&self, partition: i32) -> Vec<AnyRecord> {
+        let shards = self.read();
+        let remembered = usize::try_from(partition)
+            .ok()
+            .and_then(|index| shards.get(index)?.remembered.as_ref());
+        remembered
+            .into_iter()
+            .flat_map(Shard::notes)
+            .map(|(key, ends)| AnyRecord::Note(key.clone(), Some(ends.clone())))
+            .collect()
+    }
+
+    #[doc(hidden)]
+    pub fn note(&self, key: &NoteKey) -> Option<Ends> {
+        let shards = self.read();
+        let index = route::of_mirror(&key.mirror, shards.len().try_into().ok()?);
+        shards
+            .get(usize::try_from(index).ok()?)?
+            .shown()
+            .notes()
+            .get(key)
+            .cloned()
+    }
+
+    /// The topics of a mirror that have this note.
+    #[doc(hidden)]
+    pub fn notes(&self, note: Note, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Ends> {
+        let shards = self.read();
+        let all = shards.iter().flat_map(|followed| followed.shown().notes());
+        let all = all.filter(|(key, _)| (key.note, &key.mirror) == (note, mirror));
+        all.map(|(key, ends)| (Arc::clone(&key.topic), ends.clone()))
+            .collect()
+    }
+
+    /// The number of offsets that the source had when the copy of a stopped topic began, and that the copy never got.
+    #[doc(hidden)]
+    pub fn never_copied(&self, mirror: &Arc<str>, topic: &Arc<str>) -> i64 {
+        let first_ends = self
+            .note(&Note::FirstEnds.of(mirror, topic))
+            .unwrap_or_default();
+        let missing = first_ends.into_iter().map(|(index, end)| {
+            let history = self.history(&MirrorPartition::new(mirror, topic, index));
+            end.saturating_sub(history.map_or(0, |history| history.copied_end))
+                .max(0)
+        });
+        missing.fold(0, i64::saturating_add)
+    }
+
     /// Applies the records of one partition. `end` is the next offset, and `caught_up` is true at the high watermark.
     pub(super) fn take(
         &self,
         partition: i32,
-        records: Vec<(i64, StateRecord)>,
+        records: Vec<(i64, impl Into<AnyRecord>)>,
         end: i64,
         caught_up: bool,
     ) {
@@ -125,7 +180,7 @@ impl ReadModel {
             };
             let news = !records.is_empty() || caught_up && !followed.caught_up;
             for (offset, record) in records {
-                followed.apply(offset, record);
+                followed.apply(offset, record.into());
             }
             if followed.shard.is_taken_over() {
                 followed.remembered = None;
@@ -302,15 +357,27 @@ impl ReadModel {
             .collect()
     }
 
-    /// The state partitions with records of a mirror.
-    pub(super) fn shards_of(&self, mirror: &Arc<str>) -> Vec<i32> {
+    /// The state partitions that fit. The test runs under the read lock, so it must not read the model.
+    pub(super) fn shards_where(&self, fits: impl Fn(&Shard) -> bool) -> BTreeSet<i32> {
         let shards = self.read();
-        let with = shards.iter().enumerate().filter(|(_, followed)| {
-            let mut keys = followed.shown().iter();
-            keys.any(|(key, _)| key.mirror() == Some(mirror))
-        });
-        with.filter_map(|(shard_index, _)| i32::try_from(shard_index).ok())
+        (0..)
+            .zip(shards.iter())
+            .filter(|(_, followed)| fits(followed.shown()))
+            .map(|(index, _)| index)
             .collect()
+    }
+
+    /// The mirrors that copy a topic from this cluster.
+    #[doc(hidden)]
+    pub fn mirrors_from(&self, cluster_id: &Arc<str>, topic: &Arc<str>) -> Vec<Arc<str>> {
+        let mut mirrors = self.mirrors();
+        mirrors.retain(|name, mirror| {
+            mirror.source_cluster_id == *cluster_id
+                && self
+                    .topic(name, topic)
+                    .is_some_and(|one| one.desired != DesiredState::Stopped)
+        });
+        mirrors.into_keys().collect()
     }
 
     /// All recorded topics of a mirror.
@@ -635,7 +702,7 @@ mod tests {
         );
         model.take(2, vec![(0, coordinator(Some("a")))], 1, false);
         assert_eq!((model.unread(), model.keys()), (vec![0, 2], 2));
-        model.take(0, Vec::new(), 0, true);
+        model.take(0, Vec::<(_, AnyRecord)>::new(), 0, true);
         model.take(2, vec![(1, coordinator(None))], 2, true);
         assert_eq!(
             (model.unread(), model.keys(), model.is_loaded()),

@@ -7,14 +7,20 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::paired::PairedAcls;
 use truemirror_domain::failback::pair_words::Names;
+use truemirror_domain::failback::turns::Listed;
 use truemirror_domain::failback::turns::{Link, Records, Turn, copies_cluster_settings};
+use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::status::PairStatus;
+use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::topics::read_only::is_probe;
 use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::topic_ends;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::model::ReadModel;
@@ -65,8 +71,122 @@ impl Pairing {
         }
     }
 
+    /// Calls the source and the destination by these names.
+    pub fn with_names(mut self, names: [String; 2]) -> Self {
+        [self.names.source, self.names.destination] = names;
+        self
+    }
+
+    /// The view of the other mirror.
+    pub fn reversed(&self) -> Self {
+        let Names {
+            mirror,
+            pair,
+            state_topic,
+            source,
+            destination,
+        } = &self.names;
+        let (there, upstream) = (
+            self.there(self.link()).cloned().unwrap_or_default(),
+            Upstream::default(),
+        );
+        upstream.set(state_topic, &self.here);
+        Self::new(
+            (pair, mirror, state_topic),
+            (&self.destination, &self.source),
+            &there,
+            &upstream,
+        )
+        .with_names([destination.clone(), source.clone()])
+    }
+
+    /// The state topic of the destination.
+    pub fn states(&self) -> &ReadModel {
+        &self.here
+    }
+
+    /// For each recorded topic: true if clients use it at our source.
+    pub fn sides(&self) -> BTreeMap<Arc<str>, bool> {
+        let names = self
+            .their_topics()
+            .into_keys()
+            .chain(self.here.topics(&self.names.mirror).into_keys());
+        let sides = names
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .filter_map(|name| {
+                let records = self.records(&name);
+                // Without the other state topic, our stop is the last known event.
+                Some((
+                    name,
+                    records
+                        .is_active_at_source()
+                        .or_else(|| records.ours().map(|_| false))?,
+                ))
+            });
+        sides.collect()
+    }
+
+    /// The source's topics that `is_selected`, with all that decides their turns.
+    #[truemirror_host::boxed]
+    pub async fn list(
+        &self,
+        source: &Metadata,
+        destination: &Metadata,
+        is_selected: &(dyn Fn(&str) -> bool + Sync),
+    ) -> BTreeMap<Arc<str>, Listed> {
+        let sides: BTreeSet<bool> = self.sides().into_values().collect();
+        // A switch takes the empty topics along.
+        let is_switching = self
+            .here
+            .switch(&self.names.mirror)
+            .is_some_and(|switch| switch.step < SwitchStep::Stop);
+        let active_source = sides
+            .last()
+            .copied()
+            .filter(|_| sides.len() == 1 || is_switching);
+        let (mut all, mut open) = (BTreeMap::new(), Vec::new());
+        for (name, found) in &source.topics {
+            if is_selected(name) && may_be_mirrored(name, found.is_internal) {
+                let listed = Listed {
+                    source: found.topic_id,
+                    destination: destination.id_of(name),
+                    written: None,
+                    active_source,
+                };
+                if matches!(
+                    self.records(name).turn(listed),
+                    Turn::Undecided | Turn::Empty
+                ) {
+                    open.push(Arc::clone(name));
+                }
+                all.insert(Arc::clone(name), listed);
+            }
+        }
+        let ends = |cluster, metadata| {
+            timeout(
+                TIMEOUT,
+                topic_ends(cluster, metadata, &open, OffsetKind::HighWatermark),
+            )
+        };
+        let there = ends(&self.source, source).await.unwrap_or_default();
+        let here = ends(&self.destination, destination)
+            .await
+            .unwrap_or_default();
+        let is_written = |ends: &Ends| ends.values().any(|end| *end > 0);
+        for (name, listed) in &mut all {
+            let at_destination = listed
+                .destination
+                .map_or(Some(false), |_| here.get(name).map(is_written));
+            listed.written = there.get(name).map(is_written).zip(at_destination);
+        }
+        all
+    }
+
     pub fn link(&self) -> Link {
         match self.upstream.model() {
+            // The view of a cluster that was built anew is that of the old cluster.
+            _ if self.source.is_replaced() => Link::Unreadable,
             Some(there) if there.is_loaded() => {
                 let (id, pair) = (
                     self.destination.cluster_id(),
@@ -126,19 +246,15 @@ impl Pairing {
         there.map_or_else(BTreeMap::new, |there| there.topics(&self.names.pair))
     }
 
-    /// The ACLs of our destination that the pair has copied and that `is_meant`. Such an original goes with its copy: otherwise the
-    /// pair's next turn would grant it again.
-    pub fn originals(
-        &self,
-        destination: &BTreeSet<AclRule>,
-        is_meant: impl Fn(&AclRule) -> bool,
-    ) -> BTreeSet<AclRule> {
-        let link = self.link();
-        let there = self.there(link).filter(|_| link == Link::Mutual);
-        let mut rules =
-            there.map_or_else(BTreeSet::new, |there| there.copied_acls(&self.names.pair));
-        rules.retain(|rule| !is_probe(rule) && is_meant(rule) && destination.contains(rule));
-        rules
+    /// The facts by which a mutual pair copies ACLs.
+    pub fn acls(&self) -> Option<PairedAcls> {
+        let there = self
+            .upstream
+            .model()
+            .filter(|_| self.link() == Link::Mutual)?;
+        let mut theirs = there.copied_acls(&self.names.pair);
+        theirs.retain(|rule| !is_probe(rule));
+        Some(PairedAcls::new(self.sides(), theirs))
     }
 
     /// See [`copies_cluster_settings`]. `planned` is the number of our topics if it is not that of our records.
@@ -168,7 +284,7 @@ impl Pairing {
             && !self.waiting().contains_key(topic)
     }
 
-    /// The topics that wait for an operator, by the last listings.
+    /// The topics that wait for an operator or for their first record, by the last listings.
     pub fn waiting(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Turn>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use truemirror_domain::assign::offers::{Offer, OfferedTopic};
+use truemirror_domain::assign::paths::Duty;
 use truemirror_domain::assign::{STATE_TOPIC, Work};
 use truemirror_domain::topics::desired::{TopicGate, TopicSet};
 use truemirror_domain::types::{BrokerId, TopicPartition};
@@ -91,7 +92,7 @@ impl Sharing {
             .map(|mirror| mirror.destination.watch())
             .collect();
         leaders.push(self.cluster.watch());
-        let mut version = self.model.watch();
+        let (mut version, mut paths) = (self.model.watch(), self.group.paths());
         loop {
             let begun = Instant::now();
             let work = self.gather(mirrors, last_leaders);
@@ -127,6 +128,7 @@ impl Sharing {
                     }
                 }
                 Ok(()) = version.changed(), if follows_states => {}
+                Ok(()) = paths.changed() => {}
             }
             sleep(burst).await;
         }
@@ -155,6 +157,7 @@ impl Sharing {
         Offer {
             state_topic: Arc::clone(&self.topic.name),
             state_partitions: self.topic.partitions,
+            paths: None,
             mirrors: (mirrors.iter())
                 .map(|mirror| (Arc::clone(&mirror.name), topics(mirror)))
                 .collect(),
@@ -180,7 +183,15 @@ impl Sharing {
         }
         for mirror in mirrors {
             let set = Arc::clone(&mirror.topics.borrow());
-            if !set.known {
+            // The other members tell the topics of a mirror that this process has withdrawn from.
+            if !set.known
+                && !self
+                    .group
+                    .paths()
+                    .borrow()
+                    .withdrawn
+                    .contains(&Duty::Mirror(Arc::clone(&mirror.name)))
+            {
                 return None;
             }
             let leaders = mirror.destination.leaders();

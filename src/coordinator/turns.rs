@@ -44,7 +44,12 @@ impl Handle {
         fingerprint: i64,
         pair: Option<Arc<str>>,
     ) -> Result<(), Unavailable> {
+        let may_end = confirmed && pair.is_some() && self.all_know_notes();
         self.decide(&mirror, move |draft, mirror| {
+            let old = draft.mirror(mirror).map(|old| &old.source_cluster_id);
+            if may_end && old.is_some_and(|old| !old.is_empty() && *old != source_cluster_id) {
+                draft.end_stopped_topics(mirror);
+            }
             draft.remember_mirror(mirror, &source_cluster_id, confirmed, fingerprint);
             draft.name_pair(mirror, pair);
         })

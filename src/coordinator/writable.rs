@@ -108,7 +108,7 @@ impl Unwritable {
         let tools = cluster.tools();
         match self {
             Self::Internal => "choose another state.topic, and take the states along with truemirror move-states: \
-                 docs/operations.md#move-the-states"
+                 docs/runbook/state-topic.md#move-the-states"
                 .to_owned(),
             Self::Denied => tools.remedy(&["Write"], &["--topic", name]),
             Self::NoLeader(_) | Self::FewReplicas(_) => format!(

@@ -68,7 +68,7 @@ mod tests {
             (container_bytes(0, 1) - PROCESS_BYTES) >> 10
         );
         assert!(
-            std::fs::read_to_string("../../docs/install.md")
+            std::fs::read_to_string("../../docs/guide/install.md")
                 .unwrap()
                 .contains(&rule),
             "{rule}"

@@ -1,4 +1,4 @@
-//! The stable codes of reasons. Code decides by them, and `docs/failures.md` has a heading with the remedy of each. Must not word a reason.
+//! The stable codes of reasons. Code decides by them, and `docs/reference/reasons.md` has a heading with the remedy of each. Must not word a reason.
 //!
 //! Released records, calls and types have room for a text only. So a reason begins with its code, as in `[gap] the source removed ...`, and
 //! processes of older versions pass it on unchanged.
@@ -79,6 +79,22 @@ codes! {
     TopicPaused = "topic-paused": "is paused; resume it first",
     TopicStopped = "topic-stopped": "was stopped by another command",
     BrokerIdBusy = "broker-id-busy": "another truemirror process works as this broker",
+    ClusterSilent = "cluster-silent":,
+    NoProcess = "no-process":,
+    PathBroken = "path-broken":,
+    PairBroken = "pair-broken":,
+    Undecided = "undecided":,
+    NotCopied = "not-copied":,
+    FirstCopy = "first-copy":,
+    IncompleteCopy = "incomplete-copy":,
+    PartitionFailed = "partition-failed":,
+    TopicEnded = "topic-ended":,
+    RightsMissing = "rights-missing":,
+    NotChecked = "not-checked":,
+    RescueTopic = "rescue-topic":,
+    FenceRemoved = "fence-removed":,
+    WritesAfterStop = "writes-after-stop":,
+    SyncFailed = "sync-failed":, SwitchRuns = "switch-runs":,
 }
 
 impl Code {

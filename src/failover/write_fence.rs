@@ -12,9 +12,12 @@ use tokio::sync::Mutex;
 use tracing::{debug, info, warn};
 use truemirror_coordinator::{ReadModel, Unavailable, Upstream};
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{MirrorValue, TopicValue};
 use truemirror_domain::topics::read_only::rule;
+use truemirror_domain::topics::write_fence::KEEP_FENCE;
 use truemirror_domain::topics::write_fence::{FenceChange, FenceState, is_taking_over};
 use truemirror_host::random::random;
 use truemirror_kafka::admin::describe_cluster;
@@ -308,10 +311,21 @@ impl WriteFence {
         if !topics.is_empty() {
             warn!(
                 mirror = %self.context.mirror,
-                "somebody has removed the write fence of {} at the source, so a forgotten producer can write there again. If a program \
-                 manages the ACLs of that cluster, let it ignore User:* (Strimzi: STRIMZI_IGNORED_USERS_PATTERN)",
+                "somebody has removed the write fence of {} at the source, so a forgotten producer can write there again. {KEEP_FENCE}",
                 in_words(&topics)
             );
+            let (states, mirror) = (&self.context.states, &self.context.mirror);
+            // Without a pair, the removal is the last step of a migration.
+            if states.pairing(mirror).is_some() {
+                states
+                    .set_notes(
+                        mirror,
+                        Note::FenceRemoved,
+                        topics.clone(),
+                        Some(Ends::new()),
+                    )
+                    .await?;
+            }
         }
         self.record(&topics, &FenceChange::Forget).await.map(drop)
     }

@@ -15,9 +15,13 @@ use tokio::time::Instant;
 /// The wall clock at the start of a simulation, in the year 2027.
 const START: Duration = Duration::from_secs(1_800_000_000);
 
+/// Takes a new connection to a port, and returns the end of the caller.
+type Network = fn(u16, DuplexStream) -> DuplexStream;
+
 struct Machine {
     started: Instant,
     ports: BTreeMap<u16, mpsc::Sender<DuplexStream>>,
+    network: Network,
     stdout: Vec<u8>,
     stderr: Vec<u8>,
 }
@@ -31,6 +35,7 @@ pub fn start() {
     MACHINE.set(Some(Machine {
         started: Instant::now(),
         ports: BTreeMap::new(),
+        network: |_, stream| stream,
         stdout: Vec::new(),
         stderr: Vec::new(),
     }));
@@ -49,12 +54,16 @@ fn with_machine<T>(work: impl FnOnce(&mut Machine) -> T) -> T {
     MACHINE.with_borrow_mut(|machine| work(machine.as_mut().unwrap()))
 }
 
+pub fn set_network(network: Network) {
+    with_machine(|machine| machine.network = network);
+}
+
 /// All hosts share the ports.
 pub fn connect(port: u16) -> io::Result<DuplexStream> {
     let (ours, theirs) = tokio::io::duplex(1 << 20);
     let listener = with_machine(|machine| machine.ports.get(&port).cloned());
     match listener.map(|listener| listener.try_send(theirs)) {
-        Some(Ok(())) => Ok(ours),
+        Some(Ok(())) => Ok(with_machine(|machine| machine.network)(port, ours)),
         Some(Err(_)) | None => Err(io::ErrorKind::ConnectionRefused.into()),
     }
 }

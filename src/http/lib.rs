@@ -1,4 +1,4 @@
-//! The HTTP endpoint for people and Prometheus. Must not change anything, and must not wait for a Kafka cluster.
+//! The HTTP endpoint for people and Prometheus. Must not change anything, and only `/api/v1/readiness` may wait for a Kafka cluster.
 
 mod access;
 mod departed_members;
@@ -76,6 +76,17 @@ pub struct Sources {
     pub peers: PeersSource,
 }
 
+/// The sources for which [`Sources`] has no field.
+#[derive(Default)]
+pub struct AddedSources {
+    /// Why the state topic takes no writes.
+    pub state_error: Option<watch::Receiver<Option<String>>>,
+    pub verdicts: Option<VerdictsSource>,
+}
+
+/// Inspects the clusters, and returns the JSON of `/api/v1/readiness`. Must end within seconds.
+pub type VerdictsSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
+
 impl fmt::Debug for Sources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sources")
@@ -92,7 +103,7 @@ impl fmt::Debug for Sources {
 pub async fn serve(
     listener: TcpListener,
     sources: Sources,
-    state_error: watch::Receiver<Option<String>>,
+    added: AddedSources,
     access: Access,
     stop: CancellationToken,
 ) {
@@ -109,7 +120,8 @@ pub async fn serve(
     sampler.spawn(Arc::clone(&history).follow(Arc::clone(&sources.status)));
     let endpoint = Arc::new(Endpoint {
         sources,
-        state_error,
+        added,
+        verdicts: Mutex::default(),
         history,
         token,
         one_at_a_time: Arc::new(Mutex::new(())),
@@ -182,6 +194,7 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this time a connection is shut down, so that a client that never reads cannot keep its slot.
 const MAX_AGE: Duration = Duration::from_secs(300);
 const DRAIN: Duration = Duration::from_secs(2);
+const VERDICTS_AGE: Duration = Duration::from_secs(1);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const METRICS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
@@ -194,11 +207,14 @@ truemirror: paths of this endpoint
 /api/v1/status  mirrors and partitions, as JSON
 /api/v1/peers   partitions of the other processes, as JSON
 /api/v1/history lag and throughput of the last six hours, as JSON
+/api/v1/readiness obstacles to a switch, and tasks, as JSON
 ";
 
 struct Endpoint {
     sources: Sources,
-    state_error: watch::Receiver<Option<String>>,
+    added: AddedSources,
+    /// The last verdicts with their time. All readers share one inspection.
+    verdicts: Mutex<Option<(Instant, Bytes)>>,
     history: Arc<History>,
     token: Option<BearerToken>,
     /// Gathering 100,000 series takes megabytes. Only one request does it at a time, and later ones wait.
@@ -291,6 +307,7 @@ impl Endpoint {
                 | "/api/v1/status"
                 | "/api/v1/peers"
                 | "/api/v1/history"
+                | "/api/v1/readiness"
         );
         if known && !matches!(*method, Method::GET | Method::HEAD) {
             let message = "only GET: nothing can be changed here\n";
@@ -314,7 +331,11 @@ impl Endpoint {
             }
             "/api/v1/status" => {
                 let sources = self.sources.clone();
-                let state_error = self.state_error.borrow().clone();
+                let state_error = self
+                    .added
+                    .state_error
+                    .as_ref()
+                    .and_then(|error| error.borrow().clone());
                 self.json(headers, move || {
                     status_json::encode(&(sources.status)(), state_error.as_deref())
                 })
@@ -324,12 +345,28 @@ impl Endpoint {
                 let responses = (self.sources.peers)().await;
                 self.json(headers, move || peers::encode(&responses)).await
             }
+            "/api/v1/readiness" => {
+                respond(StatusCode::OK, "application/json", self.verdicts().await)
+            }
             "/api/v1/history" => {
                 let history = Arc::clone(&self.history);
                 self.json(headers, move || history.encode(Instant::now()))
                     .await
             }
             _ => text(StatusCode::NOT_FOUND, "not found; / lists the paths\n"),
+        }
+    }
+
+    async fn verdicts(&self) -> Bytes {
+        let mut last = self.verdicts.lock().await;
+        match (&*last, &self.added.verdicts) {
+            (Some((at, json)), _) if at.elapsed() < VERDICTS_AGE => json.clone(),
+            (_, Some(inspect)) => {
+                let json = Bytes::from(inspect().await);
+                *last = Some((Instant::now(), json.clone()));
+                json
+            }
+            (_, None) => Bytes::from_static(br#"{"mirrors":[]}"#),
         }
     }
 
@@ -486,7 +523,7 @@ mod tests {
         task.spawn(serve(
             listener,
             sources,
-            watch::channel(None).1,
+            AddedSources::default(),
             access,
             stop.clone(),
         ));

@@ -22,12 +22,13 @@ const SCRIPT: &str = concat!(
     include_str!("page/samples.js"),
     include_str!("page/dom.js"),
     include_str!("page/charts.js"),
+    include_str!("page/clusters.js"),
     include_str!("page/map.js"),
     include_str!("page/sections.js"),
     include_str!("page/main.js"),
 );
 /// The page shows the remedies of this table.
-const FAILURES: &str = include_str!("../../docs/failures.md");
+const FAILURES: &str = include_str!("../../docs/reference/reasons.md");
 
 struct Page {
     document: Bytes,

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
 use truemirror_cli::check::{CheckReport, GrantFlags};
+use truemirror_cli::check::{Findings, Sites};
 use truemirror_cli::init::{InitArgs, InitError, InitFlags};
 use truemirror_cli::operate::{self, ChangeArgs, OperateError, RemovalFlags, StartArgs};
 use truemirror_cli::{AFTER_HELP, Command, Flags};
@@ -31,9 +32,7 @@ pub fn parse<T: Into<OsString> + Clone>(
 
 /// `check_with` without flags and scripts.
 pub async fn check(config: &Config) -> CheckReport {
-    truemirror_cli::check::check(config, &GrantFlags::default())
-        .await
-        .report
+    check_with(config, &GrantFlags::default()).await.report
 }
 
 /// `init_with` without flags.
@@ -54,4 +53,21 @@ pub async fn resume(args: &ChangeArgs) -> Result<bool, OperateError> {
 /// `recover_with` without flags.
 pub async fn recover(args: &ChangeArgs) -> Result<bool, OperateError> {
     operate::recover(args, RemovalFlags::default()).await
+}
+
+/// Checks everything that the daemon needs, and makes a script for each cluster that lacks a right.
+pub async fn check_with(config: &Config, flags: &GrantFlags) -> Findings {
+    truemirror_cli::check::check(
+        &Sites {
+            own: config.clone().into(),
+            other: None,
+        },
+        flags,
+    )
+    .await
+}
+
+/// Prints the partitions with their held configs, with `--watch` until interrupted.
+pub async fn describe(args: &operate::DescribeArgs) -> Result<bool, OperateError> {
+    operate::describe(args, true).await
 }

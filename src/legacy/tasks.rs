@@ -11,6 +11,7 @@ use truemirror_app::AppError;
 use truemirror_config::{AclFilter, Config, FullConfig, NameFilter};
 use truemirror_coordinator::Upstream;
 use truemirror_domain::topics::desired::TopicSet;
+use truemirror_http::AddedSources;
 use truemirror_http::{Access, Sources};
 use truemirror_mirror::MirrorParts;
 use truemirror_sync::groups::{self, SwitchRounds};
@@ -36,7 +37,7 @@ pub async fn serve_http(
     access: Access,
     stop: CancellationToken,
 ) {
-    truemirror_http::serve(listener, sources, watch::channel(None).1, access, stop).await;
+    truemirror_http::serve(listener, sources, AddedSources::default(), access, stop).await;
 }
 
 /// Copies the partitions of this process until the mirror stops.

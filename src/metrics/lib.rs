@@ -190,6 +190,9 @@ table::table! {
     #[doc(hidden)]
     pub state_topic_unwritable: IntGauge = "truemirror_state_topic_unwritable",
         "1 if the state topic takes no writes, so that a stop or a switch would fail.", &[];
+    #[doc(hidden)]
+    pub findings: IntGaugeVec = "truemirror_readiness_findings",
+        "Obstacles to a switch and tasks of operators, as truemirror status shows them.", &["mirror", "source", "destination", "severity", "code"];
     pub state_keys: IntGauge = "truemirror_state_keys",
         "Keys with a value in the state topic: partitions, topics, mirrors, coordinators.", &[];
     state_writes: IntCounterVec = "truemirror_state_writes_total",

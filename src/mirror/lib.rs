@@ -540,7 +540,7 @@ impl Mirror {
                 fetch::source_log_read(partition, offset, log, cx, effects)
             }
             PartitionResponse::Hole(hole) => fetch::hole_read(partition, hole, effects),
-            PartitionResponse::Start(start) => retention::start_read(partition, start, cx, effects),
+            PartitionResponse::Bounds(log) => retention::bounds_read(partition, log, cx, effects),
             PartitionResponse::Starts {
                 destination,
                 source,
@@ -624,7 +624,7 @@ impl Mirror {
             Timer::WriteState(key) => self.state_writer.wake(key),
             Timer::Starts => {
                 effects.wake_in(cx.parts.config.metadata_refresh_interval, timer);
-                retention::read_starts(partitions, cx, effects);
+                retention::read_bounds(partitions, cx, effects);
             }
             Timer::RestingEnds => status::read_resting_ends(partitions, cx, effects),
             Timer::ShareGroups(side) => {

@@ -38,9 +38,24 @@ pub(crate) async fn read_offsets<K>(
     wanted: Vec<(K, TopicPartition)>,
     timeout: Duration,
 ) -> Vec<(K, i64)> {
-    let ends = LogEnds::new(cluster, Lane::Control, timeout.min(READ_TIMEOUT), [kind]);
+    let found = read_several(cluster, broker, [kind], wanted, timeout).await;
+    found
+        .into_iter()
+        .map(|(key, [offset])| (key, offset))
+        .collect()
+}
+
+/// The same for several kinds of offsets.
+pub(crate) async fn read_several<K, const N: usize>(
+    cluster: &Cluster,
+    broker: BrokerId,
+    kinds: [OffsetKind; N],
+    wanted: Vec<(K, TopicPartition)>,
+    timeout: Duration,
+) -> Vec<(K, [i64; N])> {
+    let ends = LogEnds::new(cluster, Lane::Control, timeout.min(READ_TIMEOUT), kinds);
     let found = ends.at(broker, &in_any_epoch(&wanted)).await;
-    let known = |((key, _), end): (_, Found<1>)| end.ok().map(|[end]| (key, end));
+    let known = |((key, _), end): (_, Found<N>)| end.ok().map(|end| (key, end));
     wanted.into_iter().zip(found).filter_map(known).collect()
 }
 

@@ -100,9 +100,9 @@ pub(crate) enum PartitionResponse {
     },
     /// The source has no batch at these offsets.
     Hole(Range<i64>),
-    /// The start of the destination's log.
-    Start(i64),
-    /// The same, and the start of the source's log, which was read later.
+    /// The start and the high watermark of the destination's log.
+    Bounds([i64; 2]),
+    /// Its start, and the start of the source's log, which was read later.
     Starts {
         destination: i64,
         source: Option<i64>,

@@ -19,10 +19,12 @@ use truemirror_wire::error_code::ErrorCode;
 use super::context::Context;
 use super::effects::{Effects, Step};
 use super::keys::{PartitionKey, Tag};
-use super::offsets::{read_log, read_offsets};
+use super::offsets::read_log;
 use super::ownership::Permit;
 use super::partition::{Partition, Partitions};
 use super::response::{PartitionResponse, Response};
+use crate::append::foreign_writes;
+use crate::offsets::read_several;
 
 /// The pause after a refused DeleteRecords.
 const TRIM_PAUSE: Duration = Duration::from_secs(30);
@@ -222,8 +224,8 @@ impl Retention {
     }
 }
 
-/// Reads the starts of the destination's logs. Retention or another program may have removed records there.
-pub(crate) fn read_starts(partitions: &Partitions, cx: &Context, effects: &mut Effects) {
+/// Reads the bounds of the destination's logs. Retention or another program may have removed or added records there.
+pub(crate) fn read_bounds(partitions: &Partitions, cx: &Context, effects: &mut Effects) {
     let mut wanted: FxHashMap<BrokerId, Vec<_>> = FxHashMap::default();
     for partition in partitions.iter().filter(|one| one.is_copied()) {
         if let Some(broker) = partition.destination().broker() {
@@ -233,23 +235,26 @@ pub(crate) fn read_starts(partitions: &Partitions, cx: &Context, effects: &mut E
     for (broker, wanted) in wanted {
         let (cluster, timeout) = cx.destination();
         effects.send(async move {
-            let starts =
-                read_offsets(&cluster, broker, OffsetKind::LogStart, wanted, timeout).await;
-            let starts = starts
-                .into_iter()
-                .map(|(tag, start)| (tag, PartitionResponse::Start(start)));
-            Response::Partitions(starts.collect())
+            let kinds = [OffsetKind::LogStart, OffsetKind::HighWatermark];
+            let logs = read_several(&cluster, broker, kinds, wanted, timeout)
+                .await
+                .into_iter();
+            Response::Partitions(
+                logs.map(|(tag, log)| (tag, PartitionResponse::Bounds(log)))
+                    .collect(),
+            )
         });
     }
 }
 
-/// Takes the start of the destination's log. If it is above the last known start of the source, reads the source's start again.
-pub(crate) fn start_read(
+/// Takes the bounds of the destination's log. If its start is above the last known start of the source, reads the source's start again.
+pub(crate) fn bounds_read(
     partition: &mut Partition,
-    start: i64,
+    [start, end]: [i64; 2],
     cx: &Context,
     effects: &mut Effects,
 ) {
+    foreign_writes::end_read(partition, end, cx, effects);
     if !partition.logs().seems_cut(start) {
         let source_start = partition.logs().source_start;
         compare_starts(partition, start, source_start, cx, effects);

@@ -5,6 +5,7 @@
 //! crash. A record is saved once, because the appender knows the end of each rescue partition.
 
 mod logs;
+mod shifted;
 mod topic;
 mod writer;
 
@@ -26,6 +27,7 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
 
 use self::logs::Ends;
+use self::shifted::Originals;
 pub use self::topic::create_rescue_topic;
 use self::writer::Writer;
 
@@ -203,8 +205,8 @@ impl Rescue {
         }
     }
 
-    /// Saves the records of one partition from the offset `from` on, to the end of its log. Leaves out records that the source has at the
-    /// same offset. Returns the number of saved records. All of them are replicated then.
+    /// Saves the records of one partition from the offset `from` on, to the end of its log. Leaves out records that the source has.
+    /// Returns the number of saved records. All of them are replicated then.
     ///
     /// # Errors
     /// See [`RescueError`]. The next call continues.
@@ -224,7 +226,7 @@ impl Rescue {
         let [there, here] =
             [Side::Source, Side::Destination].map(|at| self.parts.log(at, partition));
         let (mut batch, mut bytes, mut found) = (Vec::new(), 0_usize, 0_u64);
-        let mut writer = None;
+        let (mut writer, mut originals) = (None, None::<Originals>);
         // Consumers have seen no record of an open transaction. Its records are saved, because nobody can commit them later.
         let (stable, end) = (ends.destination_stable, ends.destination_end);
         for (range, read_committed) in [(from..stable, true), (from.max(stable)..end, false)] {
@@ -235,6 +237,18 @@ impl Rescue {
                 let Some(record) = pair.to_rescue().cloned() else {
                     continue;
                 };
+                if !pair.is_copy() {
+                    originals.get_or_insert_with(|| {
+                        Originals::new(
+                            &there,
+                            record.offset.max(ends.source_start)..ends.source_end,
+                        )
+                    });
+                } else if let Some(originals) = &mut originals
+                    && originals.take(&record).await?
+                {
+                    continue;
+                }
                 found = found.saturating_add(1);
                 let size = size_of(&record);
                 if !batch.is_empty() && bytes.saturating_add(size) > BATCH_BYTES {

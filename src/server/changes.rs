@@ -1,7 +1,7 @@
 //! Requests of operators that change something: desired states of topics, and FAILED partitions. Must not decide: `domain::shard` does.
 //! If another sidecar coordinates the mirror, the request is forwarded to it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -9,15 +9,13 @@ use truemirror_config::NamePatterns;
 use truemirror_coordinator::Unavailable;
 use truemirror_coordinator::messages::{refused, unavailable};
 use truemirror_domain::failover::additions::Listing;
-use truemirror_domain::reasons::Reason;
-use truemirror_domain::shard::{PartitionWrite, Refusal, TopicChange};
-use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
+use truemirror_domain::shard::{Refusal, TopicChange};
+use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
-    ACKNOWLEDGES_WRITES, DeleteClusterMirrorRequest, MirrorResponse, MirrorTopicName,
-    MirrorTopicResult, PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest,
-    ResumeMirrorTopicsRequest, StartMirrorTopicsRequest, StopMirrorTopicsRequest, TopicsResponse,
+    DeleteClusterMirrorRequest, MirrorResponse, MirrorTopicName, MirrorTopicResult,
+    PauseMirrorTopicsRequest, ResumeMirrorTopicsRequest, StartMirrorTopicsRequest,
+    StopMirrorTopicsRequest, TopicsResponse,
 };
 use truemirror_wire::schema::Request;
 
@@ -336,155 +334,5 @@ impl MirrorService {
             remembered.is_some_and(|topic| topic.desired != DesiredState::Stopped)
         });
         other.map_or(Ok(()), |other| Err(refused(&Refusal::OtherMirror(other))))
-    }
-
-    pub(super) async fn recover(
-        &self,
-        request: RecoverMirrorTopicsRequest,
-    ) -> Result<Vec<MirrorTopicResult>, Failure> {
-        let mirror = request.mirror_name;
-        self.known(&mirror)?;
-        let model = self.states.model();
-        let has_late_writes = |topic: &Arc<str>| {
-            let known = model.topic(&mirror, topic);
-            known.is_some_and(|known| known.late_writes().is_some())
-        };
-        let mut failed: Vec<(MirrorPartition, PartitionValue)> = model
-            .partitions_of(&mirror)
-            .into_iter()
-            .filter(|(_, value)| is_recoverable(value))
-            .collect();
-        let mut results: BTreeMap<Arc<str>, Result<(), Failure>> = BTreeMap::new();
-        for topic in request.topics {
-            let known = model.topic(&mirror, &topic.topic_name).is_some()
-                || failed
-                    .iter()
-                    .any(|(key, _)| key.partition.topic == topic.topic_name);
-            let outcome = known
-                .then_some(())
-                .ok_or_else(|| refused(&Refusal::UnknownTopic));
-            results.insert(topic.topic_name, outcome);
-        }
-        failed.retain(|(key, _)| results.contains_key(&key.partition.topic));
-        let mut only_alarmed: BTreeSet<Arc<str>> = results.keys().cloned().collect();
-        only_alarmed.retain(has_late_writes);
-        for (key, _) in &failed {
-            only_alarmed.remove(&key.partition.topic);
-        }
-        if !request.dry_run {
-            for (topic, failure) in self.recover_partitions(&mirror, failed).await {
-                results.insert(topic, Err(failure));
-            }
-            // The model of the sender can be newer than that of the coordinator.
-            let mut alarmed: Vec<Arc<str>> = results.keys().cloned().collect();
-            alarmed.retain(|topic| request.forwarded || has_late_writes(topic));
-            if let Err(failure) = self.acknowledge(&mirror, &alarmed, request.forwarded).await {
-                results.extend(
-                    alarmed
-                        .into_iter()
-                        .map(|topic| (topic, Err(failure.clone()))),
-                );
-            }
-        }
-        let results = results.into_iter().map(|(name, outcome)| {
-            let mut result = topic_result(name, outcome);
-            if result.error_code.is_none() && only_alarmed.contains(&result.name) {
-                result.error_message = Some(ACKNOWLEDGES_WRITES.into());
-            }
-            result
-        });
-        Ok(results.collect())
-    }
-
-    /// Ends the alarms about writes after a stop, at the coordinator of the mirror. A request is forwarded only once.
-    async fn acknowledge(
-        &self,
-        mirror: &Arc<str>,
-        topics: &[Arc<str>],
-        is_forwarded: bool,
-    ) -> Result<(), Failure> {
-        if topics.is_empty() {
-            return Ok(());
-        }
-        let names = topics.iter().cloned();
-        let request = RecoverMirrorTopicsRequest {
-            mirror_name: Arc::clone(mirror),
-            topics: names
-                .map(|topic_name| MirrorTopicName { topic_name })
-                .collect(),
-            dry_run: false,
-            forwarded: true,
-        };
-        if !is_forwarded && let Some(response) = self.states.forward(mirror, &request).await {
-            let response = response.map_err(unavailable)?;
-            let outcome = response.error_code.ok();
-            return outcome.map_err(|code| (code, response.error_message));
-        }
-        let acknowledging = self.states.acknowledge_late_writes(mirror, topics.to_vec());
-        acknowledging.await.map_err(unavailable)
-    }
-
-    /// Writes the recoveries, and returns the topics where this failed. The remedy itself can give a partition a new reason at this
-    /// moment, such as "the destination topic was deleted": then the recovery is written again, for the new state.
-    async fn recover_partitions(
-        &self,
-        mirror: &Arc<str>,
-        mut failed: Vec<(MirrorPartition, PartitionValue)>,
-    ) -> Vec<(Arc<str>, Failure)> {
-        let (states, mut failures) = (&self.states, Vec::new());
-        for may_repeat in [true, true, false] {
-            let writes = failed
-                .iter()
-                .map(|(key, value)| (key.clone(), recovery(value)));
-            let writes = writes.collect();
-            let responses = states.write(mirror, writes).await;
-            let mut changed = Vec::new();
-            for ((key, _), response) in failed.drain(..).zip(responses) {
-                match response {
-                    Ok(Ok(_)) => {}
-                    Ok(Err(_)) if may_repeat => changed.push(key),
-                    Ok(Err(refusal)) => failures.push((key.partition.topic, refused(&refusal))),
-                    Err(reason) => failures.push((key.partition.topic, unavailable(reason))),
-                }
-            }
-            if changed.is_empty() {
-                break;
-            }
-            let responses = states.read(mirror, changed.clone()).await;
-            for (key, response) in changed.into_iter().zip(responses) {
-                match response {
-                    Ok((Some(value), _)) if is_recoverable(&value) => failed.push((key, value)),
-                    Ok(_) => {}
-                    Err(reason) => failures.push((key.partition.topic, unavailable(reason))),
-                }
-            }
-        }
-        failures
-    }
-}
-
-fn is_recoverable(value: &PartitionValue) -> bool {
-    value.state == PartitionState::Failed || !value.doubts.is_empty()
-}
-
-/// The write that retries a FAILED partition and acknowledges its doubts.
-fn recovery(value: &PartitionValue) -> PartitionWrite {
-    let failed = value.state == PartitionState::Failed;
-
-    let reason = value.error_message.as_deref().unwrap_or_default();
-    let retried_as = match value.previous_state.retried_as() {
-        // The copy differed: compare both logs anew, since the destination topic is another one now, or will be.
-        _ if value.divergence.is_some() => PartitionState::LogTruncation,
-        PartitionState::Mirroring if Reason::read(reason).may_need_new_copy() => {
-            PartitionState::LogTruncation
-        }
-        state => state,
-    };
-    PartitionWrite {
-        state: failed.then_some(retried_as),
-        expected_state_epoch: Some(value.state_epoch),
-        retry_attempt: failed.then_some(0),
-        doubts: Some(DataLoss::default()),
-        ..PartitionWrite::default()
     }
 }

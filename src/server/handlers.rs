@@ -13,6 +13,8 @@ use truemirror_domain::shard::{Refusal, TopicChange};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
+use truemirror_wire::mirror_rpc::DescribeReadinessResponse;
 use truemirror_wire::mirror_rpc::{
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
     DescribeClusterMirrorsResponse, LastMirrorEpochPartition, LastMirrorEpochResult,
@@ -38,6 +40,19 @@ fn is_valid(mirror: &str, topic: &str, index: i32) -> bool {
 }
 
 impl Service for MirrorService {
+    async fn describe_readiness(
+        &self,
+        request: DescribeReadinessRequest,
+    ) -> DescribeReadinessResponse {
+        match &self.sources {
+            Some(sources) => DescribeReadinessResponse {
+                report: sources.readiness(request).await.into(),
+                ..DescribeReadinessResponse::default()
+            },
+            None => DescribeReadinessResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None),
+        }
+    }
+
     async fn start_mirror_topics(
         &self,
         request: StartMirrorTopicsRequest,
@@ -52,6 +67,18 @@ impl Service for MirrorService {
         &self,
         request: StopMirrorTopicsRequest,
     ) -> StopMirrorTopicsResponse {
+        // The error is retriable, so the command waits until the work has moved.
+        if let Some(reason) = self
+            .sources
+            .as_ref()
+            .filter(|_| !request.dry_run)
+            .and_then(|all| all.blocked_stop(&request.mirror_name))
+        {
+            return StopMirrorTopicsResponse::refused(
+                ErrorCode::COORDINATOR_NOT_AVAILABLE,
+                Some(reason.into()),
+            );
+        }
         match self.forward(&request).await {
             Some(response) => response,
             None if request.switch == SwitchOptionsFields::default() => {

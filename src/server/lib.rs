@@ -16,6 +16,7 @@ mod handlers;
 mod login;
 mod mirror_service;
 mod paired_start;
+mod recover;
 mod service;
 mod stop;
 mod switch;

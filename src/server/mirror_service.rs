@@ -10,6 +10,7 @@ use truemirror_coordinator::Handle;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::status::Status;
+use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 use truemirror_wire::mirror_rpc::{EpochForecast, MirrorMember, MirrorRemovals, RemovalQuery};
 use truemirror_wire::switch_record::SwitchResult;
 
@@ -17,6 +18,12 @@ use super::forecast::Forecasts;
 
 /// The sources of this process's mirrors.
 pub trait Sources: Send + Sync {
+    /// The verdicts on readiness, as JSON.
+    fn readiness(&self, request: DescribeReadinessRequest) -> BoxFuture<'static, Vec<u8>>;
+
+    /// Why a stop of the mirror could not end now.
+    fn blocked_stop(&self, mirror: &str) -> Option<String>;
+
     /// Lists the source of a mirror, within seconds; `None` if this process does not have the mirror.
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>>;
 

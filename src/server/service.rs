@@ -1,5 +1,9 @@
 //! The trait behind the listener: one method for each mirror call. Must not know sockets, frames or versions.
 
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
+use truemirror_wire::mirror_rpc::DescribeReadinessResponse;
+use truemirror_wire::mirror_rpc::MirrorResponse;
 use truemirror_wire::mirror_rpc::{
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
     DescribeClusterMirrorsResponse, ListClusterMirrorsRequest, ListClusterMirrorsResponse,
@@ -24,12 +28,18 @@ macro_rules! services {
                 $(#[$meta])*
                 fn $method(&self, request: $request) -> impl Future<Output = $response> + Send;
             )+
+
+            /// A later call, which other implementations need not know.
+            #[doc(hidden)]
+            fn describe_readiness(&self, _: DescribeReadinessRequest) -> impl Future<Output = DescribeReadinessResponse> + Send {
+                async { DescribeReadinessResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None) }
+            }
         }
 
         /// Calls `$with!(method Request, ...)` with every call of [`Service`].
         macro_rules! for_every_call {
             ($with:ident) => {
-                $with! { $( $method $request, )+ }
+                $with! { $( $method $request, )+ describe_readiness DescribeReadinessRequest, }
             };
         }
     };

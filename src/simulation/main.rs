@@ -5,6 +5,7 @@
 mod chance;
 mod journey;
 mod kafka;
+mod network;
 mod schedules;
 mod seeds;
 

@@ -24,6 +24,7 @@ pub(crate) fn run<T>(seed: u64, simulation: impl Future<Output = T>) -> Result<T
     let runtime = Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
+        .on_task_spawn(|task| crate::network::spawned(task.id()))
         .unhandled_panic(UnhandledPanic::ShutdownRuntime)
         .rng_seed(RngSeed::from_bytes(&seed.to_be_bytes()))
         .build()
@@ -58,7 +59,7 @@ pub(crate) fn assert_all_pass(
     let errors = errors.into_inner().unwrap();
     assert!(
         errors.is_empty(),
-        "docs/development.md says how to repeat a seed:\n{}",
+        "docs/internals/development.md says how to repeat a seed:\n{}",
         errors.join("\n")
     );
 }

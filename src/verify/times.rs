@@ -92,7 +92,7 @@ fn not_found(time: i64, offset: i64) -> Difference {
         reason: format!(
             "the records are equal, but a look-up of the time {time} finds no offset at the copy, so a group that is reset to this time \
              skips to the end. Removed fillers with the time of the copy are still in a segment. Reset groups by offset until retention \
-             has deleted this segment, or mirror the topic again: docs/failures.md#mirror-a-topic-again"
+             has deleted this segment, or mirror the topic again: docs/runbook/failed.md#mirror-a-topic-again"
         ),
         ..Difference::default()
     }

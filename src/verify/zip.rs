@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use futures::future::try_join_all;
+use truemirror_domain::append::is_of_truemirror;
 use truemirror_kafka::cluster::Side;
 use truemirror_kafka::records::reader::{VisibleBatch, VisibleReader};
 use truemirror_wire::records::Record;
@@ -36,6 +37,13 @@ impl<'z> Pair<'z> {
 
     pub fn is_equal(self) -> bool {
         self.source.record == self.destination.record
+    }
+
+    /// True if truemirror has written the destination's record.
+    pub fn is_copy(self) -> bool {
+        self.destination
+            .batch
+            .is_some_and(|batch| is_of_truemirror(batch.producer_id))
     }
 
     /// The record that a cut would remove for good.

@@ -17,6 +17,8 @@ pub mod history_record;
 mod inflater;
 pub mod join;
 pub mod mirror_rpc;
+pub mod note_record;
+pub mod paths;
 pub mod recode;
 pub mod records;
 pub mod sasl;

@@ -12,7 +12,9 @@ use truemirror_cli::CommandLine;
 use truemirror_domain::reasons::Code;
 
 /// A reader who is in a hurry reads no more.
-const LONGEST_README: usize = 150;
+const LONGEST_README: usize = 7_500;
+/// An operator reads the guide and the runbook in an hour.
+const MOST_WORDS: usize = 12_000;
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -85,9 +87,16 @@ fn code_spans(text: &str) -> Vec<&str> {
 #[test]
 fn the_readme_is_short_and_leads_to_every_page() {
     let readme = read("README.md");
-    let lines = readme.lines().count();
-    assert!(lines <= LONGEST_README, "README.md has {lines} lines");
-    for page in files("docs", &[".md"]) {
+    assert!(readme.len() <= LONGEST_README, "{} bytes", readme.len());
+    let parts = ["guide", "runbook", "reference", "internals"]
+        .map(|part| files(&format!("docs/{part}"), &[".md"]));
+    let words: usize = parts[..2]
+        .concat()
+        .iter()
+        .map(|page| read(page).split_whitespace().count())
+        .sum();
+    assert!(words <= MOST_WORDS, "{words} words");
+    for page in parts.concat() {
         assert!(readme.contains(&format!("]({page})")), "{page}");
     }
 }
@@ -145,7 +154,7 @@ fn links_and_anchors_lead_somewhere() {
         }
     }
     // Other files name pages from the root.
-    let named = Regex::new(r"docs/[a-z-]+\.md(#[a-z0-9_-]+)?").unwrap();
+    let named = Regex::new(r"docs/[a-z/-]+\.md(#[a-z0-9_-]+)?").unwrap();
     let mut others = files("src", &[".rs"]);
     others.extend(files("config", &[".toml"]));
     others.extend(files("deploy", &["run", "licenses", ".yml", ".service"]));
@@ -219,7 +228,8 @@ fn unknown(program: &Command, words: &[String]) -> Option<String> {
 
 #[test]
 fn every_command_is_one_that_the_program_takes() {
-    let program = CommandLine::command();
+    let mut program = CommandLine::command();
+    program.build();
     let (mut faults, mut seen) = (Vec::new(), 0);
     for (name, page) in pages() {
         let (text, blocks) = parted(&page);
@@ -256,6 +266,17 @@ fn every_command_is_one_that_the_program_takes() {
         faults.extend(fault.map(|fault| format!("alerts.yml: {}: {fault}", &found[1])));
     }
     report(&faults);
+}
+
+#[test]
+fn the_reference_has_every_command() {
+    let page = read("docs/reference/commands.md");
+    for command in CommandLine::command().get_subcommands() {
+        assert!(
+            page.contains(&format!("`truemirror {command}`")),
+            "{command}"
+        );
+    }
 }
 
 #[test]
@@ -387,7 +408,7 @@ fn keys_of_the_example() -> BTreeMap<(String, String), String> {
 #[test]
 fn every_key_is_documented_with_its_default() {
     let mut documented = BTreeMap::new();
-    for (heading, cells) in rows(&read("docs/configuration.md")) {
+    for (heading, cells) in rows(&read("docs/reference/configuration.md")) {
         let table = heading.trim_matches('`');
         if let ([key, default, _, ..], true) = (&*cells, table.starts_with('['))
             && key.starts_with('`')
@@ -420,7 +441,7 @@ fn every_metric_is_documented_and_no_other() {
         .collect();
     assert!(known.len() > 20, "{known:?}");
     let pages = pages();
-    let monitoring = &pages["docs/monitoring.md"];
+    let monitoring = &pages["docs/reference/monitoring.md"];
     assert_eq!(metric_names(monitoring), known);
     // Each has a row that says what it means.
     let rows = rows(monitoring);
@@ -460,8 +481,8 @@ fn every_reason_is_one_that_the_program_gives() {
         .captures_iter(&owners)
         .filter_map(|found| Some(found.get(1).or_else(|| found.get(2))?.as_str()))
         .collect();
-    let runbook = rows(&read("docs/runbook.md"));
-    let manual = read("docs/failures.md");
+    let runbook = rows(&read("docs/runbook/slow-copy.md"));
+    let manual = read("docs/reference/reasons.md");
     let lines = |start| {
         manual
             .lines()
@@ -471,7 +492,7 @@ fn every_reason_is_one_that_the_program_gives() {
     let texts = lines("- Text: ").flat_map(code_spans);
     let mut faults: Vec<_> = texts
         .filter(|text| !said.contains(&without_numbers(text)))
-        .map(|text| format!("docs/failures.md: {text:?} is never said"))
+        .map(|text| format!("docs/reference/reasons.md: {text:?} is never said"))
         .collect();
     let codes: BTreeSet<_> = Code::ALL.iter().map(|code| code.name()).collect();
     assert_eq!(lines("#### ").collect::<BTreeSet<_>>(), codes);

@@ -12,15 +12,20 @@ mod literals;
 mod memory;
 mod ports;
 mod read_only;
+mod readiness;
 mod report;
+mod short;
 mod state;
 mod takeover;
 mod topics;
 mod write_fence;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
+use truemirror_config::ConfigErrors;
+use truemirror_config::FullConfig;
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::ReadModel;
 use truemirror_domain::error_chain::chain;
@@ -34,14 +39,71 @@ use super::plan::{self, Action};
 use super::survey::topics::plan_topics;
 use super::survey::{self, Connected, Pair};
 
+/// The configuration of this site, and with the file of a pair that of the other site.
+pub struct Sites {
+    pub own: FullConfig,
+    pub other: Option<FullConfig>,
+}
+
+impl Sites {
+    pub(crate) fn load(own: FullConfig, path: &Path) -> Result<Self, ConfigErrors> {
+        Ok(Self {
+            other: own.load_other_site(path).transpose()?,
+            own,
+        })
+    }
+}
+
 /// Checks everything that the daemon needs, and makes a script for each cluster that lacks a right.
 /// A silent cluster takes at most a few times `connect_timeout` and `request_timeout`.
-pub async fn check(config: &Config, flags: &GrantFlags) -> Findings {
+pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
+    let config = &sites.own;
     let mut report = CheckReport::default();
     let mirrors = config.mirrors.len();
     report.ok("configuration", "all", format!("mirrors: {mirrors}"));
     literals::check(config, &mut report);
     ports::check(config, &mut report);
+    let mut reached = Box::pin(check_clusters(config, true, &mut report)).await;
+    if let Some(other) = sites.other.as_ref().filter(|_| reached.len() > 1) {
+        reached.extend(Box::pin(check_clusters(other, false, &mut report)).await);
+    }
+    let has_findings = report.rows.iter().any(|row| row.result != Verdict::Ok);
+    let scripts = grants::lacking(
+        config,
+        &flags.with_way_back(sites.other.as_ref()),
+        &reached,
+        has_findings,
+    )
+    .await;
+    if sites.other.is_some() && !scripts.is_empty() && !report.failed() {
+        report.warn(
+            "rights",
+            "all",
+            "a drill, a switch or the way back lacks a right",
+            "paste the commands below",
+        );
+    }
+    for (_, connected) in &reached {
+        connected.cluster.close().await;
+    }
+    let topics = reached
+        .iter()
+        .flat_map(|(_, connected)| connected.metadata.topics.keys().cloned())
+        .collect();
+    Findings {
+        report,
+        scripts,
+        topics,
+    }
+}
+
+/// Checks the clusters of one site, and returns the clusters that respond. Only a host of the site itself reaches its controllers.
+async fn check_clusters<'c>(
+    config: &'c FullConfig,
+    is_own: bool,
+    all: &mut CheckReport,
+) -> Vec<(Endpoint<'c>, Connected)> {
+    let mut report = CheckReport::default();
     let destination = connect(Endpoint::destination(config), "destination", &mut report).await;
     let mut states = ReadModel::default();
     if let Some(destination) = &destination {
@@ -52,7 +114,9 @@ pub async fn check(config: &Config, flags: &GrantFlags) -> Findings {
         // The rows about the state topic say why it cannot be read.
         let read = survey::state::read(&config.state, destination).await;
         states = read.unwrap_or_default();
-        takeover::check(&config.destination, destination, &mut report).await;
+        if is_own {
+            takeover::check(&config.destination, destination, &mut report).await;
+        }
     }
     // If two mirrors begin with the same topic, the first name gets it.
     let mut mirrors: Vec<_> = config.mirrors.iter().enumerate().collect();
@@ -76,17 +140,26 @@ pub async fn check(config: &Config, flags: &GrantFlags) -> Findings {
     report.rows.extend(rows.into_values().flatten());
     memory::check(config, &partitions, &mut report);
     reached.extend(destination.map(|connected| (Endpoint::destination(config), connected)));
-    let has_findings = report.rows.iter().any(|row| row.result != Verdict::Ok);
-    let scripts = grants::lacking(config, flags, &reached, has_findings).await;
-    for (_, connected) in &reached {
-        connected.cluster.close().await;
+    if let Some([_, Some(name)]) = config
+        .mirrors
+        .first()
+        .map(|mirror| config.added_keys(&mirror.name).names)
+    {
+        for row in report
+            .rows
+            .iter_mut()
+            .filter(|row| row.side == "destination")
+        {
+            row.side.clone_from(&name);
+        }
     }
-    Findings { report, scripts }
+    all.rows.append(&mut report.rows);
+    reached
 }
 
 /// Checks one mirror, and returns its source if it responds. `taken` maps topics to the earlier mirrors that would begin with them.
 async fn check_mirror(
-    config: &Config,
+    config: &FullConfig,
     mirror: &Mirror,
     there: Option<(&Connected, &ReadModel)>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
@@ -122,6 +195,7 @@ async fn check_mirror(
         read_only::check(&pair, report).await;
         write_fence::check(&pair, &planned, report).await;
         divergence::check(&pair, &planned, report).await;
+        Box::pin(readiness::check(config, &pair, report)).await;
         if plan::identity(&pair).is_none() {
             let existing = plan::existing::plan(&pair, &planned).await;
             existing_topics(existing.rows, report);

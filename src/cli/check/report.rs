@@ -1,6 +1,8 @@
 //! The report of `check` as a table. Must not send requests.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
 use serde::Serialize;
 use truemirror_kafka::cluster::Side;
@@ -54,6 +56,12 @@ pub struct CheckReport {
 }
 
 impl CheckReport {
+    pub(super) fn summary(&self) -> String {
+        let [ok, warn, fail] = [Verdict::Ok, Verdict::Warn, Verdict::Fail]
+            .map(|verdict| self.rows.iter().filter(|row| row.result == verdict).count());
+        format!("{ok} OK, {warn} WARN, {fail} FAIL")
+    }
+
     /// True if a check failed.
     pub fn failed(&self) -> bool {
         self.rows.iter().any(|row| row.result == Verdict::Fail)
@@ -123,15 +131,7 @@ impl fmt::Display for CheckReport {
                 &row.what_to_do,
             ]);
         }
-        writeln!(f, "{table}")?;
-        let count = |verdict| self.rows.iter().filter(|row| row.result == verdict).count();
-        write!(
-            f,
-            "{} OK, {} WARN, {} FAIL",
-            count(Verdict::Ok),
-            count(Verdict::Warn),
-            count(Verdict::Fail)
-        )
+        write!(f, "{table}\n{}", self.summary())
     }
 }
 
@@ -143,20 +143,28 @@ pub struct Findings {
     pub report: CheckReport,
     #[serde(rename = "grants")]
     pub(super) scripts: Vec<Script>,
+    /// The topics of all clusters.
+    #[serde(skip)]
+    pub(super) topics: BTreeSet<Arc<str>>,
 }
 
 impl fmt::Display for Findings {
     /// The scripts stand below the table, because a table breaks their lines.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.report)?;
-        for script in &self.scripts {
-            write!(f, "\n\n{script}")?;
-        }
-        if !self.scripts.is_empty() {
-            let hint = "# --for drill,failback,switch adds the rights for drills, the way back and a switch. --grants prints only the commands";
-            write!(f, "\n\n{hint}")?;
-        }
-        Ok(())
+        write!(f, "{}{}", self.report, self.scripts_text())
+    }
+}
+
+impl Findings {
+    pub(super) fn scripts_text(&self) -> String {
+        const HINT: &str = "# --for drill,failback,switch adds the rights for drills, the way back and a switch. --grants prints only the commands";
+        let parts = self.scripts.iter().map(ToString::to_string).chain(
+            self.scripts
+                .first()
+                .filter(|one| !one.is_complete)
+                .map(|_| HINT.to_owned()),
+        );
+        parts.fold(String::new(), |text, part| text + "\n\n" + &part)
     }
 }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use truemirror_config::Mirror;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failback::turns::Link;
 use truemirror_domain::topics::desired::{Step, may_be_mirrored, next_step};
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Lane, Metadata, TopicMetadata};
@@ -17,7 +16,7 @@ use super::permissions::{
     missing,
 };
 use super::report::{CheckReport, some};
-use crate::survey::topics::{MirrorTopics, Topic, TopicPlan, count, source_states};
+use crate::survey::topics::{MirrorTopics, Topic, TopicPlan, count};
 use crate::survey::{Connected, Pair, SurveyError};
 
 /// Checks every topic that the mirror's filter matches.
@@ -35,9 +34,7 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         },
     );
     replication(mirror, destination, report);
-    if mirror.pair.is_some() {
-        Box::pin(other_direction(pair, report)).await;
-    }
+
     if names.is_empty() {
         return;
     }
@@ -46,21 +43,6 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         .iter()
         .filter(|(name, _)| matched.contains_key(*name));
     planned_topics(planned, label, report);
-}
-
-/// Checks that the mirror and its pair take turns.
-async fn other_direction(pair: &Pair<'_>, report: &mut CheckReport) {
-    let (_, Some(pairing)) = source_states(pair).await else {
-        return;
-    };
-    let (label, link) = (pair.mirror.name.as_str(), pairing.link());
-    match pairing.names.fault(link) {
-        None => report.ok("pair", label, pairing.status().summary),
-        Some((found, remedy)) if link == Link::Unreadable => {
-            report.fail("pair", label, found, remedy)
-        }
-        Some((found, remedy)) => report.warn("pair", label, found, remedy),
-    }
 }
 
 /// Reports what `run` would do with these topics.
@@ -100,8 +82,13 @@ fn planned_topics<'t>(
                 report.fail(CREATION, label, found, remedy);
             }
             TopicPlan::Unknown(error) => unknown.entry(error).or_default().push(name),
-            // An operator or another mirror has the topic.
-            TopicPlan::Leave(_) | TopicPlan::StandsBy(_) | TopicPlan::Taken(_) => {}
+            TopicPlan::Taken(reason) => report.fail(
+                "topics",
+                label,
+                format!("{name}: {reason}"),
+                super::SEE_FOUND,
+            ),
+            TopicPlan::Leave(_) | TopicPlan::StandsBy(_) => {}
         }
     }
     for (SurveyError { found, remedy }, topics) in unknown {

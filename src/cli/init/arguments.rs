@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
+use truemirror_config::is_topic_name;
 use truemirror_config::{Server, split_servers};
 use truemirror_domain::address::{Address, BadAddress};
 
@@ -40,6 +41,9 @@ pub struct InitFlags {
     /// The protocols in front of the addresses of the source.
     pub(super) source_schemes: Vec<&'static str>,
     pub(super) destination_schemes: Vec<&'static str>,
+    /// The names of the source and the destination of a pair.
+    pub(super) pair: Option<[String; 2]>,
+    pub(super) copy_acls: bool,
 }
 
 /// All arguments of `init`.
@@ -75,6 +79,12 @@ struct Line {
     /// Replace the configuration file if it exists
     #[arg(long)]
     force: bool,
+    /// Write one file for both directions, and give the source and the destination these names
+    #[arg(long, value_name = "NAME,NAME", value_parser = cluster_names)]
+    pair: Option<[String; 2]>,
+    /// Copy the ACLs of the source, so that applications can work at the destination
+    #[arg(long)]
+    copy_acls: bool,
 }
 
 impl Line {
@@ -93,6 +103,8 @@ impl Line {
         let flags = InitFlags {
             from: self.from,
             target: self.target,
+            pair: self.pair,
+            copy_acls: self.copy_acls,
             source_schemes: source.schemes,
             destination_schemes: destination.schemes,
         };
@@ -166,6 +178,18 @@ fn pair(text: &str) -> Result<(String, String), String> {
             Ok((key.to_owned(), value.to_owned()))
         }
         _ => Err("allowed: KEY=VALUE, such as username=truemirror".to_owned()),
+    }
+}
+
+pub(super) fn cluster_names(text: &str) -> Result<[String; 2], String> {
+    match *text.split(',').map(str::trim).collect::<Vec<_>>() {
+        [from, to] if from != to && is_topic_name(from) && is_topic_name(to) => {
+            Ok([from, to].map(str::to_owned))
+        }
+        _ => Err(
+            "allowed: two different names of the characters a-z A-Z 0-9 . _ -, such as eu,us"
+                .to_owned(),
+        ),
     }
 }
 

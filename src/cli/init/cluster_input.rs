@@ -132,6 +132,26 @@ pub(super) async fn detect(
             });
         };
         prompt.show(&format!("  {reason}"))?;
+        if missing_setting.is_some() && keys.is_empty() || keys.properties_file().is_some() {
+            let read = |file: &str| match file {
+                "none" => Ok(None),
+                file => {
+                    let found = Keys::new(&[("properties_file".to_owned(), file.to_owned())]);
+                    found
+                        .security(file)
+                        .map(|_| Some(found))
+                        .map_err(|errors| errors.to_string())
+                }
+            };
+            if let Some(found) = prompt.read(
+                &format!("A client.properties for the {side}"),
+                Some("none"),
+                read,
+            )? {
+                keys = found;
+                continue;
+            }
+        }
         match missing_setting {
             None => {
                 let known = listed(&servers);

@@ -29,6 +29,7 @@ use self::files::Files;
 use self::prompt::Prompt;
 use self::request::{Request, request};
 use self::security::Keys;
+use self::text::Settings;
 use self::text::{Detected, Draft, configuration, shortened, usual};
 use super::output::counted;
 use super::selection::{Selection, literal, topic_list};
@@ -36,6 +37,8 @@ use super::stdin::StdinError;
 
 /// The default name of the mirror.
 const USUAL_NAME: &str = "source-to-destination";
+
+const WAY_BACK: &str = "Do you want to switch back later? truemirror then runs at both clusters.";
 
 /// Why `init` wrote no configuration.
 #[derive(Debug, thiserror::Error)]
@@ -113,6 +116,11 @@ impl InitError {
 /// See [`InitError`].
 pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, InitError> {
     let request = request(args, flags)?;
+    if flags.pair.is_some() && request.mirrors.len() > 1 {
+        return Err(InitError::Usage(
+            "--pair is for two clusters, but the file has several sources".to_owned(),
+        ));
+    }
     let path = args.config.config.as_path();
     let prompt = Prompt::open()?;
     let prompt = prompt.as_ref();
@@ -133,7 +141,7 @@ pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, 
             "not taken from {from}, or different:\n  {notes}\n"
         ))?;
     }
-    let (destination, drafts) = Box::pin(complete(&request, prompt, &mut files)).await?;
+    let (destination, drafts) = Box::pin(complete(&request, flags, prompt, &mut files)).await?;
     let text = configuration(&destination, &drafts);
     let config = Config::parse(&path.display().to_string(), &text)?;
     files.write_config(&text, exists).map_err(refused)?;
@@ -168,9 +176,21 @@ pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, 
             ))?;
         }
     }
-    print(&format!(
-        "next:  truemirror check --config {shown}\n       truemirror run --config {shown}\n"
-    ))?;
+    print(&format!("next:  truemirror check --config {shown}\n"))?;
+    let sites = drafts
+        .first()
+        .and_then(|draft| draft.settings.pair.as_ref());
+    for site in sites.map_or_else(
+        || vec![String::new()],
+        |sites| {
+            sites
+                .iter()
+                .map(|site| format!(" --site {site}   # beside {site}"))
+                .collect()
+        },
+    ) {
+        print(&format!("       truemirror run --config {shown}{site}\n"))?;
+    }
     let wants_check = match prompt {
         Some(prompt) => prompt.confirm("Run truemirror check now? It changes nothing.", "yes")?,
         None => false,
@@ -181,6 +201,7 @@ pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, 
 /// Looks at the clusters, and prompts for all that the request lacks.
 async fn complete(
     request: &Request,
+    flags: &InitFlags,
     prompt: Option<&Prompt>,
     files: &mut Files,
 ) -> Result<(Detected, Vec<Draft>), InitError> {
@@ -220,11 +241,38 @@ async fn complete(
     }
     let mut drafts = Vec::new();
     for (mirror, source) in request.mirrors.iter().zip(sources) {
+        let topics = topics(&mirror.topics, &source.metadata, prompt)?;
+        let mut settings = Settings {
+            pair: flags.pair.clone(),
+            copies_acls: flags.copy_acls,
+            ..mirror.settings.clone()
+        };
+        if let Some(prompt) = prompt.filter(|_| settings.pair.is_none() && mirror.name.is_none())
+            && prompt.confirm(WAY_BACK, "yes")?
+        {
+            settings.pair = Some(prompt.read(
+                "Names of the source and the destination",
+                Some("main,backup"),
+                arguments::cluster_names,
+            )?);
+        }
+        if let Some(prompt) = prompt.filter(|_| {
+            !settings.copies_acls && source.may_hide_topics && destination.may_hide_topics
+        }) {
+            settings.copies_acls = prompt.confirm(
+                "Copy the ACLs, so that applications can work at the destination?",
+                "yes",
+            )?;
+        }
+        let given = mirror
+            .name
+            .clone()
+            .or_else(|| settings.pair.as_ref().map(|names| names.join("-to-")));
         drafts.push(Draft {
-            topics: topics(&mirror.topics, &source.metadata, prompt)?,
-            name: name(mirror.name.as_deref(), prompt)?,
+            topics,
+            name: name(given.as_deref(), prompt)?,
             source,
-            settings: mirror.settings.clone(),
+            settings,
             prefix: mirror.prefix.clone(),
         });
     }

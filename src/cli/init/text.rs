@@ -10,6 +10,7 @@ use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 
 use super::security::Keys;
 use crate::output::{abridged, counted};
+use crate::quoting::key;
 use crate::quoting::value;
 
 /// The most names in one comment.
@@ -68,7 +69,7 @@ pub(super) struct Draft {
     pub(super) prefix: Option<String>,
 }
 
-/// Keys of a mirror that come from MirrorMaker 2. An empty list and `None` leave the default.
+/// Further keys of a mirror. An empty list and `None` leave the default.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Settings {
     pub(super) refresh_seconds: Option<u32>,
@@ -79,6 +80,9 @@ pub(super) struct Settings {
     pub(super) groups: Vec<String>,
     pub(super) groups_exclude: Vec<String>,
     pub(super) groups_seconds: Option<u32>,
+    /// The names of the source and the destination of a pair.
+    pub(super) pair: Option<[String; 2]>,
+    pub(super) copies_acls: bool,
 }
 
 /// The topics of the source that a mirror can have. Names with two underscores in front belong to programs, such as truemirror.
@@ -95,13 +99,20 @@ pub(super) fn configuration(destination: &Detected, mirrors: &[Draft]) -> String
     let brokers: Vec<String> = brokers
         .map(|(id, node)| format!("{id} at {}", node.address))
         .collect();
-    let mirrors: Vec<String> = mirrors.iter().map(mirror).collect();
+    let name = mirrors
+        .first()
+        .map(|draft| name_line(draft, 1))
+        .unwrap_or_default();
+    let mirrors: Vec<String> = mirrors
+        .iter()
+        .map(|draft| mirror(draft) + &acls(draft, destination) + &sites(draft, destination))
+        .collect();
     format!(
         r#"# Written by truemirror init. truemirror.example.toml has every key with its default.
 # After a change, run truemirror check. A running truemirror puts changed [[mirror]] tables in force at once.
 
 [destination]   # truemirror copies to {to}
-bootstrap_servers = {to_servers}
+{name}bootstrap_servers = {to_servers}
 # broker_id = 1   # for one process beside each broker: the id of its broker. Here: {brokers}
 
 [destination.security]
@@ -148,7 +159,7 @@ fn mirror(draft: &Draft) -> String {
 name = {name}   # in commands and metrics
 {refresh}
 [mirror.source]   # truemirror copies from {from}
-bootstrap_servers = {from_servers}
+{from_name}bootstrap_servers = {from_servers}
 {cluster_id}
 [mirror.source.security]
 {from_keys}
@@ -164,11 +175,81 @@ include = [
             settings.refresh_seconds.map(seconds)
         )]),
         from = comment(&source.summary()),
+        from_name = name_line(draft, 0),
         from_servers = list(&source.servers),
         cluster_id = cluster_id.unwrap_or_default(),
         from_keys = source.keys.lines(),
         included = included(draft),
         left_out = left_out(draft),
+    )
+}
+
+fn name_line(draft: &Draft, place: usize) -> String {
+    lines([(
+        "name",
+        draft
+            .settings
+            .pair
+            .iter()
+            .flatten()
+            .nth(place)
+            .map(|name| value(name)),
+    )])
+}
+
+fn acls(draft: &Draft, destination: &Detected) -> String {
+    let off = match draft.settings.copies_acls {
+        true => "",
+        false if draft.source.may_hide_topics && destination.may_hide_topics => "# ",
+        false => return String::new(),
+    };
+    format!(
+        "\n{off}[mirror.acls]   # copies the ACLs, so that applications can work after a switch\n{off}include = [\"*\"]\n"
+    )
+}
+
+/// The tables that make the file that of a pair.
+fn sites(draft: &Draft, destination: &Detected) -> String {
+    let Some([from, to]) = draft
+        .settings
+        .pair
+        .as_ref()
+        .map(|names| names.each_ref().map(|name| key(name)))
+    else {
+        return String::new();
+    };
+    let fence = match draft.source.may_hide_topics || destination.may_hide_topics {
+        true => {
+            "\n[mirror.policy]\nfence_standby = true   # ACLs keep forgotten producers from writing to the standby\n"
+        }
+        false => "",
+    };
+    let is_one_host = draft
+        .source
+        .servers
+        .iter()
+        .chain(&destination.servers)
+        .all(|one| ["localhost", "127.0.0.1", "::1"].contains(&&*one.host));
+    let keys = lines([
+        (
+            "mirror.source.cluster_id",
+            destination.metadata.cluster_id.as_deref().map(value),
+        ),
+        (
+            "listener.bind",
+            is_one_host.then(|| value("127.0.0.1:9496")),
+        ),
+        ("http.bind", is_one_host.then(|| value("127.0.0.1:9497"))),
+    ]);
+    format!(
+        r"{fence}
+# Both sites run this file. At {from}, source and destination change places. These tables have the keys that differ.
+# After an unplanned failover, truemirror saves the records that only the standby has in a rescue topic. It then copies such a
+# topic again. With [site.NAME.destination.takeover] it only removes these records.
+[site.{to}]
+
+[site.{from}]
+{keys}"
     )
 }
 
@@ -363,6 +444,8 @@ mod tests {
             prefix: None,
         };
         let settings = Settings {
+            pair: None,
+            copies_acls: false,
             refresh_seconds: Some(5),
             exclude: texts(r".*\.tmp"),
             config_exclude: texts("retention.ms"),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_host as host;
 use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::ACKNOWLEDGES_TASK;
 use truemirror_wire::mirror_rpc::{
     ACKNOWLEDGES_WRITES, DescribedMirror, DescribedMirrorTopic, MirrorTopicName, MirrorTopicResult,
     PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest,
@@ -207,7 +208,13 @@ impl TopicCommand<'_> {
         };
         let lines = outcome.topics.iter().map(|topic| {
             if is_acknowledged(topic) {
-                return format!("{}: writes after the stop {acknowledged}\n", topic.name);
+                let has_writes = topic.error_message.as_deref() == Some(ACKNOWLEDGES_WRITES);
+                let subject = if has_writes {
+                    "writes after the stop"
+                } else {
+                    "task"
+                };
+                return format!("{}: {subject} {acknowledged}\n", topic.name);
             }
             if topic.error_code.is_none() {
                 return format!("{}: {effect}\n", topic.name);
@@ -238,9 +245,9 @@ impl TopicCommand<'_> {
     }
 }
 
-/// True if a recovery has only ended the alarm about writes after the topic's stop.
+/// True if a recovery has only ended a task of the topic.
 fn is_acknowledged(topic: &MirrorTopicResult) -> bool {
-    topic.error_message.as_deref() == Some(ACKNOWLEDGES_WRITES)
+    [Some(ACKNOWLEDGES_WRITES), Some(ACKNOWLEDGES_TASK)].contains(&topic.error_message.as_deref())
 }
 
 /// Asks for the word "yes": a stray return key must not confirm.

@@ -59,11 +59,17 @@ pub(super) async fn gather(
     let mut pending: FuturesUnordered<_> = others
         .map(async |member| (member, describe(member).await))
         .collect();
-    let mut responses = vec![first.mirrors.clone()];
+    let mut responses = vec![(
+        first
+            .members
+            .iter()
+            .find(|member| is_first(member, &first, &args.server)),
+        first.mirrors.clone(),
+    )];
     let mut unresponsive = Vec::new();
     while let Some((member, response)) = pending.next().await {
         match response {
-            Ok(response) => responses.push(response.mirrors),
+            Ok(response) => responses.push((Some(member), response.mirrors)),
             Err(error) => unresponsive.push(Unresponsive {
                 member: member.clone(),
                 why: error.first_line(),
@@ -72,9 +78,37 @@ pub(super) async fn gather(
     }
     unresponsive.sort_by(|one, other| one.member.sidecar.cmp(&other.member.sidecar));
     Ok(Gathered {
-        mirrors: merge(responses),
+        mirrors: merge(name_hosts(responses)),
         unresponsive,
     })
+}
+
+/// If another process reaches a source, the error of a process is about its own host.
+fn name_hosts(
+    mut responses: Vec<(Option<&MirrorMember>, Vec<DescribedMirror>)>,
+) -> Vec<Vec<DescribedMirror>> {
+    let all = responses.iter().flat_map(|(_, mirrors)| mirrors);
+    // Only a process with the mirror names its source.
+    let alive: Vec<_> = all
+        .filter(|one| one.source_reachable && !one.source_bootstrap.is_empty())
+        .map(|one| Arc::clone(&one.mirror_name))
+        .collect();
+    for (member, mirrors) in &mut responses {
+        for mirror in mirrors
+            .iter_mut()
+            .filter(|one| !one.source_reachable && alive.contains(&one.mirror_name))
+        {
+            mirror.source_reachable = true;
+            if let Some((member, error)) = member.zip(mirror.error_message.as_mut()) {
+                *error = format!(
+                    "process {} on {} cannot reach the source, but other processes do: {error}",
+                    member.sidecar, member.host
+                )
+                .into();
+            }
+        }
+    }
+    responses.into_iter().map(|(_, mirrors)| mirrors).collect()
 }
 
 /// True if `member` is the process that responded first.

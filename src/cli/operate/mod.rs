@@ -4,29 +4,32 @@
 mod change;
 mod confirmation;
 mod epochs;
+mod findings;
 mod forecast;
 mod json;
 mod list;
 mod members;
 mod messages;
 mod removals;
+pub(crate) mod route;
+mod route_flags;
 mod server;
 mod show;
+pub mod status;
 mod stop;
 mod switch;
 mod topics;
+mod watch;
 mod writable;
 
 use std::io::{self, IsTerminal};
-use std::time::Duration;
 
 use clap::Args;
-use tokio::time::sleep;
 use truemirror_config::NamePatterns;
+use truemirror_domain::reasons::Code;
 use truemirror_host as host;
 use truemirror_wire::mirror_rpc::{
-    DeleteClusterMirrorRequest, DescribeClusterMirrorsRequest, ListClusterMirrorsRequest,
-    MirrorResponse,
+    DeleteClusterMirrorRequest, ListClusterMirrorsRequest, MirrorResponse,
 };
 
 use self::change::{Change, TopicCommand, write};
@@ -36,11 +39,10 @@ use self::members::{find, gather};
 pub use self::server::{OperateError, ServerArgs};
 use self::server::{Server, accepted};
 pub use self::switch::{SwitchArgs, switch};
+
+pub use self::route_flags::RouteFlags;
 pub use self::topics::TopicArgs;
 use crate::selection::{Selection, topic_list};
-
-/// Pause between two refreshes of `describe --watch`.
-const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Arguments of `list`.
 #[derive(Debug, Args)]
@@ -155,44 +157,31 @@ pub async fn list(args: &ListArgs) -> Result<bool, OperateError> {
     };
     let listed = server.call(&request).await?;
     accepted("list", listed.error_code, listed.error_message())?;
-    let request = DescribeClusterMirrorsRequest::default();
-    let mirrors = list::summaries(listed.mirrors, &server.describe(&request).await?.mirrors);
+    let gathered = gather(&args.server, None).await?;
+    let mirrors = list::summaries(listed.mirrors, &gathered.mirrors);
     let text = match args.json {
         true => json::mirrors(&mirrors),
-        false => list::in_rows(&mirrors),
+        false => {
+            list::in_rows(&mirrors)
+                + &gathered
+                    .mirrors
+                    .iter()
+                    .filter_map(show::silent_source)
+                    .collect::<String>()
+        }
     };
     write(host::stdout(), &text).map(|()| true)
 }
 
-/// Prints the partitions, with `--watch` until interrupted.
-///
-/// # Errors
-/// See [`OperateError`].
-pub async fn describe(args: &DescribeArgs) -> Result<bool, OperateError> {
-    if !args.watch {
-        let text = description(args).await?;
-        return write(host::stdout(), &text).map(|()| true);
-    }
-    // ECMA-48: move the cursor home and erase the screen.
-    let clear = io::stdout().is_terminal().then_some("\x1b[H\x1b[2J");
-    let clear = clear.unwrap_or_default();
-    // Created once, so that an interrupt between two refreshes is not lost.
-    let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
-    loop {
-        let text = tokio::select! {
-            // After an error the server may respond again at the next refresh.
-            text = description(args) => text.unwrap_or_else(|error| format!("{error}\n")),
-            _ = &mut interrupted => return Ok(true),
-        };
-        write(host::stdout(), &format!("{clear}{text}\n"))?;
-        tokio::select! {
-            () = sleep(WATCH_INTERVAL) => {}
-            _ = &mut interrupted => return Ok(true),
-        }
+/// Prints the partitions, with `--watch` until interrupted. A `verbose` output has the held configs.
+pub async fn describe(args: &DescribeArgs, verbose: bool) -> Result<bool, OperateError> {
+    match args.watch {
+        true => watch::watch(async || description(args, verbose).await).await,
+        false => write(host::stdout(), &description(args, verbose).await?).map(|()| true),
     }
 }
 
-async fn description(args: &DescribeArgs) -> Result<String, OperateError> {
+async fn description(args: &DescribeArgs, verbose: bool) -> Result<String, OperateError> {
     let gathered = gather(&args.server, args.mirror.as_deref()).await?;
     if let Some(mirror) = &args.mirror {
         find(&gathered, mirror)?;
@@ -208,7 +197,7 @@ async fn description(args: &DescribeArgs) -> Result<String, OperateError> {
     }
     Ok(match args.failed {
         true => show::failed(&gathered, &rows),
-        false => show::described(&gathered, &rows),
+        false => show::described(&gathered, &rows, verbose),
     })
 }
 
@@ -265,9 +254,32 @@ pub async fn resume(args: &ChangeArgs, flags: RemovalFlags) -> Result<bool, Oper
 pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
     let mut command = args.change.prepare(Change::Stop);
     command.raise_epochs = args.raise_epochs;
+    if !command.dry_run && !args.yes && !io::stdin().is_terminal() {
+        return Err(OperateError::NoConsent);
+    }
+    let ask = || {
+        Box::pin(findings::of_stop(
+            command.server,
+            command.mirror,
+            &command.selection,
+        ))
+    };
+    let mut losses = ask().await;
+    write(host::stderr(), &findings::warnings(&losses))?;
     let all_accepted = command.stop(args.yes, args.wait).await?;
+    if !command.dry_run && losses.iter().any(|one| !one.topics.is_empty()) {
+        let text = match args.wait { true => findings::warnings(&ask().await), false => "WARNING: truemirror status shows the records and topics that this stop leaves behind\n".to_owned() };
+        write(host::stderr(), &text)?;
+    }
     if all_accepted && command.dry_run {
         command.check_forecast(&args.limits).await?;
+        losses.retain(|one| {
+            one.is(Code::Undecided)
+                && (args.limits.max_loss.is_some() || args.limits.max_lag.is_some())
+        });
+        if let Some(loss) = losses.pop() {
+            return Err(OperateError::AboveLimit(loss.text));
+        }
     }
     Ok(all_accepted)
 }

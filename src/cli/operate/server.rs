@@ -130,6 +130,14 @@ pub enum OperateError {
     /// A failover now would lose more than the command line allows.
     #[error("a failover now would lose too much, or an unknown number of records: {0}")]
     AboveLimit(String),
+    /// The command line does not say which mirror it means.
+    #[doc(hidden)]
+    #[error("{0}")]
+    Choice(String),
+    /// The command belongs to another host, or to the other mirror of a pair.
+    #[doc(hidden)]
+    #[error("{0}")]
+    Elsewhere(String),
     /// The operator did not confirm.
     #[error("nothing was changed")]
     Declined,
@@ -151,7 +159,7 @@ impl OperateError {
 
     /// True if the command line lacks something.
     pub const fn is_usage(&self) -> bool {
-        matches!(self, Self::NoConsent)
+        matches!(self, Self::NoConsent | Self::Choice(_))
     }
 
     /// The message without its further lines, which are advice about `--server` or about commands that change something.

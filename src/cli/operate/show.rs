@@ -81,11 +81,11 @@ pub(super) fn wanted(desired_state: i8) -> Option<&'static str> {
 }
 
 /// `describe`, with a final line feed.
-pub(super) fn described(gathered: &Gathered, rows: &[Row<'_>]) -> String {
+pub(super) fn described(gathered: &Gathered, rows: &[Row<'_>], verbose: bool) -> String {
     let mut out = if rows.is_empty() {
         "No mirror partitions found\n".to_owned()
     } else {
-        partitions(rows) + &held(rows)
+        partitions(rows) + &held(rows, verbose)
     };
     append_errors(&mut out, gathered);
     out
@@ -129,7 +129,7 @@ fn partitions(rows: &[Row<'_>]) -> String {
     format!("{}\n\n{}\n", table.trim_fmt(), summary(rows))
 }
 
-/// The share of the offsets that were found equal, the end of the newest sample, and its age.
+/// The share of the offsets that were found equal, and the age of the newest sample.
 fn verified(partition: &DescribedMirrorPartition) -> String {
     let ago = time(partition.last_verified_ms).map(|time| Duration::from_secs(time.as_secs()));
     match (offset(partition.verified_offset), ago) {
@@ -138,11 +138,11 @@ fn verified(partition: &DescribedMirrorPartition) -> String {
             // "1h 12m 7s" becomes "1h 12m".
             let coarse: Vec<&str> = ago.split(' ').take(2).collect();
             let share = match partition.verified_share {
-                ..0 => String::new(),
-                0 => "<0.01% below ".to_owned(),
-                share => format!("{}% below ", f64::from(share) / 100.0),
+                ..0 => format!("offset {offset}"),
+                0 => "<0.01%".to_owned(),
+                share => format!("{}%", f64::from(share) / 100.0),
             };
-            format!("{share}{offset} ({} ago)", coarse.join(" "))
+            format!("{share} checked, equal ({} ago)", coarse.join(" "))
         }
         _ => "-".to_owned(),
     }
@@ -161,7 +161,7 @@ pub(super) fn restored(topic: &DescribedMirrorTopic) -> String {
 }
 
 /// Lines for each topic with held configs, an ACL that denies Write, writes after its stop, or a rescue topic.
-fn held(rows: &[Row<'_>]) -> String {
+fn held(rows: &[Row<'_>], verbose: bool) -> String {
     let mut out = String::new();
     let mut last = None;
     for row in rows {
@@ -172,7 +172,7 @@ fn held(rows: &[Row<'_>]) -> String {
         }
         let mut line = |text: &str| out.push_str(&format!("{name}: {text}\n"));
         let configs = restored(topic);
-        if !configs.is_empty() {
+        if verbose && !configs.is_empty() {
             line(&format!(
                 "configs set back when you stop mirroring: {configs}"
             ));
@@ -316,12 +316,8 @@ fn append_errors(out: &mut String, gathered: &Gathered) {
                 "mirror {name}: {}\n",
                 refusal(mirror.error_code, message)
             ));
-        } else if !mirror.source_reachable {
-            // Without an error the process has just started.
-            out.push_str(&match message {
-                Some(message) => format!("mirror {name}: the source does not answer: {message}\n"),
-                None => format!("mirror {name}: still connecting to the source\n"),
-            });
+        } else if let Some(line) = silent_source(mirror) {
+            out.push_str(&line);
         } else if let Some(message) = message {
             out.push_str(&format!("mirror {name}: {message}\n"));
         }
@@ -352,6 +348,15 @@ pub(super) fn unresponsive_line(unresponsive: &Unresponsive) -> String {
         "process {} did not answer, offsets of its partitions are missing: {}\n",
         unresponsive.member.sidecar, unresponsive.why
     )
+}
+
+/// The line of a mirror whose source no process reaches.
+pub(super) fn silent_source(mirror: &DescribedMirror) -> Option<String> {
+    let name = &mirror.mirror_name;
+    (!mirror.source_reachable && mirror.error_code.is_none()).then(|| match &mirror.error_message {
+        Some(message) => format!("mirror {name}: the source does not answer: {message}\n"),
+        None => format!("mirror {name}: still connecting to the source\n"),
+    })
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! `truemirror stop`: names the loss, asks for confirmation and sends the call. Must not check if the stop is allowed: the server does.
 
-use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
 use truemirror_domain::failover::forecast::Count;
@@ -25,9 +24,7 @@ impl TopicCommand<'_> {
     /// Stops topics; true if no topic was refused. The server gets the patterns too: only it finds the newest topics of the source.
     pub(super) async fn stop(&self, consent: bool, wait: bool) -> Result<bool, OperateError> {
         let needs_consent = !self.dry_run && !consent;
-        if needs_consent && !io::stdin().is_terminal() {
-            return Err(OperateError::NoConsent);
-        }
+
         let (resolved, described) = self.resolve().await?;
         if self.raise_epochs && !self.dry_run {
             let text = Box::pin(epochs::warnings(self.server, self.mirror, &self.selection)).await;

@@ -11,6 +11,7 @@ use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchVa
 use truemirror_host as host;
 use truemirror_kafka::network::connect::Address;
 use truemirror_kafka::network::dial::Secured;
+use truemirror_readiness::{Finding, Severity};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, MirrorResponse, StopMirrorTopicsRequest,
@@ -19,6 +20,7 @@ use truemirror_wire::switch_record::{SwitchOptionsFields, SwitchResult};
 
 use super::change::{confirm, write};
 use super::epochs;
+use super::findings;
 use super::members::address_of;
 use super::server::{OperateError, Server, ServerArgs, accepted, secured};
 use super::stop::RESTART;
@@ -67,6 +69,9 @@ pub struct SwitchArgs {
     /// Raise the leader epochs of the copies above those of the source, for consumers that keep running
     #[arg(long)]
     pub raise_epochs: bool,
+    /// Switch although applications lack their ACLs or SCRAM users at the destination
+    #[arg(long)]
+    ignore_rights: bool,
 }
 
 /// Switches topics to the destination. True if it is writable, or if a dry run finds no obstacle.
@@ -79,6 +84,26 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
         return Err(OperateError::NoConsent);
     }
     let selection = Selection::new(&args.topics.topics, args.topics.all);
+    let found = Box::pin(findings::of_switch(&args.server, mirror, &selection))
+        .await?
+        .into_iter();
+    let (obstacles, others): (Vec<_>, Vec<_>) = found.partition(|one| {
+        one.severity == Severity::Obstacle && !(args.ignore_rights && one.is(Code::RightsMissing))
+    });
+    write(host::stderr(), &findings::warnings(&others))?;
+    if !obstacles.is_empty() {
+        for Finding { text, remedy, .. } in obstacles {
+            write(
+                host::stderr(),
+                &format!("mirror {mirror}: the switch is refused: {text}; {remedy}\n"),
+            )?;
+        }
+        return write(
+            host::stderr(),
+            "Nothing was changed, and the clients of mirrored topics stay at the source.\n",
+        )
+        .map(|()| false);
+    }
     if args.raise_epochs && args.yes && !args.dry_run {
         let text = Box::pin(epochs::warnings(&args.server, mirror, &selection)).await;
         write(host::stderr(), &text)?;

@@ -15,17 +15,19 @@ pub(super) async fn rows(pair: &Pair<'_>, pairing: Option<&Pairing>) -> Vec<Row>
     if pair.mirror.acls.is_empty() {
         return Vec::new();
     }
-    let mut owned = pair.states.copied_acls(&pair.mirror.name.as_str().into());
+    let owned = pair.states.copied_acls(&pair.mirror.name.as_str().into());
     let (source, destination) = tokio::join!(pair.source.acls(), pair.destination.acls());
     let note = |action, remark: &str| vec![pair.note(WHAT, action, remark)];
     match (source, destination) {
         (Ok(Some(source)), Ok(Some(destination))) => {
-            let filter = &pair.mirror.acls;
-            if let Some(pairing) = pairing {
-                owned.extend(pairing.originals(&destination, |rule| filter.matches(rule)));
-            }
-            let mut changes =
-                AclChanges::between(&source, &destination, &owned, |rule| filter.matches(rule));
+            let is_meant = |rule: &AclRule| pair.mirror.acls.matches(rule);
+            let mut changes = match pairing
+                .filter(|pairing| !pairing.sides().is_empty())
+                .and_then(Pairing::acls)
+            {
+                Some(paired) => paired.changes(&source, &destination, &owned, is_meant),
+                None => AclChanges::between(&source, &destination, &owned, is_meant),
+            };
             if changes.create.iter().any(is_denial) {
                 let there = state::read(&pair.config.state, pair.source).await.ok();
                 changes.create = &changes.create - &pair.states.fence_rules(there.as_ref());

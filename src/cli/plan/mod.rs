@@ -122,9 +122,11 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     };
     let (active, pairing) = (topics::count_active(&topics), pairing.as_ref());
     // If all topics are stopped, the mirror has failed over.
-    if active > 0 && pairing.is_none_or(|pairing| pairing.copies_cluster_settings(Some(active))) {
+    if active > 0 {
         rows.extend(acls::rows(pair, pairing).await);
-        if pair.mirror.quotas.sync {
+        if pair.mirror.quotas.sync
+            && pairing.is_none_or(|pairing| pairing.copies_cluster_settings(Some(active)))
+        {
             rows.extend(quotas::rows(pair).await);
         }
     }

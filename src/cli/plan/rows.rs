@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
+use crate::output::{abridged, grouped};
 use crate::output::{framed_table, to_json};
 
 /// The action of `run`.
@@ -188,12 +189,69 @@ impl Plan {
 }
 
 impl fmt::Display for Plan {
-    /// A table as wide as the terminal, and a summary.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if !self.rows.is_empty() {
+        f.write_str(&self.text(&self.rows))
+    }
+}
+
+impl Row {
+    /// The topic or group, and the key of its config.
+    fn subject(&self) -> (&str, &str) {
+        match self.what {
+            "config" | "held config" => self.name.split_once(' ').unwrap_or((&self.name, "")),
+            _ => (&self.name, ""),
+        }
+    }
+}
+
+impl Plan {
+    /// Equal rows of several topics or groups become one row, and so do all held configs. Each removal of records keeps its row.
+    pub(crate) fn short(&self) -> String {
+        let groups = grouped(&self.rows, |row| {
+            let (subject, key) = row.subject();
+            let remark: Vec<_> = row
+                .remark
+                .split([' ', ':', ','])
+                .filter(|word| *word != subject)
+                .collect();
+            let own = matches!(row.action, Action::Recreate | Action::Truncate).then_some(subject);
+            (
+                &row.mirror,
+                row.what,
+                row.action.to_string(),
+                (row.action != Action::Hold).then_some((own, key, &row.from, &row.to, remark)),
+            )
+        });
+        let rows = groups.into_iter().map(|(first, others)| {
+            let mut names: Vec<_> = [first]
+                .into_iter()
+                .chain(others)
+                .map(|row| row.subject().0)
+                .collect();
+            names.dedup();
+            match first.action {
+                Action::Hold => {
+                    Row::new(&first.mirror, first.what, abridged(&names, 5), Action::Hold)
+                        .remark("until you stop mirroring; --verbose shows all rows")
+                }
+                _ => Row {
+                    name: format!("{} {}", abridged(&names, 5), first.subject().1)
+                        .trim_end()
+                        .to_owned(),
+                    ..first.clone()
+                },
+            }
+        });
+        self.text(&rows.collect::<Vec<_>>())
+    }
+
+    /// A table as wide as the terminal, and a summary.
+    fn text(&self, rows: &[Row]) -> String {
+        let mut text = String::new();
+        if !rows.is_empty() {
             let mut table =
                 framed_table(&["mirror", "what", "name", "action", "from", "to", "remark"]);
-            for row in &self.rows {
+            for row in rows {
                 table.add_row([
                     row.mirror.as_str(),
                     row.what,
@@ -204,12 +262,12 @@ impl fmt::Display for Plan {
                     &row.remark,
                 ]);
             }
-            writeln!(f, "{table}")?;
+            text = format!("{table}\n");
         }
-        match (self.changes(), self.refused()) {
-            (0, 0) => f.write_str("nothing to do"),
-            (changes, 0) => write!(f, "changes: {changes}"),
-            (changes, refused) => write!(f, "changes: {changes}, refused or unknown: {refused}"),
+        text + &match (self.changes(), self.refused()) {
+            (0, 0) => "nothing to do".to_owned(),
+            (changes, 0) => format!("changes: {changes}"),
+            (changes, refused) => format!("changes: {changes}, refused or unknown: {refused}"),
         }
     }
 }

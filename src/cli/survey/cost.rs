@@ -218,7 +218,7 @@ impl Setup {
             if *method == Method::Takeover && !self.has_takeover_table {
                 text.push_str(
                     "\n[destination.takeover]\ncontrollers = [\"HOST:PORT\"]\nbroker_id = 900\nbind = \"IP:PORT\"\n\
-                     # needs the KRaft controllers of the destination: docs/configuration.md#destinationtakeover",
+                     # needs the KRaft controllers of the destination: docs/reference/configuration.md#destinationtakeover",
                 );
             }
             text

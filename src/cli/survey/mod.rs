@@ -6,6 +6,7 @@ mod samples;
 pub(super) mod state;
 mod stretches;
 pub(super) mod topics;
+pub(crate) mod verdicts;
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 use truemirror_coordinator::{Earlier, Pairing, Upstream};
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failback::turns::{Listed, Turn};
+use truemirror_domain::failback::pair_words::mirror_loop;
+use truemirror_domain::failback::turns::Turn;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{
     Creation, Policy, SourceConfigs, Step, Wanted, belongs_to_its_owner, creation, may_be_mirrored,
@@ -136,6 +137,19 @@ pub(crate) async fn plan_topics(
     let mirror: Arc<str> = pair.mirror.name.as_str().into();
     let together = |one: &str, other: &str| pair.mirror.topics.filter.selects_together(one, other);
     let mut missing = Vec::new();
+    let listed = match &pairing {
+        Some(pairing) => {
+            pairing
+                .list(&pair.source.metadata, &pair.destination.metadata, &|name| {
+                    wanted.contains_key(name)
+                })
+                .await
+        }
+        None => BTreeMap::new(),
+    };
+    let there = upstream
+        .model()
+        .zip(pair.destination.metadata.cluster_id.as_ref());
     for (name, partitions) in wanted {
         let here = pair.destination.metadata.topics.get(&name);
         let known = pair.states.topic(&mirror, &name);
@@ -143,10 +157,7 @@ pub(crate) async fn plan_topics(
         let rival = pair.states.rival(&mirror, &name);
         let rival = rival.or_else(|| begins.cloned());
         let mut known = known.unwrap_or_default();
-        let listed = Listed {
-            source: pair.source.metadata.topic_id(&name),
-            destination: here.map(|here| here.topic_id),
-        };
+        let listed = listed.get(&name).copied().unwrap_or_default();
         let turn = pairing
             .as_ref()
             .map_or(Turn::Ours, |pairing| pairing.records(&name).turn(listed));
@@ -160,6 +171,10 @@ pub(crate) async fn plan_topics(
             Err(TopicPlan::StandsBy(pairing.names.reason(turn, &name)))
         } else if known.desired != DesiredState::Mirroring {
             Ok(Some(TopicPlan::Leave(known.desired)))
+        } else if let Some(back) =
+            there.and_then(|(there, ours)| there.mirrors_from(ours, &name).pop())
+        {
+            Err(TopicPlan::Taken(mirror_loop(&back)))
         } else if let Some(rival) = rival {
             Err(TopicPlan::Taken(refused_for(&rival)))
         } else if here.is_none() && !outlasts && pair.states.holds_back(&mirror, &name, together) {
@@ -196,9 +211,7 @@ pub(crate) async fn plan_topics(
     let earlier = Earlier {
         mirror: &mirror,
         here: pair.states,
-        there: upstream
-            .model()
-            .zip(pair.destination.metadata.cluster_id.as_ref()),
+        there,
     };
     for (name, topic) in &mut topics {
         topic.has_write_fence = earlier.has_write_fence(name);

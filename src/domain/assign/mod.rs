@@ -10,6 +10,7 @@
 //! same result as the first, because the choice of partitions that a member keeps depends only on the partition itself.
 
 pub mod offers;
+pub mod paths;
 pub mod spacing;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};

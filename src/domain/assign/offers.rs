@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::paths::{Duty, Paths};
 use super::{Assignment, Member, Work, assign, assign_within};
 use crate::state_topic::route;
 use crate::types::{BrokerId, TopicPartition};
@@ -18,6 +19,8 @@ pub struct Offer {
     pub state_partitions: i32,
     /// The topics of each mirror; `None` if they are unknown or not sent.
     pub mirrors: BTreeMap<Arc<str>, Option<Vec<OfferedTopic>>>,
+    /// `None` if the member, or the leader that has passed the offer on, has an older version.
+    pub paths: Option<Paths>,
 }
 
 /// A topic of a mirror.
@@ -46,6 +49,7 @@ impl Offer {
             state_topic: state_topic.into(),
             state_partitions,
             mirrors: mirrors.map(|name| (name.into(), None)).collect(),
+            paths: None,
         }
     }
 
@@ -74,6 +78,7 @@ impl Offer {
         Self {
             state_topic: Arc::clone(&self.state_topic),
             state_partitions: self.state_partitions,
+            paths: self.paths.clone(),
             mirrors: mirrors.collect(),
         }
     }
@@ -111,7 +116,9 @@ pub fn assign_offered(
     own_work: &[Work],
 ) -> Assignment {
     let is_alike = |offer: &Offer| {
-        offer.state_topic == own.state_topic && offer.mirrors.keys().eq(own.mirrors.keys())
+        offer.state_topic == own.state_topic
+            && offer.mirrors.keys().eq(own.mirrors.keys())
+            && offer.takes(&Duty::States)
     };
     if offers.values().all(is_alike) {
         return assign(members, own_work);
@@ -207,6 +214,17 @@ fn state_partitions(
             ids.clone_from(&mirror.members);
         }
     }
+    let coordinates = |id: &Arc<str>| {
+        offers
+            .get(id)
+            .is_none_or(|offer| offer.takes(&Duty::States))
+    };
+    for ids in allowed
+        .values_mut()
+        .filter(|ids| ids.iter().any(coordinates))
+    {
+        ids.retain(coordinates);
+    }
     allowed
 }
 
@@ -223,6 +241,7 @@ mod tests {
             is_active: true,
         };
         Offer {
+            paths: None,
             state_topic: state_topic.into(),
             state_partitions,
             mirrors: [(mirror.into(), Some(vec![topic]))].into(),

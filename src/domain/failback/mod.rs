@@ -3,4 +3,5 @@
 pub mod history;
 pub mod pair_words;
 pub mod recreate;
+pub mod restraint;
 pub mod turns;

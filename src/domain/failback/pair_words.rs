@@ -16,9 +16,9 @@ pub struct Names {
     pub mirror: Arc<str>,
     pub pair: Arc<str>,
     pub state_topic: Arc<str>,
-    /// A bootstrap server of the source.
+    /// The name of the source, or a bootstrap server.
     pub source: String,
-    /// A bootstrap server of the destination.
+    /// The same of the destination.
     pub destination: String,
 }
 
@@ -53,7 +53,9 @@ impl Names {
                     "mirror {pair} copies from another cluster than {}, so mirror {mirror} works without a pair",
                     self.destination
                 ),
-                format!("correct pair here, or mirror.source of mirror {pair}"),
+                format!(
+                    "correct pair here, or mirror.source of mirror {pair}; if this cluster was built anew, set its new cluster_id there"
+                ),
             ),
         })
     }
@@ -81,6 +83,10 @@ impl Names {
                 self.destination,
                 start(mirror)
             ),
+            Turn::Empty => {
+                "the topic is empty here; the pair copies it from the cluster where clients write"
+                    .to_owned()
+            }
             Turn::Unknown => self.sentence(Link::Unreadable).unwrap_or_default(),
         }
     }
@@ -176,10 +182,19 @@ impl Names {
         PairStatus {
             name: Arc::clone(pair),
             active,
-            is_well: link == Link::Mutual && idle.is_empty() && waiting.is_empty(),
+            is_well: link == Link::Mutual
+                && idle.is_empty()
+                && waiting.values().all(|turn| *turn == Turn::Empty),
             summary,
         }
     }
+}
+
+/// Why a topic is refused that `mirror` copies in the other direction.
+pub fn mirror_loop(mirror: &str) -> String {
+    format!(
+        "mirror loop: mirror {mirror} of the source cluster mirrors this topic from this destination; stop it there first"
+    )
 }
 
 #[cfg(test)]

@@ -44,11 +44,15 @@ impl Link {
 }
 
 /// The ids of a topic in the listings of both clusters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Listed {
     pub source: TopicId,
     /// `None` if the destination does not have the topic.
     pub destination: Option<TopicId>,
+    /// Whether the topic ever had a record at the source, and at the destination. `None` if this is not known.
+    pub written: Option<(bool, bool)>,
+    /// The side of the other topics of the pair: true if clients use only the source, false if only the destination.
+    pub active_source: Option<bool>,
 }
 
 /// Whose turn it is.
@@ -64,6 +68,8 @@ pub enum Turn {
     Stopped,
     /// Both clusters have the topic, and no record says which is the original.
     Undecided,
+    /// The topic is empty at the source, so it has no direction yet.
+    Empty,
     /// The source has only the copy of a topic that was deleted at the destination.
     Deleted,
     /// The source's state topic is not read.
@@ -112,14 +118,37 @@ impl Records {
         }
     }
 
+    /// An empty topic has no direction of its own. It follows the cluster where clients write, and until then the other topics.
     pub fn turn(&self, listed: Listed) -> Turn {
+        let (turn, is_standby) = (
+            self.recorded_turn(listed),
+            listed.active_source == Some(false),
+        );
+        match (turn, listed.written) {
+            (Turn::Take, Some((true, _))) => Turn::Take,
+            (Turn::Take, _) if is_standby && listed.destination.is_none() => Turn::Empty,
+            // At a standby the records can be from before a failover, and clients can be about to write to the other topic.
+            (Turn::Undecided, Some((true, false))) if !is_standby => Turn::Take,
+            (Turn::Undecided, Some((false, false))) if listed.active_source == Some(true) => {
+                Turn::Take
+            }
+            (Turn::Undecided, Some((false, _))) if listed.active_source != Some(true) => {
+                Turn::Empty
+            }
+            _ => turn,
+        }
+    }
+
+    fn recorded_turn(&self, listed: Listed) -> Turn {
         let (ours, theirs) = (self.ours(), self.theirs.as_ref());
         let is_new = theirs.is_none() && listed.destination.is_none();
+        let is_unused = theirs.is_none() && matches!(listed.written, Some((_, false)));
         // A stop records a new topic of the source without a claim.
         let is_added = ours.is_some_and(|ours| {
             ours.stop_adds == Some(Addition::Topic) && ours.restored_configs.is_empty()
         });
-        let is_ours = ours.is_some_and(TopicValue::is_unfinished) && (!is_added || is_new);
+        let is_ours =
+            ours.is_some_and(TopicValue::is_unfinished) && (!is_added || is_new || is_unused);
         if is_ours || self.link == Link::OtherCluster {
             return Turn::Ours;
         }
@@ -205,7 +234,7 @@ fn is_another(id: TopicId, known: impl Iterator<Item = TopicId>) -> bool {
     !id.is_zero() && !known.is_empty() && !known.contains(&id)
 }
 
-/// True if this mirror of a mutual pair copies the ACLs, quotas and configs of groups. They belong to a whole cluster, so only the mirror
+/// True if this mirror of a mutual pair copies the quotas and the configs of groups. They belong to a whole cluster, so only the mirror
 /// with more topics does. Each side is a number of topics and a name.
 pub fn copies_cluster_settings(ours: (usize, &Arc<str>), theirs: (usize, &Arc<str>)) -> bool {
     ours.0.cmp(&theirs.0).then(theirs.1.cmp(ours.1)).is_gt()
@@ -243,6 +272,7 @@ mod tests {
         Listed {
             source,
             destination,
+            ..Listed::default()
         }
     }
 
@@ -344,6 +374,40 @@ mod tests {
         for (ours, theirs, wanted) in [(1, 0, true), (1, 1, true), (1, 2, false)] {
             assert_eq!(copies_cluster_settings((ours, &a), (theirs, &b)), wanted);
             assert_eq!(copies_cluster_settings((theirs, &b), (ours, &a)), !wanted);
+        }
+    }
+
+    #[test]
+    fn an_empty_topic_follows_its_writers_and_else_the_other_topics() {
+        use Turn::{Empty, Take, Undecided};
+        let records = Records {
+            link: Link::Mutual,
+            ours: None,
+            theirs: None,
+            rounds: (0, 0),
+            was_deleted: false,
+        };
+        for (is_at_both, written, wanted) in [
+            (true, (true, false), [Take, Take, Undecided]),
+            (true, (false, false), [Take, Empty, Empty]),
+            (true, (false, true), [Undecided, Empty, Empty]),
+            (true, (true, true), [Undecided; 3]),
+            (false, (false, false), [Take, Take, Empty]),
+            (false, (true, false), [Take; 3]),
+        ] {
+            let turn = |active_source| {
+                records.turn(Listed {
+                    source: TopicId([1; 16]),
+                    destination: is_at_both.then_some(TopicId([2; 16])),
+                    written: Some(written),
+                    active_source,
+                })
+            };
+            assert_eq!(
+                [Some(true), None, Some(false)].map(turn),
+                wanted,
+                "{is_at_both} {written:?}"
+            );
         }
     }
 }

@@ -1,9 +1,12 @@
 //! Collects the records of requests before the append. Must not decide which changes are allowed.
 
+use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::{Shard, topic_key};
+use crate::state_topic::group_records::Ends;
+use crate::state_topic::notes::NoteKey;
 use crate::state_topic::values::{
     LastMirrorEpochsValue, MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord,
     StateValue, TopicValue,
@@ -14,6 +17,7 @@ use crate::state_topic::values::{
 pub struct Draft<'s> {
     pub(super) shard: &'s Shard,
     records: Vec<StateRecord>,
+    pub(super) notes: BTreeMap<NoteKey, Option<Ends>>,
     pub(super) latest: HashMap<StateKey, usize>,
 }
 
@@ -23,6 +27,7 @@ impl<'s> Draft<'s> {
         Self {
             shard,
             records: Vec::new(),
+            notes: BTreeMap::new(),
             latest: HashMap::new(),
         }
     }

@@ -62,6 +62,7 @@ impl Draft<'_> {
     /// Writes a tombstone for each key of the mirror in this state partition. Keeps a record of its stopped topics, which belong to clients,
     /// with the history of their partitions.
     pub fn forget_mirror(&mut self, mirror: &Arc<str>) {
+        self.remove_notes(|key| key.mirror == *mirror);
         let keys = self.keys_of(mirror);
         let mut stopped: BTreeMap<&Arc<str>, StoppedTopicValue> = BTreeMap::new();
         for key in &keys {

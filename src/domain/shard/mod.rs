@@ -7,6 +7,7 @@ mod epochs;
 mod fill_configs;
 mod groups;
 mod mirrors;
+mod notes;
 mod partitions;
 mod read_only;
 mod refusal;
@@ -30,6 +31,8 @@ pub use switches::Selected;
 pub use topics::TopicChange;
 
 use self::topics::topic_key;
+use crate::state_topic::group_records::Ends;
+use crate::state_topic::notes::NoteKey;
 use crate::state_topic::values::{
     MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord, StateValue,
     StoppedTopicValue, TopicValue,
@@ -43,6 +46,7 @@ use crate::types::TopicPartition;
 pub struct Shard {
     values: BTreeMap<StateKey, Stored>,
     overtaken: BTreeSet<StateKey>,
+    notes: BTreeMap<NoteKey, Ends>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Draft, StopOptions};
+use crate::state_topic::notes::Note;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use crate::state_topic::values::TopicValue;
@@ -44,7 +45,10 @@ impl Draft<'_> {
         }
         let mut selected = Selected::default();
         for (name, _) in self.shard.topics_of(mirror) {
-            match self.topic(mirror, name).filter(|_| is_meant(name)) {
+            match self
+                .topic(mirror, name)
+                .filter(|_| is_meant(name) && self.note(&Note::Ended.of(mirror, name)).is_none())
+            {
                 Some(topic) if topic.desired == DesiredState::Stopped => {
                     selected.stopped.push(Arc::clone(name));
                 }

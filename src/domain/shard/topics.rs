@@ -248,6 +248,13 @@ impl Draft<'_> {
         if value.desired != DesiredState::Stopped {
             value.source_watch = None;
         }
+        let is_stopped = |one: &TopicValue| one.desired == DesiredState::Stopped;
+        if self
+            .topic(mirror, topic)
+            .is_some_and(|old| is_stopped(old) != is_stopped(&value))
+        {
+            self.outdate_notes(mirror, topic, is_stopped(&value));
+        }
         self.put(topic_key(mirror, topic), Some(StateValue::Topic(value)));
     }
 }

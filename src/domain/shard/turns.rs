@@ -164,6 +164,8 @@ mod tests {
         /// Does the next step of a take.
         fn advance(&mut self, theirs: Option<TopicValue>, by_hand: bool) {
             let both = Listed {
+                written: None,
+                active_source: None,
                 source: TopicId::default(),
                 destination: Some(TopicId::default()),
             };

@@ -2,6 +2,7 @@
 
 pub mod group_records;
 pub mod leader_epochs;
+pub mod notes;
 pub mod round;
 pub mod route;
 pub mod source_watch;

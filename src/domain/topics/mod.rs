@@ -4,6 +4,7 @@ pub mod cleaning;
 pub mod configs;
 pub mod desired;
 pub mod drill;
+pub mod ending;
 pub mod read_only;
 pub mod rescue;
 pub mod write_fence;

@@ -50,6 +50,8 @@ pub enum FenceChange {
     Adopt(i64),
     /// ACLs for these principals replace the fence with this id at the destination. There are none if the fence is gone.
     Replace(i64, Vec<Arc<str>>),
+    /// ACLs deny exactly these principals at the destination.
+    Deny(Vec<Arc<str>>),
     /// The ACL for all users is removed at the destination.
     Replaced,
     /// The ACLs that replaced the fence are removed.
@@ -61,7 +63,9 @@ impl FenceChange {
     pub fn apply(self, topic: &mut TopicValue) -> bool {
         match self {
             Self::Set(_) if topic.desired == DesiredState::Stopped => return false,
-            Self::Adopt(_) | Self::Replace(..) if !may_take_over(topic) => return false,
+            Self::Deny(_) | Self::Adopt(_) | Self::Replace(..) if !may_take_over(topic) => {
+                return false;
+            }
             Self::Set(id) => topic.write_fences.at_source = Some(id),
             Self::Forget => topic.write_fences.at_source = None,
             Self::Adopt(id) => {
@@ -76,6 +80,7 @@ impl FenceChange {
                 fences.denied.dedup();
             }
             Self::Replaced => topic.write_fences.denied.retain(|one| &**one != EVERYBODY),
+            Self::Deny(principals) => topic.write_fences.denied = principals,
             Self::Lifted => topic.write_fences.denied.clear(),
         }
         true
@@ -203,6 +208,10 @@ fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<Arc<str>> {
     });
     fitting.map(|rule| Arc::clone(&rule.principal)).collect()
 }
+
+/// Follows the news that a fence is gone.
+pub const KEEP_FENCE: &str = "If a program manages the ACLs of that cluster, let it ignore the denied principals (Strimzi's User \
+    Operator: STRIMZI_IGNORED_USERS_PATTERN, with [*] for User:*)";
 
 #[cfg(test)]
 mod tests {

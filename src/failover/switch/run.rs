@@ -16,9 +16,11 @@ use truemirror_domain::failover::switch::{Event, Progress, Task};
 use truemirror_domain::shard::StopOptions;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
+use truemirror_domain::status::JobName;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::records::log::Log;
+use truemirror_sync::jobs::RoundError;
 use truemirror_verify::bounds::TIMEOUT;
 use truemirror_wire::mirror_rpc::ALL_TOPICS;
 
@@ -162,10 +164,33 @@ impl Run<'_> {
             },
             Task::CopyCommits => {
                 // The comparison follows, and sees the markers of all transactions that have ended by now.
-                let (ended, copied) = tokio::join!(
+                let (ended, copied, failed) = tokio::join!(
                     switcher.check_transactions(topics),
-                    switcher.copy_commits(topics)
+                    switcher.copy_commits(topics),
+                    switcher.context().jobs.last_rounds()
                 );
+                for (job, error) in failed {
+                    let (RoundError::Failed(reason)
+                    | RoundError::Said(reason)
+                    | RoundError::Passing(reason)
+                    | RoundError::Unreached(reason)) = &error;
+                    let words = format!(
+                        "the last changes of {} are not copied: {reason}",
+                        job.words().0
+                    );
+                    match error {
+                        RoundError::Passing(_) | RoundError::Unreached(_) => {
+                            return Ok(Event::Waiting(words));
+                        }
+                        _ if job == JobName::Acls => {
+                            return Ok(Event::Obstacle(format!(
+                                "{words}; or leave these ACLs out of [mirror.acls]"
+                            )));
+                        }
+                        _ if self.losses.contains(&words) => {}
+                        _ => self.losses.push(words),
+                    }
+                }
                 ended.and(copied).err().unwrap_or(Event::Committed)
             }
             Task::Read | Task::ReadLater | Task::Stop | Task::GiveUp(_) => self.read().await?,
@@ -258,7 +283,10 @@ impl Run<'_> {
         }
         let mut unfinished = None;
         for topic in &self.value.topics {
-            let record = model.topic(mirror, topic).unwrap_or_default();
+            // A deleted topic has nothing to wait for.
+            let Some(record) = model.topic(mirror, topic) else {
+                continue;
+            };
             if record.desired != DesiredState::Stopped {
                 return Err(format!(
                     "topic {topic} was started again after the stop; the other topics stay stopped"

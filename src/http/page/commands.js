@@ -15,7 +15,7 @@ function serverOf(status) {
 const SWITCH = "--(?:add|all|alter|cluster|create|delete|describe|dry-run|execute|failed|force|grants|list|remove|reset-offsets|to-earliest|to-latest)(?![\\w-])";
 /** No value makes a shell run code or a terminal act, because reasons also contain names that any client can choose. */
 const VALUE = String.raw`(?:"User:\$\{[A-Z_]+:\?\}"|\$'(?:[\w.:@/-]|\\\d{3})*'|(?:'[^'\p{Cc}]*'|\\'|[\w.,:@%+=/-])+(?<![.,:]))`;
-const PROGRAM = "truemirror (?:check|describe|pause|plan|recover|start|stop|verify)|kafka-[a-z-]+\\.sh(?= --)";
+const PROGRAM = "truemirror (?:check|describe|failover|pause|plan|recover|resume|start|stop|verify)|kafka-[a-z-]+\\.sh(?= --)";
 const ARGUMENT = ` (?:${SWITCH}|(?!${SWITCH})--[a-z-]+ (?!--)${VALUE}|--(?:entity-name|group|topic) (?=--)${VALUE}|abort)`;
 /** A command that does not fit up to its end stays text, because a part of a command has another effect. */
 const END = "(?=[.,:;)]*(?:$|\\s))(?![.,:]* --)";
@@ -43,7 +43,7 @@ function completed(command, { mirror, topics, server }) {
   let whole = command;
   if (!options.length && !["check", "describe", "plan"].includes(verb)) {
     // A stop is one-way, so the page does not choose its topics.
-    if (verb === "stop" || !topics) return null;
+    if (["failover", "stop"].includes(verb) || !topics) return null;
     whole += option("mirror", mirror) + option("topics", topics.join(","));
   }
   const readsConfig = ["check", "plan", "verify"].includes(verb);

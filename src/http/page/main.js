@@ -10,6 +10,8 @@ let [status, partitions, histories, observed] = [null, [], new Map(), new Map()]
 let [now, heardAt, trouble] = [Date.now(), null, ""];
 let [listed, cursor, plan, shown] = [innerWidth > 640 ? 20 : 5, null, null, []];
 
+let [verdicts, verdictsDue] = [[], 0];
+
 function readAddress() {
   const given = new URLSearchParams(location.hash.slice(1));
   for (const name of ["topic", "state", "partition"]) choices[name] = given.get(name) ?? "";
@@ -45,13 +47,15 @@ function render() {
   const all = partitions;
   const wanted = all.filter((one) => isWanted(one.mirror, one.topic));
   shown = choices.state ? wanted.filter((one) => one.state === choices.state) : wanted;
-  const obstacles = obstaclesOf(status, all, now, remedies);
+  const obstacles = [...obstaclesOf(status, all, now, remedies, verdicts), ...findingsOf(verdicts)];
   const isWell = !obstacles.length && (all.length > 0 || standsBy(status)) && status.mirrors.every(({ pair }) => !pair || pair.well)
     && all.every((one) => one.mirrors || one.state === "STOPPED" || one.state === "PAUSED");
   const isBad = all.some((one) => one.state === "FAILED") || obstacles.some((one) => one.isBad);
   document.body.dataset.health = isBad ? "bad" : isWell ? "good" : "warn";
   document.title = `${isBad ? "! " : ""}${standsBy(status) ? "Stands by." : mirrorsInWords(all)} truemirror ${status.sidecar}`;
   show(at("process"), `${status.sidecar}, version ${status.version}`);
+  show(at("news"), worstNews(verdicts, all, obstacles.length));
+  show(at("clusters"), pictures(verdicts));
   show(at("headline"), headline(all, status));
   const server = serverOf(status);
   show(at("notes"), notes(all, server));
@@ -106,6 +110,17 @@ async function ask(path) {
 
 let [historyAt, missing, timer] = [-Infinity, [], null];
 
+/** A silent cluster delays the verdicts, so the other figures do not wait for them. */
+async function pollVerdicts() {
+  const begun = performance.now();
+  if (begun < verdictsDue) return;
+  verdictsDue = Infinity;
+  const report = await ask("api/v1/readiness").catch(() => null);
+  verdicts = withRates(report?.mirrors ?? [], verdicts, begun);
+  verdictsDue = begun + Math.min(15000, Math.max(3000, 10 * (performance.now() - begun)));
+  render();
+}
+
 async function poll() {
   clearTimeout(timer);
   const begun = performance.now();
@@ -113,6 +128,7 @@ async function poll() {
     const answer = await ask("api/v1/status");
     if (answer) {
       const arrived = Date.now();
+      pollVerdicts();
       if (begun - historyAt > 15000) {
         const found = await ask("api/v1/history");
         histories = new Map(found.mirrors.map((one) => [one.name, { ...one, time: Date.now() }]));

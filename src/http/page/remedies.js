@@ -1,4 +1,4 @@
-// The remedies of docs/failures.md, of slow copies and of the alerts. Must not touch the document.
+// The remedies of docs/reference/reasons.md, of slow copies and of the alerts. Must not touch the document.
 
 /** The cause and the remedy below the heading of each code. */
 function readRemedies(markdown) {
@@ -33,8 +33,8 @@ const LAG_SECONDS = 60;
 
 const isOverdue = (one, now) => isKnown(one.open_transaction?.started_at_ms) && now - one.open_transaction.started_at_ms > OPEN_MINUTES * 60000;
 
-/** All other obstacles, each in words, with the remedy of docs/monitoring.md. Backticks mark commands. */
-function obstaclesOf(status, partitions, now, rows) {
+/** All other obstacles, each in words, with the remedy of docs/runbook/alerts.md. Backticks mark commands. */
+function obstaclesOf(status, partitions, now, rows, verdicts) {
   const all = [];
   const add = (words, remedy, isBad = false, about = {}) => all.push({ words, remedy, isBad, about });
   const error = (cluster) => (cluster.last_error ? `: ${cluster.last_error}` : "");
@@ -55,14 +55,19 @@ function obstaclesOf(status, partitions, now, rows) {
     const isStopped = own.length > 0 && own.every((one) => one.state === "STOPPED");
     // After a failover only a pair still needs the old source, as its standby.
     const needsSource = !isStopped || Boolean(mirror.pair);
-    if (needsSource && !answers(mirror.source)) {
+    const verdict = verdicts.find((one) => one.mirror === mirror.name);
+    const to = verdict?.pair && !verdict.destination.name.includes(":") ? quoted(verdict.destination.name) : "";
+    const isAlive = sharesOf(mirror, status.peers).some((share) => share.source_reachable);
+    if (needsSource && !answers(mirror.source) && isAlive) {
+      add(`Mirror ${mirror.name}: process ${status.sidecar} cannot reach the source, but other processes do.`, "run `truemirror check` on its host");
+    } else if (needsSource && (!answers(mirror.source) || verdict?.source.answers === false)) {
       const standby = isStopped || mirror.pair?.active === "destination";
       add(
         `Mirror ${mirror.name}: the source ${silence(mirror.source)}${error(mirror.source)}.`,
         "find out if the source is down or only unreachable from here (`truemirror check`). Mirroring resumes when the cluster answers. " +
           (standby
             ? "Clients of the destination are not affected, but have no standby until then"
-            : `If the source stays down, fail over: \`truemirror stop --mirror ${name} --all\` makes the copies writable. This is one-way`),
+            : `If the source stays down, fail over: \`truemirror ${to ? `failover --to ${to}` : `stop --mirror ${name} --all`}\` makes the copies writable. This is one-way`),
         !standby,
       );
     }

@@ -1,13 +1,13 @@
 // The parts of the page, each made of a status and of the reader's choices. Must not ask for data nor keep any.
 
-/** The first line: forgotten producers, the active cluster of each pair, whether it mirrors, and the loss of a failover now. */
+/** The line below the picture: forgotten producers, the active cluster of each pair, whether it mirrors, and the loss of a failover now. */
 function headline(partitions, status) {
   const pairs = status.mirrors.map(({ pair }) => pair?.summary);
   const copying = standsBy(status) ? "" : mirrorsInWords(partitions);
   return [lateWritesInWords(status), ...pairs, copying, lossInWords(partitions)].filter(Boolean).join(" ");
 }
 
-/** Figures that the first line leaves out. */
+/** Figures that this line leaves out. */
 function notes(partitions, server) {
   const { undecided } = lagOf(partitions);
   const failed = partitions.find((one) => one.state === "FAILED");

@@ -1,6 +1,6 @@
 // Figures and states in the words of `truemirror describe`. Must not touch the document.
 
-/** In the order of their urgency. The meanings are those of docs/monitoring.md. Only this page has WAITING. */
+/** In the order of their urgency. The meanings are those of docs/reference/monitoring.md. Only this page has WAITING. */
 const STATES = {
   FAILED: "the reason names the cause",
   WAITING: "MIRRORING, but a cluster or a process does not answer",
@@ -203,12 +203,12 @@ function reasonInWords(one) {
   return parts.filter(Boolean).join("; ");
 }
 
-/** The share of the offsets that were found equal, and the end of the newest sample. */
+/** The share of the offsets that were found equal, and the age of the newest sample. */
 function verifiedInWords(one) {
   if (!isKnown(one.verified_offset)) return "-";
   const percent = one.verified_share ? Math.round(one.verified_share * 10000) / 100 : "<0.01";
   const share = isKnown(one.verified_share) ? `${percent}%` : "samples";
-  return `${share} below offset ${one.verified_offset} (${ago(one.last_verified_seconds)})`;
+  return `${share} checked, equal (${ago(one.last_verified_seconds)})`;
 }
 
 /** The reason of the partition names the producer and the command that aborts it. */

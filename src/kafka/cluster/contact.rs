@@ -57,6 +57,12 @@ impl Contact {
         }
     }
 
+    /// Notes that the cluster has answered another process. It is alive, although this process may not reach it.
+    #[doc(hidden)]
+    pub fn answered_elsewhere(&self) {
+        self.seen().last_answer = Some(Instant::now());
+    }
+
     /// Notes that no broker of the cluster could be reached. Logs only the first failure after a response.
     pub fn failed(&self, error: &(dyn std::error::Error + 'static)) {
         let message = chain(error).to_string();

@@ -247,6 +247,15 @@ impl LowerEpochs {
     }
 }
 
+impl Metadata {
+    /// The id of a topic, unless the cluster lacks it. The id is zero if the cluster hides the topic, or cannot describe it.
+    #[doc(hidden)]
+    pub fn id_of(&self, topic: &str) -> Option<TopicId> {
+        let found = self.topics.get(topic)?;
+        (found.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION).then_some(found.topic_id)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

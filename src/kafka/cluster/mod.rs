@@ -3,10 +3,12 @@
 
 pub mod contact;
 pub mod leaders;
+mod silent_brokers;
 pub mod tools;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -186,6 +188,10 @@ struct Inner {
     interest: Mutex<Vec<Arc<str>>>,
     lower_epochs: Mutex<LowerEpochs>,
     refresh_wanted: Notify,
+    /// The broker that has responded when another one did not.
+    preferred: Mutex<Option<BrokerId>>,
+    /// Another cluster has responded to the last refresh.
+    is_replaced: AtomicBool,
     tasks: TaskTracker,
 }
 
@@ -248,6 +254,8 @@ impl Cluster {
             interest: Mutex::default(),
             lower_epochs: Mutex::default(),
             refresh_wanted: Notify::new(),
+            preferred: Mutex::default(),
+            is_replaced: AtomicBool::default(),
             tasks,
             options,
         });
@@ -280,6 +288,12 @@ impl Cluster {
         self.inner.options.side
     }
 
+    /// True while another cluster answers at the addresses of this one.
+    #[doc(hidden)]
+    pub fn is_replaced(&self) -> bool {
+        self.inner.is_replaced.load(Ordering::Relaxed)
+    }
+
     /// The id that the cluster gave in its first response.
     pub fn cluster_id(&self) -> Option<Arc<str>> {
         self.inner.cluster_id.get().cloned()
@@ -293,10 +307,11 @@ impl Cluster {
     pub async fn broker(&self, id: BrokerId, lane: Lane) -> Result<Connection, ConnectError> {
         let node = self.inner.leaders.borrow().brokers.get(&id).cloned();
         let Node { address, .. } = node.ok_or(ConnectError::UnknownBroker { id })?;
-        self.inner
-            .pool
-            .connection(Key::Broker(id, lane), &address)
-            .await
+        tokio::select! {
+            biased;
+            connection = self.inner.pool.connection(Key::Broker(id, lane), &address) => connection,
+            () = self.inner.until_unlisted(id) => Err(ConnectError::UnknownBroker { id }),
+        }
     }
 
     /// Returns a connection to any broker for `lane`: an open one if there is one. Otherwise tries the known brokers and the
@@ -412,6 +427,8 @@ impl Inner {
         let mut bootstrap: Vec<(Key, Address)> = servers
             .map(|(position, address)| (Key::Bootstrap(position, lane), address.clone()))
             .collect();
+        let preferred = self.preferred().map(|id| Key::Broker(id, lane));
+        known.sort_by_key(|(key, _)| Some(*key) != preferred);
         let standing = known.iter().chain(&bootstrap);
         if let Some(open) = standing.filter_map(|(key, _)| self.pool.open(*key)).next() {
             return Ok(open);
@@ -457,14 +474,17 @@ impl Inner {
             let connection = self
                 .any(Lane::Control)
                 .await
-                .map_err(|source| ClusterError::Connect { side, source })?;
-            let response = connection
-                .call(&request, self.options.request_timeout)
+                .map_err(|source| {
+if matches!(&source, ConnectError::Nobody { last: Some(last), .. } if matches!(**last, ConnectError::AnotherCluster { .. })) { self.is_replaced.store(true, Ordering::Relaxed); }
+ClusterError::Connect { side, source } })?;
+            let (connection, response) = self
+                .ask_any(connection, &request, self.options.request_timeout)
                 .await;
             match response {
                 Ok(response) => {
                     let metadata = Metadata::from_response(response);
                     self.check_cluster_id(&metadata, &connection)?;
+                    self.is_replaced.store(false, Ordering::Relaxed);
                     self.absorb(&metadata, everything);
                     return Ok(Arc::new(metadata));
                 }
@@ -514,6 +534,7 @@ impl Inner {
     }
 
     fn absorb(&self, metadata: &Metadata, everything: bool) {
+        self.close_unlisted(metadata);
         self.leaders.send_if_modified(|leaders| {
             let mut lower = self.lower_epochs.lock().unwrap_or_else(PoisonError::into_inner);
             for topic in lower.expired(leaders, metadata, Instant::now()) {
@@ -542,6 +563,7 @@ async fn keep_fresh(inner: Arc<Inner>, stop: CancellationToken) {
         loop {
             tokio::select! {
                 () = inner.refresh_wanted.notified() => {}
+                () = inner.until_stalled() => {}
                 () = sleep(inner.options.metadata_max_age) => {}
             }
             let mut failures = 0_u32;

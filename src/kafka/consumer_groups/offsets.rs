@@ -324,7 +324,7 @@ pub async fn coordinators(
             key_type: GROUP,
             coordinator_keys: groups.to_vec(),
         };
-        let response = connection.call(&request, timeout).await?;
+        let response = cluster.ask_any(&connection, &request, timeout).await?;
         Ok::<_, RequestError>(found(groups, response))
     });
     let mut all = BTreeMap::new();

@@ -134,7 +134,7 @@ impl Calls {
             key_type: GROUP,
             coordinator_keys: vec![Arc::clone(&self.group_id)],
         };
-        let found = coordinator(any.call(&request, self.short()).await?)?;
+        let found = coordinator(self.cluster.ask_any(&any, &request, self.short()).await?)?;
         let address = Address {
             host: found.host,
             port: u16::try_from(found.port).unwrap_or_default(),

@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, watch};
 use truemirror_domain::assign::STATE_TOPIC;
 use truemirror_domain::assign::offers::Offer;
+use truemirror_domain::assign::offers::Offers;
+use truemirror_domain::assign::paths::Paths;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_wire::consumer_protocol::MemberData;
 
@@ -93,6 +95,9 @@ pub(super) struct Shared {
     pub(super) reconfigured: Notify,
     /// The mirrors of this process.
     offer: Mutex<Option<Arc<Offer>>>,
+    pub(super) paths: watch::Sender<Paths>,
+    /// The offers of all members in the last generation, without topics.
+    pub(super) offers: watch::Sender<Arc<Offers>>,
     /// Wakes the member when the offer has changed.
     pub(super) offered: Notify,
     leave: AtomicBool,
@@ -106,8 +111,14 @@ impl Shared {
     }
 
     pub(super) fn offer(&self) -> Option<Arc<Offer>> {
-        let offer = self.offer.lock();
-        offer.unwrap_or_else(PoisonError::into_inner).clone()
+        let offer = self
+            .offer
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()?;
+        Some(Arc::new(
+            Offer::clone(&offer).with(self.paths.borrow().clone()),
+        ))
     }
 
     pub(super) fn leaves(&self) -> bool {
@@ -168,6 +179,26 @@ impl GroupHandle {
             *known = offer;
             self.shared.offered.notify_one();
         }
+    }
+
+    /// Sets the report on the paths of this process. The member joins again to tell the others.
+    #[doc(hidden)]
+    pub fn set_paths(&self, paths: &Paths) {
+        if *self.shared.paths.borrow() != *paths {
+            self.shared.paths.send_replace(paths.clone());
+            self.shared.offered.notify_one();
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn paths(&self) -> watch::Receiver<Paths> {
+        self.shared.paths.subscribe()
+    }
+
+    /// The offers of all members, without topics.
+    #[doc(hidden)]
+    pub fn offers(&self) -> Arc<Offers> {
+        Arc::clone(&self.shared.offers.borrow())
     }
 
     /// The number of partitions that have no owner in the last assignment, if this member leads the group: partitions that move

@@ -13,6 +13,7 @@ use truemirror_wire::bounded::EncodeError;
 use truemirror_wire::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupData, MemberData, decode, encode,
 };
+use truemirror_wire::paths::{self, Reports};
 
 use super::offering::offer_of;
 use super::{Identity, StateTopicName, Wanted};
@@ -100,8 +101,9 @@ fn share(members: &[Member], offers: &Offers, own: Option<&Offer>, work: &[Work]
 }
 
 /// The offers of members, by id.
-fn offers<'d>(members: impl Iterator<Item = &'d MemberData>) -> Offers {
-    let offers = members.filter_map(|data| Some((Arc::clone(&data.sidecar_id), offer_of(data)?)));
+fn offers<'d>(members: impl Iterator<Item = &'d MemberData>, reports: &Reports) -> Offers {
+    let offers =
+        members.filter_map(|data| Some((Arc::clone(&data.sidecar_id), offer_of(data, reports)?)));
     offers.collect()
 }
 
@@ -113,6 +115,7 @@ struct Joined {
     member_id: Arc<str>,
     data: MemberData,
     member: Member,
+    reports: Reports,
 }
 
 /// Reads the subscription of a member when `generation` begins. A member with an unreadable subscription counts as one without a
@@ -130,6 +133,7 @@ fn read(joined: &JoinGroupResponseMember, generation: i32, state_topic: &StateTo
             );
             ConsumerProtocolSubscription::default()
         });
+    let reports = paths::decode::<MemberData>(subscription.user_data.clone());
     let data = subscription.user_data.and_then(|data| decode(data).ok());
     let mut data: MemberData = data.unwrap_or_default();
     // The coordinator makes sure that these ids are unique.
@@ -151,6 +155,7 @@ fn read(joined: &JoinGroupResponseMember, generation: i32, state_topic: &StateTo
         member_id: Arc::clone(&joined.member_id),
         data,
         member,
+        reports,
     }
 }
 
@@ -168,7 +173,8 @@ pub(super) fn lead(
 ) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), EncodeError> {
     let read = |one| read(one, generation, state_topic);
     let mut all: Vec<Joined> = joined.iter().map(read).collect();
-    let offers = offers(all.iter().map(|one| &one.data)).into_iter();
+    let reports: Reports = all.iter().flat_map(|one| one.reports.clone()).collect();
+    let offers = offers(all.iter().map(|one| &one.data), &reports).into_iter();
     let offers: Offers = offers
         .map(|(id, offer)| (id, inside(offer, state_topic)))
         .collect();
@@ -200,7 +206,7 @@ pub(super) fn lead(
         };
         let envelope = ConsumerProtocolAssignment {
             assigned_partitions: state_topic.outside(share.into_iter().flatten()),
-            user_data: Some(encode(&group)?),
+            user_data: Some(paths::encode(&group, &reports)?),
         };
         assignments.push(SyncGroupRequestAssignment {
             member_id: Arc::clone(&one.member_id),
@@ -287,6 +293,7 @@ impl MemberAssignment {
             return Ok(Self::default());
         }
         let envelope: ConsumerProtocolAssignment = decode(assignment)?;
+        let reports = paths::decode::<GroupData>(envelope.user_data.clone());
         let group = envelope.user_data.map(decode::<GroupData>).transpose()?;
         let group = group.unwrap_or_default();
         Ok(Self {
@@ -294,7 +301,7 @@ impl MemberAssignment {
             work_fingerprint: group.work_fingerprint.cast_unsigned(),
             awaited: group.awaited,
             moving: group.moving,
-            offers: offers(group.members.iter()),
+            offers: offers(group.members.iter(), &reports),
             members: group.members.into_iter().map(Identity::from_data).collect(),
         })
     }

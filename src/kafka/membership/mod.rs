@@ -25,6 +25,7 @@
 
 mod calls;
 mod contact;
+pub mod described;
 mod holdings;
 mod leading;
 mod lease;
@@ -43,7 +44,6 @@ use tracing::{debug, info, warn};
 use truemirror_domain::assign::spacing::check_spacing;
 use truemirror_domain::error_chain::chain;
 use truemirror_wire::api::groups::{JoinGroupRequest, JoinGroupResponse, SyncGroupRequest};
-use truemirror_wire::consumer_protocol::encode;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::schema::Request;
 
@@ -212,7 +212,7 @@ impl GroupMember {
             let claim = Claim {
                 owned: &self.holdings.claims(),
                 generation: self.generation,
-                user_data: encode(&self.member_data()).map_err(CallError::from)?,
+                user_data: self.member_data().map_err(CallError::from)?,
                 reason,
             };
             let sent = boot_time();

@@ -3,10 +3,13 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tracing::error;
 use truemirror_domain::assign::offers::{Offer, OfferedTopic, Offers};
 use truemirror_domain::types::BrokerId;
+use truemirror_wire::bounded::EncodeError;
 use truemirror_wire::consumer_protocol::{MemberData, MemberMirror, MemberTopic};
+use truemirror_wire::paths::{self, Reports};
 
 use super::GroupMember;
 
@@ -22,7 +25,7 @@ pub(super) struct Offering {
 }
 
 /// The offer of a member; `None` if its version sends none.
-pub(super) fn offer_of(data: &MemberData) -> Option<Offer> {
+pub(super) fn offer_of(data: &MemberData, reports: &Reports) -> Option<Offer> {
     let topic = |topic: &MemberTopic| OfferedTopic {
         name: Arc::clone(&topic.name),
         leaders: (topic.leaders.iter())
@@ -37,6 +40,7 @@ pub(super) fn offer_of(data: &MemberData) -> Option<Offer> {
     });
     Some(Offer {
         state_topic: data.state_topic.clone()?,
+        paths: reports.get(&data.sidecar_id).cloned(),
         state_partitions: i32::from(data.state_partitions),
         mirrors: mirrors.collect(),
     })
@@ -66,14 +70,31 @@ impl GroupMember {
         Some(offer.sent(id, &known.group, known.needs_leaders))
     }
 
+    /// A restarted process goes on with the report that the group has of it, so its work stays where it is.
+    fn resume_report(&self, group: &Offers) {
+        let known = group
+            .get(&self.options.identity.sidecar_id)
+            .and_then(|offer| offer.paths.clone());
+        if let Some(paths) = known.filter(|_| self.generation < 0) {
+            self.shared.paths.send_replace(paths);
+        }
+    }
+
     /// The identity and the offer of this member, for a JoinGroup.
-    pub(super) fn member_data(&mut self) -> MemberData {
+    pub(super) fn member_data(&mut self) -> Result<Bytes, EncodeError> {
+        let mut reports = Reports::new();
         let mut data = self.options.identity.to_data();
         self.offering.sent = self.offer_to_send();
         if let Some(offer) = &self.offering.sent {
             put(offer, &mut data);
+            reports.extend(
+                offer
+                    .paths
+                    .clone()
+                    .map(|paths| (Arc::clone(&data.sidecar_id), paths)),
+            );
         }
-        data
+        paths::encode(&data, &reports)
     }
 
     /// True if the leader of the group needs another offer than the last one.
@@ -93,6 +114,8 @@ impl GroupMember {
                  it, or give its processes their own group.id and state.topic"
             );
         }
+        self.resume_report(&group);
+        self.shared.offers.send_replace(Arc::new(group.clone()));
         self.offering.group = group;
         self.offering.needs_leaders = needs_leaders;
     }

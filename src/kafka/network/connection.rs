@@ -330,6 +330,16 @@ impl Connection {
         self.handle.shared.state().waiters.len()
     }
 
+    /// How long the oldest request has waited for its response, without the pauses that the broker has asked for.
+    pub(crate) fn waited(&self) -> Duration {
+        let state = self.handle.shared.state();
+        let oldest = state.waiters.front();
+        oldest.map_or(Duration::ZERO, |one| {
+            one.after
+                .saturating_sub(one.deadline.saturating_duration_since(Instant::now()))
+        })
+    }
+
     /// The end of the pause that the broker asked for, if there is one now.
     pub fn throttled_until(&self) -> Option<Instant> {
         let until = self.handle.shared.state().throttled_until;

@@ -250,7 +250,8 @@ pub enum ConnectError {
     /// A broker of another cluster answers. No more requests are sent to it.
     #[error(
         "{address} belongs to cluster {found}, not to cluster {expected}: correct advertised.listeners of the broker that has this \
-         address, or the bootstrap server, or the proxy that forwards the address"
+         address, or the bootstrap server, or the proxy that forwards the address. If the cluster was built anew, set its \
+         cluster_id = \"{found}\" in the configuration, and restart the processes beside it"
     )]
     AnotherCluster {
         /// The address of the broker.

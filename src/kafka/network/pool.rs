@@ -243,6 +243,23 @@ impl Pool {
         }
     }
 
+    /// Closes the connections to an address. Their requests end at once.
+    pub(crate) fn close_at(&self, address: &Address) {
+        for slot in self.slots().values() {
+            if let Some((_, connection)) = slot.open().take_if(|(at, _)| at == address) {
+                connection.close();
+            }
+        }
+    }
+
+    /// True while a connection is being made, or a request has waited for longer than `limit`.
+    pub(crate) fn has_wait(&self, limit: Duration) -> bool {
+        self.slots().values().any(|slot| {
+            slot.dialing.try_lock().is_err()
+                || slot.usable().is_some_and(|open| open.waited() > limit)
+        })
+    }
+
     /// Closes every connection.
     pub(crate) fn close(&self) {
         for (_, slot) in self.slots().drain() {

@@ -3,12 +3,15 @@
 //! The caller names the kinds, and the broker reads them in this order. Several proofs depend on it: a later offset is not older.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 
 use super::{ListedOffset, OffsetKind, PartitionError, PerPartition, list_offsets};
+use crate::cluster::Metadata;
 use crate::cluster::{Cluster, Lane, Side};
 use crate::network::errors::{ConnectError, RequestError};
 
@@ -134,4 +137,59 @@ async fn request(
     let send = |kind: &OffsetKind| list_offsets(&connection, *kind, parts, limit);
     let responses: Result<_, _> = join_all(kinds.iter().map(send)).await.into_iter().collect();
     responses.map_err(|error| EndsError::Request(side, broker, error))
+}
+
+/// One offset of each partition of these topics, at the leaders in `metadata`. Leaves out a topic unless all of its leaders respond.
+#[truemirror_host::boxed]
+pub async fn topic_ends(
+    cluster: &Cluster,
+    metadata: &Metadata,
+    topics: &[Arc<str>],
+    kind: OffsetKind,
+) -> BTreeMap<Arc<str>, Ends> {
+    let mut leaders: BTreeMap<BrokerId, Vec<InEpoch>> = BTreeMap::new();
+    for (name, topic) in topics
+        .iter()
+        .filter_map(|name| metadata.topics.get_key_value(name))
+    {
+        for (index, leader) in topic
+            .partitions
+            .iter()
+            .filter_map(|(index, one)| Some((*index, one.leader?)))
+        {
+            leaders
+                .entry(leader)
+                .or_default()
+                .push((TopicPartition::of(name, index), LeaderEpoch::NONE));
+        }
+    }
+    let (ends, mut requests) = (
+        LogEnds::new(
+            cluster,
+            Lane::Control,
+            cluster.options().request_timeout,
+            [kind],
+        ),
+        Vec::new(),
+    );
+    for (id, parts) in &leaders {
+        requests.push(ends.at(*id, parts));
+    }
+    let (found, mut all) = (join_all(requests).await, BTreeMap::<Arc<str>, Ends>::new());
+    for ((name, _), found) in leaders
+        .into_values()
+        .flatten()
+        .zip(found.into_iter().flatten())
+    {
+        all.entry(name.topic)
+            .or_default()
+            .extend(found.ok().map(|[end]| (name.partition, end)));
+    }
+    all.retain(|name, ends| {
+        metadata
+            .topics
+            .get(name)
+            .is_some_and(|topic| topic.partitions.len() == ends.len())
+    });
+    all
 }

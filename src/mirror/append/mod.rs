@@ -3,6 +3,7 @@
 
 mod back_off;
 mod errors;
+pub(crate) mod foreign_writes;
 pub(super) mod holes;
 mod join;
 mod lane;

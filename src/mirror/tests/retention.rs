@@ -44,7 +44,7 @@ async fn records_that_others_removed_from_the_copy_are_missed() {
         let partition = harness.partition(key);
         partition.logs_mut().source_start = Some(source_start);
         partition.logs_mut().removed_below = Some(removed_by_us);
-        harness.respond(key, PartitionResponse::Start(start));
+        harness.respond(key, PartitionResponse::Bounds([start; 2]));
         assert!(harness.partition(key).state().failure().is_none());
         harness.respond(
             key,

@@ -10,9 +10,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{Instrument, debug, info, info_span};
 use truemirror_app::Daemon;
+use truemirror_cli::CommandLine;
 use truemirror_cli::operate::OperateError;
 use truemirror_cli::program::{call, planning};
-use truemirror_cli::{AnyCommand, CommandLine};
 use truemirror_config::FullConfig;
 use truemirror_host::simulated::Output;
 use truemirror_metrics::Metrics;
@@ -42,6 +42,17 @@ struct Process {
     file: watch::Sender<Option<FullConfig>>,
 }
 
+impl Process {
+    fn new(port: u16) -> Self {
+        Self {
+            port,
+            running: None,
+            restart_at: Instant::now(),
+            file: watch::Sender::default(),
+        }
+    }
+}
+
 thread_local! {
     /// Compiling the patterns of a configuration would take a quarter of the time of a journey.
     static PARSED: RefCell<BTreeMap<String, FullConfig>> = const { RefCell::new(BTreeMap::new()) };
@@ -57,6 +68,8 @@ pub(super) struct Deployment {
     pub(super) is_installed: bool,
     /// With a `method`, each stretch of offsets without records counts as slow.
     pub(super) fill_method: Option<&'static str>,
+    /// Further lines of `[[mirror]]`.
+    pub(super) keys: String,
     refresh_interval: &'static str,
     processes: Vec<Process>,
 }
@@ -69,12 +82,6 @@ impl Deployment {
         settings: Settings,
         first_port: u16,
     ) -> Self {
-        let process = |port| Process {
-            port,
-            running: None,
-            restart_at: Instant::now(),
-            file: watch::Sender::default(),
-        };
         let count = if chance(15) { 2 } else { 1 };
         let (from, to) = (source.state().name, destination.state().name);
         Self {
@@ -84,14 +91,16 @@ impl Deployment {
             settings,
             is_installed: false,
             fill_method: None,
+            keys: String::new(),
             refresh_interval: one_of(&["2s", "5s", "5s", "30s"]),
-            processes: (first_port..).take(count).map(process).collect(),
+            processes: (first_port..).take(count).map(Process::new).collect(),
         }
     }
 
     fn config(&self, port: u16) -> FullConfig {
         let Self {
             name,
+            keys,
             refresh_interval,
             ..
         } = self;
@@ -134,13 +143,22 @@ impl Deployment {
             topics = {{ include = ["{include}"], on_unselected = "keep" }}
             groups.interval = "2s"
             {fill}
-            policy = {{ on_divergence = "{on_divergence}", rescue = {rescue} }}
+            {keys}
+            policy.on_divergence = "{on_divergence}"
+            policy.rescue = {rescue}
             "#
         );
         let parse = |text: &String| {
             FullConfig::parse("journey.toml", text).unwrap_or_else(|errors| panic!("{errors}"))
         };
         PARSED.with_borrow_mut(|parsed| parsed.entry(text).or_insert_with_key(parse).clone())
+    }
+
+    /// Plans three processes. Returns their ports, which also name their hosts.
+    pub(super) fn use_three_hosts(&mut self) -> [u16; 3] {
+        let ports = [0, 1, 2].map(|place| self.processes[0].port + place);
+        self.processes = ports.map(Process::new).into();
+        ports
     }
 
     pub(super) fn settings(&self) -> Settings {
@@ -224,18 +242,15 @@ impl Deployment {
             // A killed command has left its output.
             Output::Stdout.take();
             Output::Stderr.take();
-            let Ok((AnyCommand::Released(command), flags)) = CommandLine::read(line.split(' '))
-            else {
-                panic!("the operator does not know {line}");
-            };
-            let result = call(&command, &flags).unwrap().await;
+            let (command, flags) = CommandLine::read(line.split(' ')).unwrap();
+            let result = call(command, &flags).await.map(|code| code == 0);
             let (output, errors) = (Output::Stdout.take(), Output::Stderr.take());
             let error = result
                 .as_ref()
                 .err()
                 .map(ToString::to_string)
                 .unwrap_or_default();
-            if line.contains("describe") {
+            if line.contains("describe") || line.contains("status") {
                 debug!("{line}\n{output}{errors}{error}");
             } else {
                 info!("{line}\n{output}{errors}{error}");
@@ -266,6 +281,7 @@ impl Outcome {
 }
 
 async fn run(config: FullConfig, mut file: watch::Receiver<Option<FullConfig>>) {
+    crate::network::place(tokio::task::id(), config.listener.bind.port());
     let metrics = Metrics::new("0").unwrap();
     let mut daemon = Daemon::start(&config, &metrics).await.unwrap();
     loop {

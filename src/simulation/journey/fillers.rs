@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use truemirror_domain::fill::FillStage;
+use truemirror_domain::state_topic::notes::AnyRecord;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{
     MirrorPartition, PartitionValue, StateKey, StateRecord, StateValue,
 };
 use truemirror_domain::types::BatchHeader;
 use truemirror_wire::batch::Batches;
-use truemirror_wire::state_record::decode;
+use truemirror_wire::note_record;
 
 use super::applications::number;
 use crate::kafka::log::records;
@@ -54,7 +55,11 @@ impl Watch {
             let batches = Batches::new(bytes, usize::MAX).map(Result::unwrap);
             for batch in batches.filter(|batch| !batch.header.has(BatchHeader::CONTROL)) {
                 for record in records(&batch) {
-                    self.take(decode(record.key.as_ref(), record.value.as_ref()).unwrap());
+                    if let AnyRecord::Released(record) =
+                        note_record::decode(record.key.as_ref(), record.value.as_ref()).unwrap()
+                    {
+                        self.take(record);
+                    }
                 }
             }
         }
@@ -97,7 +102,7 @@ impl Watch {
                 _ => continue,
             }
             assert_eq!(stage, FillStage::None, "{name} is {}", value.state);
-            // A disturbed stop before the first MIRRORING can leave the empty records of the prefix, as `docs/mirroring.md` says.
+            // A disturbed stop before the first MIRRORING can leave the empty records of the prefix, as `docs/reference/mirroring.md` says.
             let may_keep_prefix = !self.was_mirroring.contains(key);
 
             let mut shown = partition.log.committed().into_iter();

@@ -8,6 +8,9 @@
 //! | `runbook` | the operator's steps, and the checks after each step |
 //! | `runbook/switches` | the same for a pair: switches, and a forgotten producer |
 //! | `runbook/old_sources` | the same for logs with prefixes, holes and gaps, under each `method` |
+//! | `runbook/cut_paths` | the same for three hosts with a faulty network |
+//! | `runbook/life` | a pair whose topics, groups, rights and clusters change |
+//! | `runbook/remedies` | the operator who knows only `status` |
 //! | `world` | the events that happen at any moment |
 //! | `applications` | producers and consumer groups |
 //! | `promises` | the comparison of a source and its copy |
@@ -50,6 +53,10 @@ enum Kind {
     Switches,
     /// The source's logs start above 0 and have holes, and an outage leaves gaps.
     OldSources,
+    /// Three processes copy, and two of them lose paths.
+    CutPaths,
+    /// Administrators and deployment tools change both clusters of a pair.
+    Life,
 }
 
 /// `mirror.fill.method` and the destination's cleaner. The seeds of old sources take them in turn.
@@ -90,12 +97,14 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
         if kind == Kind::OldSources {
             return Box::pin(copy_old_sources(story.clone(), seed)).await;
         }
-        let world = World::new(story.clone(), kind == Kind::Switches);
+        let world = World::new(story.clone(), kind != Kind::WaysBack);
         tokio::select! {
             () = world.go_on() => {}
             () = broker_faults::cause(&world) => {}
             () = Box::pin(Operator::travel(&world)), if kind == Kind::WaysBack => {}
             () = Box::pin(Operator::switch_back_and_forth(&world)), if kind == Kind::Switches => {}
+            () = Box::pin(Operator::lose_paths(&world)), if kind == Kind::CutPaths => {}
+            () = Box::pin(runbook::life::live(&world)), if kind == Kind::Life => {}
         }
         Ways::new()
     });
@@ -107,7 +116,7 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
 fn assert_all_pass(kind: Kind, count: u64, wanted: &[(Phase, Fill)]) {
     let seeds = seeds::from_env("TRUEMIRROR_JOURNEYS", count);
     let taken = Mutex::new(Ways::new());
-    let has_hit_takeover = AtomicBool::new(kind == Kind::Switches);
+    let has_hit_takeover = AtomicBool::new(![Kind::WaysBack, Kind::OldSources].contains(&kind));
     seeds::assert_all_pass(seeds.clone(), |seed| {
         let (story, result) = journey(kind, seed);
         if seeds.end == seeds.start + 1 {
@@ -139,6 +148,16 @@ fn failovers_and_ways_back_lose_nothing() {
 #[test]
 fn switches_of_a_pair_lose_nothing() {
     assert_all_pass(Kind::Switches, 40, &[]);
+}
+
+#[test]
+fn three_hosts_with_cut_paths_are_as_good_as_the_best() {
+    assert_all_pass(Kind::CutPaths, 16, &[]);
+}
+
+#[test]
+fn the_life_of_a_pair_needs_only_the_printed_remedies() {
+    assert_all_pass(Kind::Life, 40, &[]);
 }
 
 #[test]

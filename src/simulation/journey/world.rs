@@ -413,7 +413,7 @@ impl World {
                 offset_between(start, end),
                 (end - 3).max(start),
             ]));
-            // A limit in docs/design.md: a fetch does not show that a copied transaction has lost its commit marker behind the end of the
+            // A limit in docs/internals/design.md: a fetch does not show that a copied transaction has lost its commit marker behind the end of the
             // copy. So the records of this transaction go too.
             while copied_end <= found.log.end()
                 && let Some(offset) = first_undone(&before, &found.log)

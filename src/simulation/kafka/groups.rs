@@ -17,6 +17,7 @@ use kafka_protocol::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, ListGroupsRequest, ListGroupsResponse,
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
+use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use tokio::time::Instant;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_host::random::random;
@@ -293,19 +294,46 @@ impl State {
         ListGroupsResponse::default().with_groups(groups.collect())
     }
 
-    pub(super) fn describe_groups(&self, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
+    pub(super) fn describe_groups(
+        &mut self,
+        request: DescribeGroupsRequest,
+    ) -> DescribeGroupsResponse {
         let groups = request.groups.into_iter().map(|id| {
+            self.groups.get_mut(id.as_str()).map(Group::advance);
             let group = self.groups.get(id.as_str());
-            let member = group
-                .is_some_and(Group::has_members)
-                .then(DescribedGroupMember::default);
+            let members = group.into_iter().flat_map(|group| {
+                let metadata = group.members.values().map(|one| {
+                    if group.is_rebalancing {
+                        Bytes::new()
+                    } else {
+                        one.metadata.clone()
+                    }
+                });
+                metadata
+                    .chain(group.has_consumers.then(Bytes::new))
+                    .map(|metadata| DescribedGroupMember::default().with_member_metadata(metadata))
+            });
             DescribedGroup::default()
                 .with_group_id(id)
                 .with_group_state(group.map_or("Dead", Group::state).into())
-                .with_members(member.into_iter().collect())
+                .with_members(members.collect())
                 .with_authorized_operations(ALL_RIGHTS)
         });
         DescribeGroupsResponse::default().with_groups(groups.collect())
+    }
+
+    pub(super) fn offset_delete(&mut self, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+        for topic in request.topics {
+            for one in topic.partitions {
+                self.group(&request.group_id)
+                    .offsets
+                    .remove(&TopicPartition::new(
+                        topic.name.as_str(),
+                        one.partition_index,
+                    ));
+            }
+        }
+        OffsetDeleteResponse::default()
     }
 
     pub(super) fn offset_fetch(&self, request: OffsetFetchRequest) -> OffsetFetchResponse {

@@ -72,6 +72,7 @@ pub(crate) enum Fill {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     pub(crate) name: &'static str,
+    pub(crate) cluster_id: String,
     port: u16,
     /// The broker's defaults of topic configs.
     pub(crate) defaults: Configs,
@@ -100,7 +101,7 @@ pub(crate) struct State {
     /// Topics that truemirror may not create.
     pub(crate) create_denied: BTreeSet<Arc<str>>,
     pub(crate) has_authorizer: bool,
-    acls: BTreeSet<AclRule>,
+    pub(crate) acls: BTreeSet<AclRule>,
     /// The applications use this cluster, so no mirror may append to their topics.
     pub(crate) has_applications: bool,
     /// A topic that has got such an append.
@@ -138,6 +139,7 @@ impl Kafka {
             name,
             port,
             defaults: topics::defaults(),
+            cluster_id: name.to_owned(),
             coordinator: 1,
             brokers: (1..=brokers)
                 .map(|id| (id, watch::Sender::new(true)))
@@ -312,6 +314,7 @@ requests! {
         admin::CreateAclsRequest => create_acls,
         admin::DeleteAclsRequest => delete_acls,
         admin::OffsetCommitRequest => offset_commit,
+        admin::OffsetDeleteRequest => offset_delete,
         membership::LeaveGroupRequest => leave_group,
         broker_lifecycle::BrokerRegistrationRequest => register_broker,
         broker_lifecycle::BrokerHeartbeatRequest => broker_heartbeat,

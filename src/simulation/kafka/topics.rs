@@ -188,7 +188,7 @@ impl State {
                 .with_port(port.into())
         });
         MetadataResponse::default()
-            .with_cluster_id(Some(self.name.into()))
+            .with_cluster_id(Some(text(&self.cluster_id)))
             .with_controller_id(self.coordinator.into())
             .with_brokers(brokers.collect())
             .with_topics(topics.collect())
@@ -219,7 +219,7 @@ impl State {
             false => ALL_RIGHTS & !CREATE,
         };
         DescribeClusterResponse::default()
-            .with_cluster_id(self.name.into())
+            .with_cluster_id(text(&self.cluster_id))
             .with_controller_id(self.coordinator.into())
             .with_brokers(brokers.collect())
             .with_cluster_authorized_operations(rights)

@@ -20,7 +20,7 @@ const SETTLED: Duration = Duration::from_secs(600);
 pub(super) struct Exceptions {
     /// The source's log started here when the mirror began.
     pub(super) prefix_end: i64,
-    /// The stop came before the first MIRRORING. If the stop is disturbed, the prefix can stay, as `docs/mirroring.md` says.
+    /// The stop came before the first MIRRORING. If the stop is disturbed, the prefix can stay, as `docs/reference/mirroring.md` says.
     pub(super) may_keep_prefix: bool,
     /// The copy was MIRRORING when it ended here, so later empty records belong to gaps.
     pub(super) mirrored_from: Option<i64>,

@@ -1,5 +1,5 @@
 //! Copies ACLs: the source's ACLs that the configuration selects are created at the destination, and removed there when the source
-//! removes them. Must not decide which: `domain::access::acls` does. Must not touch an ACL that the mirror did not create.
+//! removes them. Must not decide which: `domain::access::acls` does. Must not touch an ACL without a record.
 //!
 //! A round compares the ACLs of both clusters with those that the state topic lists as the mirror's. An ACL is listed before it is
 //! created, and taken off the list after it is removed. After a crash in between, the list has an ACL that does not exist: the next round
@@ -14,6 +14,7 @@ use tracing::{debug, info};
 use truemirror_config::AclFilter;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
+use truemirror_domain::failback::turns::Link;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::read_only::is_probe;
@@ -119,7 +120,6 @@ impl AclCopy {
     fn is_due(&self) -> bool {
         self.context
             .has_topic(|desired| desired != DesiredState::Stopped)
-            && self.context.copies_cluster_settings()
     }
 
     async fn copy(&mut self) -> Result<(), AclError> {
@@ -138,12 +138,22 @@ impl AclCopy {
         let mut owned = self.context.states.copied_acls_here(mirror).await?;
         // The ACLs that test for a super user are not copies: `sync::access::super_user` removes them.
         owned.retain(|rule| !is_probe(rule));
-        let filter = &self.filter;
-        if let Some(pairing) = self.context.states.pairing(&self.context.mirror) {
-            owned.extend(pairing.originals(&destination, |rule| filter.matches(rule)));
-        }
-        let mut changes =
-            AclChanges::between(&source, &destination, &owned, |rule| filter.matches(rule));
+        let is_meant = |rule: &AclRule| self.filter.matches(rule);
+        let pairing = self.context.states.pairing(&self.context.mirror);
+        let mut changes = match pairing.as_ref().and_then(|pairing| pairing.acls()) {
+            Some(paired) => paired.changes(&source, &destination, &owned, is_meant),
+            // A process that has just started does not know yet which cluster decides.
+            None if pairing.is_some_and(|pairing| pairing.link() == Link::Unreadable)
+                && self.begun.elapsed() < LOAD_TIMEOUT =>
+            {
+                return Err(AclError::Round(RoundError::Unreached(
+                    "the state topic of the source".to_owned(),
+                )));
+            }
+            None => AclChanges::between(&source, &destination, &owned, is_meant),
+        };
+        self.own(changes.own.difference(&changes.create).cloned().collect())
+            .await?;
         if changes.create.iter().any(is_denial) {
             let copied = self.denials_of_administrators().await?;
             changes
@@ -214,6 +224,17 @@ impl AclCopy {
                 return Ok(());
             }
             self.create(to, rules, stats).await?;
+            // While both clusters are active, an ACL is recorded when it exists.
+            if stats.refused == 0 {
+                self.own(
+                    rules
+                        .iter()
+                        .filter(|rule| !changes.own.contains(*rule))
+                        .cloned()
+                        .collect(),
+                )
+                .await?;
+            }
         }
         let remove: Vec<AclRule> = changes.remove.into_iter().collect();
         for rules in remove.chunks(ACLS_AT_ONCE) {

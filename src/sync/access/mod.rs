@@ -5,4 +5,5 @@ pub mod acls;
 pub mod denials;
 pub mod quotas;
 pub mod read_only;
+pub mod standby_fence;
 mod super_user;

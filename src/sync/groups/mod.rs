@@ -8,6 +8,7 @@
 
 mod commit;
 pub mod configs;
+mod deleted;
 mod inherited;
 mod invalid_commits;
 mod last_round;
@@ -41,6 +42,7 @@ use truemirror_kafka::consumer_groups::offsets::{
 };
 
 use self::commit::commit;
+use self::deleted::SeenCommits;
 pub use self::last_round::LastRound;
 use self::last_round::{LAST_ROUND, UNCHECKED, Wanted, waiting};
 use self::offsets::{Copies, Here, Offsets, OurOffsets};
@@ -81,6 +83,7 @@ pub async fn run(
         filter,
         ours: OurOffsets::new(),
         same_logs: SameLogs::default(),
+        seen: SeenCommits::default(),
         inherited: BTreeMap::new(),
         started_at: Instant::now(),
         swept_at: Instant::now(),
@@ -108,6 +111,7 @@ pub async fn run(
                     _ = join_all(waiting.iter_mut().map(|(_, done)| done.closed())) => {}
                     () = job.last_round(&scope) => {}
                 }
+                job.seen.retain(&job.copies(&Scope::All));
                 for (topic, done) in waiting {
                     job.same_logs.retain(|name| name.topic != topic);
                     // The waiter may be gone.
@@ -154,6 +158,7 @@ struct OffsetCopy {
     filter: Option<NameFilter>,
     ours: OurOffsets,
     same_logs: SameLogs,
+    seen: SeenCommits,
     /// The topics with inherited commits, as this job saw them last.
     inherited: BTreeMap<Arc<str>, Ends>,
     started_at: Instant,
@@ -306,6 +311,7 @@ impl OffsetCopy {
         let copies = self.copies(scope);
         if matches!(scope, Scope::All) {
             self.same_logs.retain(|name| copies.contains_key(name));
+            self.seen.retain(&copies);
             self.sweep(&mut records).await?;
         }
         // The source's contact reports an unreachable source.
@@ -316,6 +322,17 @@ impl OffsetCopy {
             return Ok(took_over);
         }
         let found = self.read_source(&copies, stats).await;
+        let follows_deletions =
+            stats.failed == 0 && self.context.states.pairing(&self.context.mirror).is_some();
+        if follows_deletions
+            && !Box::pin(
+                self.seen
+                    .follow(&self.context, &copies, &found, &records.all),
+            )
+            .await
+        {
+            stats.deferred = Some("the commits of a deleted group are not removed yet".to_owned());
+        }
         let groups: Vec<Arc<str>> = found.keys().cloned().collect();
         let here = read::read_destination(&self.context, &groups, &self.shares, stats).await;
         self.ours.load(&records.all, &found, &here);

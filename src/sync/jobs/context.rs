@@ -67,7 +67,7 @@ impl MirrorContext {
         }
     }
 
-    /// False if the pair of the mirror copies ACLs, quotas and configs of groups. Two directions would undo each other's changes.
+    /// False if the pair of the mirror copies quotas and configs of groups. Two directions would undo each other's changes.
     pub(crate) fn copies_cluster_settings(&self) -> bool {
         let pairing = self.states.pairing(&self.mirror);
         pairing.is_none_or(|pairing| pairing.copies_cluster_settings(None))

@@ -46,6 +46,8 @@ pub struct Jobs {
     wall_clock_ms: fn() -> i64,
     shown: Mutex<BTreeMap<JobName, Shown>>,
     repeats: Mutex<Option<i64>>,
+    /// Asks each job for a round now.
+    requests: Mutex<BTreeMap<JobName, tokio::sync::mpsc::Sender<rounds::Reply>>>,
 }
 
 #[derive(Debug)]
@@ -66,6 +68,7 @@ impl Jobs {
             wall_clock_ms,
             shown: Mutex::default(),
             repeats: Mutex::default(),
+            requests: Mutex::default(),
         }
     }
 

@@ -1,11 +1,15 @@
 //! Jobs that report the outcome of each round. They run in the process that coordinates the mirror; every round
 //! has a deadline. Must not know the job.
 
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
 use std::time::Duration;
 
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use truemirror_domain::status::JobName;
 
+use super::Jobs;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::periodic::{Pause, Periodic, repeat};
@@ -37,27 +41,96 @@ pub(crate) async fn rounds(
     schedule: Schedule,
     work: impl Round,
 ) {
-    repeat(context, Reported(context, job, schedule, work)).await;
+    let (sender, requests) = mpsc::channel(1);
+    context
+        .jobs
+        .requests
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .insert(job, sender);
+    repeat(
+        context,
+        Reported {
+            context,
+            job,
+            schedule,
+            work,
+            requests,
+        },
+    )
+    .await;
 }
 
-struct Reported<'c, R>(&'c MirrorContext, JobName, Schedule, R);
+/// Takes the outcome of a requested round.
+pub(super) type Reply = oneshot::Sender<Result<(), RoundError>>;
 
-impl<R: Round> Periodic for Reported<'_, R> {
-    async fn round(&mut self) -> Pause {
-        let Self(context, job, Schedule { interval, deadline }, work) = self;
+impl Jobs {
+    /// Copies the last changes of ACLs, quotas and the configs of groups. Returns the jobs that have failed.
+    #[doc(hidden)]
+    #[truemirror_host::boxed]
+    pub async fn last_rounds(&self) -> BTreeMap<JobName, RoundError> {
+        let mut failed = BTreeMap::new();
+        // Only the second round removes an ACL.
+        for job in [
+            JobName::Acls,
+            JobName::Quotas,
+            JobName::GroupConfigs,
+            JobName::Acls,
+        ] {
+            let sender = self
+                .requests
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .get(&job)
+                .cloned();
+            let (reply, outcome) = oneshot::channel();
+            if let Some(sender) = sender
+                && sender.send(reply).await.is_ok()
+                && let Ok(Err(error)) = outcome.await
+            {
+                failed.insert(job, error);
+            }
+        }
+        failed
+    }
+}
+
+struct Reported<'c, R> {
+    context: &'c MirrorContext,
+    job: JobName,
+    schedule: Schedule,
+    work: R,
+    requests: mpsc::Receiver<Reply>,
+}
+
+impl<R: Round> Reported<'_, R> {
+    async fn run_once(&mut self) -> Result<(), RoundError> {
+        let (context, deadline) = (self.context, self.schedule.deadline);
         if !context.states.coordinates(&context.mirror) {
-            context.jobs.rest(*job);
+            context.jobs.rest(self.job);
             // The next call does what is left.
-            timeout(*deadline, work.rest()).await.ok();
-            return Pause::For(*interval);
+            timeout(deadline, self.work.rest()).await.ok();
+            return Ok(());
         }
         // A model that is read only in part may show a stopped topic as mirrored.
         context.states.model().until_loaded().await;
         let late = || RoundError::Failed(format!("the round took longer than {deadline:?}"));
-        let (begun, outcome) = (Instant::now(), timeout(*deadline, work.round()).await);
-        if let Some(outcome) = outcome.unwrap_or_else(|_| Some(Err(late()))) {
-            context.jobs.ended(*job, begun, outcome);
+        let (begun, outcome) = (Instant::now(), timeout(deadline, self.work.round()).await);
+        let Some(outcome) = outcome.unwrap_or_else(|_| Some(Err(late()))) else {
+            return Ok(());
+        };
+        context.jobs.ended(self.job, begun, outcome.clone());
+        outcome
+    }
+}
+
+impl<R: Round> Periodic for Reported<'_, R> {
+    async fn round(&mut self) -> Pause {
+        self.run_once().await.ok();
+        while let Ok(Some(reply)) = timeout(self.schedule.interval, self.requests.recv()).await {
+            // The caller may have given up.
+            reply.send(self.run_once().await).ok();
         }
-        Pause::For(*interval)
+        Pause::For(Duration::ZERO)
     }
 }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_coordinator::{Handle, Pairing, Upstream};
+use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_kafka::cluster::Cluster;
@@ -76,6 +78,26 @@ impl Context {
     /// True if the mirror's coordinator is recreating or truncating the topic.
     pub(super) fn is_recreating(&self, topic: &Arc<str>) -> bool {
         self.record(topic).is_some_and(|r| r.recreating.is_some())
+    }
+
+    /// True while the coordinators remove the records of the topic.
+    pub(super) fn has_ended(&self, topic: &Arc<str>) -> bool {
+        self.states
+            .model()
+            .note(&Note::Ended.of(&self.mirror, topic))
+            .is_some()
+    }
+
+    pub(super) async fn set_note(
+        &self,
+        note: Note,
+        topic: &Arc<str>,
+        ends: Option<Ends>,
+    ) -> Result<(), StepError> {
+        Ok(self
+            .states
+            .set_notes(&self.mirror, note, vec![Arc::clone(topic)], ends)
+            .await?)
     }
 
     /// The other mirror that has the topic.

@@ -1,11 +1,13 @@
 //! The events that the reconciler handles, and the effects that its parts return. Must not hold state.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use truemirror_coordinator::TurnError;
+use truemirror_domain::failback::turns::Listed;
 use truemirror_domain::topics::desired::{Hold, Step};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{ClusterError, Metadata};
@@ -14,8 +16,8 @@ use super::step_error::StepError;
 
 /// The result of a future that the reconciler runs.
 pub(super) enum Event {
-    /// The listings of the source and of the destination.
-    Listed(Listing, Listing),
+    /// The listings of the source and of the destination, and the topics of a pair if both state topics were read.
+    Listed(Listing, Listing, Option<BTreeMap<Arc<str>, Listed>>),
     StepEnded(Arc<str>, StepResult),
     /// The topic was held a while ago. If another mirror wants it too, the state topic says so by now.
     Claimed(Arc<str>, Hold),

@@ -175,7 +175,7 @@ async fn may_write(context: &Context, topic: &Arc<str>) -> Result<bool, StepErro
 }
 
 /// The recorded ACLs of a topic.
-fn rules_of(topic: &Arc<str>, record: &TopicValue) -> Vec<AclRule> {
+pub(super) fn rules_of(topic: &Arc<str>, record: &TopicValue) -> Vec<AclRule> {
     let denied = record.write_fences.denied.iter();
     denied.map(|principal| denial(topic, principal)).collect()
 }

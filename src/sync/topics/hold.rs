@@ -29,6 +29,7 @@ use super::describe::{
     POLLS, at_destination, at_source, count, describe, destination_configs, source_configs,
 };
 use super::hand_over::{take_over, wait_for_take_over};
+use super::restraint::note_first_ends;
 use super::step_error::{StepError, describe_refused, refused};
 use crate::jobs::source_topics::is_same;
 
@@ -96,6 +97,9 @@ async fn hold(
         || model.has_copied_into(topic, destination_topic_id);
     if is_way_back && known.was_with_clients() && context.last_round.is_some() {
         inherit_commits(context, topic, count(&here)).await?;
+    }
+    if known.first_partitions.is_none() || known.was_with_clients() {
+        note_first_ends(context, topic).await?;
     }
     let known = known.restored_configs;
     let exclude = |key: &str| context.excludes(key);

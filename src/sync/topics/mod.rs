@@ -8,6 +8,7 @@ mod additions;
 mod context;
 mod create;
 mod describe;
+mod endings;
 mod events;
 mod failed_over;
 mod hand_over;
@@ -18,6 +19,7 @@ mod reasons;
 mod recreate;
 mod rescue;
 mod restore;
+mod restraint;
 mod schedule;
 mod selection;
 mod source_id;
@@ -59,6 +61,7 @@ use truemirror_takeover::Takeover;
 use self::additions::Additions;
 use self::context::Context;
 use self::describe::count;
+use self::endings::Endings;
 use self::events::{Effect, Effects, Event, Listing, ListingError, StepResult, Work};
 use self::failed_over::FailedOver;
 use self::schedule::{Publication, RETRIES, Schedule, source_timeout};
@@ -156,6 +159,7 @@ struct TopicReconciler {
     additions: Additions,
     failed_over: FailedOver,
     turns: Turns,
+    endings: Endings,
     deletion: Deletion,
     schedule: Schedule,
     steps: Steps,
@@ -211,6 +215,7 @@ impl TopicReconciler {
             additions: Additions::default(),
             failed_over: FailedOver::default(),
             turns: Turns::default(),
+            endings: Endings::default(),
             deletion: Deletion::default(),
             schedule: Schedule::new(),
             steps: Steps::default(),
@@ -314,7 +319,7 @@ impl TopicReconciler {
         self.schedule.round_started();
         self.additions.listing_started();
         let limit = source_timeout(self.known, &self.mirror.source_contact.view());
-        let context = Arc::clone(&self.context);
+        let (context, filter) = (Arc::clone(&self.context), self.selection.filter().clone());
         self.effects.push(Effect::run(async move {
             let source = timeout(limit, context.source.refresh(Topics::All)).await;
             if let (Ok(Ok(listing)), Some(pairing)) = (&source, &context.pairing) {
@@ -322,11 +327,23 @@ impl TopicReconciler {
             }
             // The destination comes last. A source that returns after a failover responds late, and clients create topics meanwhile.
             let destination = context.destination.refresh(Topics::All).await;
-            let source = match source {
+            let source: Listing = match source {
                 Ok(listed) => listed.map_err(Into::into),
                 Err(_) => Err(ListingError::Silent),
             };
-            Event::Listed(source, destination.map_err(Into::into))
+            let paired = match (&context.pairing, &source, &destination) {
+                (Some(pairing), Ok(source), Ok(destination))
+                    if context.states.model().is_loaded() && pairing.link() != Link::Unreadable =>
+                {
+                    Some(
+                        pairing
+                            .list(source, destination, &|name| filter.matches(name))
+                            .await,
+                    )
+                }
+                _ => None,
+            };
+            Event::Listed(source, destination.map_err(Into::into), paired)
         }));
     }
 
@@ -337,7 +354,10 @@ impl TopicReconciler {
                 | Event::Claimed(..)
         );
         match event {
-            Event::Listed(source, destination) => self.on_listings(&source, &destination)?,
+            Event::Listed(source, destination, paired) => {
+                self.turns.listed(paired);
+                self.on_listings(&source, &destination)?;
+            }
             Event::StepEnded(name, result) => {
                 self.steps.ended(&result);
                 // A check of the state topic queues these steps, not a round.
@@ -481,6 +501,7 @@ impl TopicReconciler {
         for (name, found) in &source.topics {
             if (may_be_mirrored(name, found.is_internal) || is_own_canary(&context.mirror, name))
                 && self.selection.includes(context, name)
+                && !self.endings.has(context, name)
                 && found.error.is_none()
                 && !found.partitions.is_empty()
             {
@@ -499,6 +520,8 @@ impl TopicReconciler {
 
     /// Prepares the topics that do not need the source, or all known topics if there is no `source`.
     fn take_destination(&mut self, source: Option<&Metadata>, destination: &Metadata) {
+        self.endings
+            .listed(&self.context, source, destination, &mut self.effects);
         for (_, topic) in self.topics.iter_mut() {
             topic.take_as_listed(&self.context, source, destination, &mut self.effects);
         }
@@ -526,6 +549,7 @@ impl TopicReconciler {
         let listed = Listed {
             source: found.topic_id,
             destination: there.map(|there| there.topic_id),
+            ..Listed::default()
         };
         match self.turns.admit(context, name, listed) {
             Admission::Reconcile => {}
@@ -559,6 +583,11 @@ impl TopicReconciler {
         // Notice a deletion now: its mark disappears when the rest of the mirror is removed.
         if self.deletion.look(context.states.model(), &context.mirror) {
             return;
+        }
+        if self.topics.remove_ended(context) {
+            self.schedule.retry();
+            self.schedule.check_after(CHECK_PAUSE);
+            self.publish();
         }
         if self.turns.has_news(context) {
             self.schedule.round_within(Duration::ZERO);

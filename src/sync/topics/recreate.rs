@@ -25,6 +25,7 @@ use super::hand_over::take_over;
 use super::own_configs;
 use super::reasons::{self, begin_anew, give_up, partition_states, show_obstacle};
 use super::rescue::{Which, save_records};
+use super::restraint::{follow_clients, note_repair, restraint};
 use super::step_error::{StepError, refused};
 use super::truncate::{
     REMOVED, RepairError, check_later_steps, foresee_truncation, give_partitions_back, truncate,
@@ -77,6 +78,11 @@ async fn act(
     for _ in 0..ACTS {
         let remembered = context.read_record(topic).await?.unwrap_or_default();
         let partitions = partition_states(context, topic).await?;
+        if remembered.recreating.is_none()
+            && Box::pin(follow_clients(context, topic, &partitions)).await?
+        {
+            return Ok(None);
+        }
         let there = at_destination(context, topic).await?;
         let step = next(&Inputs {
             policy: context.settings.on_divergence,
@@ -123,6 +129,7 @@ async fn act(
                 if found.topic_id != topic_id {
                     continue;
                 }
+                note_repair(context, topic, true).await?;
                 mark(topic_id, false).await?;
                 info!(mirror = %context.mirror, %topic, %topic_id, "destination topic recreated");
                 return Ok(Some(Ready {
@@ -169,6 +176,9 @@ async fn act(
         match acted {
             Ok(Acted::Continue) => continue,
             Ok(Acted::Kept(reason)) => {
+                if matches!(step, Next::Truncate { .. }) {
+                    note_repair(context, topic, false).await?;
+                }
                 begin_anew(context, topic, topic_id, reason).await?;
                 // Owners begin anew when the record of the topic has its id and no mark.
                 mark(topic_id, false).await?;
@@ -225,6 +235,9 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<Acted, Repair
     let Some((partition, offset, value)) = confirmed else {
         return Ok(kept_equal(subject));
     };
+    if let Some(restraint) = Box::pin(restraint(context, topic, subject.states)).await? {
+        return Err(RepairError::Fatal(restraint.words()));
+    }
     let reason = reasons::reason(context, topic, value, Repair::Unhindered);
     if context.settings.on_divergence == OnDivergence::Truncate {
         foresee_truncation(context, subject, partition).await?;

@@ -8,7 +8,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use truemirror_coordinator::{Earlier, ReadModel, read_elsewhere};
 use truemirror_domain::records::align::Shared;
-use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::Metadata;
 
@@ -77,15 +76,10 @@ impl SourceStates {
         let is_stopped = context
             .record(topic)
             .is_some_and(|one| !one.is_unfinished());
-        let mirrors = model.mirrors().into_iter();
-        mirrors
-            .filter(|(_, mirror)| mirror.source_cluster_id == ours)
-            .map(|(name, _)| name)
-            .filter(|mirror| !(is_stopped && Some(mirror) == context.pair()))
-            .find(|mirror| {
-                let theirs = model.topic(mirror, topic);
-                theirs.is_some_and(|theirs| theirs.desired != DesiredState::Stopped)
-            })
+        model
+            .mirrors_from(&ours, topic)
+            .into_iter()
+            .find(|mirror| !(is_stopped && Some(mirror) == context.pair()))
     }
 
     /// By partition: the newest round between the topics with these ids, as both state topics have it now.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tracing::info;
+use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::{Claim, MirrorPartition, PartitionValue};
 
 use super::context::Context;
@@ -63,7 +64,12 @@ impl TopicTable {
             // A topic that the configuration does not include any more may be stopped later, and must then be restored.
             let is_seeded = all || value.is_to_be_given_back() || value.stop_adds.is_some();
             let is_claim = value.claim == Some(Claim::First);
-            if is_seeded && !is_claim && is_ours(&name) && !self.topics.contains_key(&name) {
+            if is_seeded
+                && !is_claim
+                && !context.has_ended(&name)
+                && is_ours(&name)
+                && !self.topics.contains_key(&name)
+            {
                 let topic = Topic::recorded(
                     &name,
                     &value,
@@ -80,6 +86,13 @@ impl TopicTable {
         if self.get(name).is_some_and(|topic| !topic.is_busy()) {
             self.topics.remove(name);
         }
+    }
+
+    /// Removes the topics whose records the coordinators remove. True while there are such records.
+    pub(super) fn remove_ended(&mut self, context: &Context) -> bool {
+        let ended = context.states.model().notes(Note::Ended, &context.mirror);
+        self.topics.retain(|name, _| !ended.contains_key(name));
+        !ended.is_empty()
     }
 
     /// Removes a topic that an operator has recovered. The next round checks it as if it were new.

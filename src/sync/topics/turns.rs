@@ -25,6 +25,7 @@ pub(super) enum Admission {
 /// The turns of a mirror's topics. Empty without a pair.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
+    listed: Option<BTreeMap<Arc<str>, Listed>>,
     /// The topics of the last round.
     seen: BTreeMap<Arc<str>, (Listed, Turn)>,
     /// The topics that needed a round at the end of the last one, although that did not list them.
@@ -42,6 +43,10 @@ pub(super) struct Turns {
 }
 
 impl Turns {
+    pub(super) fn listed(&mut self, listed: Option<BTreeMap<Arc<str>, Listed>>) {
+        self.listed = listed;
+    }
+
     pub(super) fn round_started(&mut self) {
         self.seen.clear();
     }
@@ -57,7 +62,16 @@ impl Turns {
             return Admission::Reconcile;
         };
         let records = pairing.records(name);
+        let listed = self
+            .listed
+            .as_ref()
+            .and_then(|all| all.get(name))
+            .copied()
+            .unwrap_or(listed);
         let turn = records.turn(listed);
+        if self.listed.is_none() && matches!(turn, Turn::Take | Turn::Undecided) {
+            return Admission::Wait;
+        }
         self.seen.insert(Arc::clone(name), (listed, turn));
         let is_refused = turn == Turn::Take && is_of_another_mirror(context, name, listed);
         match turn {
@@ -74,6 +88,7 @@ impl Turns {
             | Turn::Stopped
             | Turn::Undecided
             | Turn::Deleted
+            | Turn::Empty
             | Turn::Unknown => {}
         }
         let is_stopped = records.ours().is_some_and(|ours| !ours.is_unfinished());
@@ -145,7 +160,7 @@ impl Turns {
         };
         let has_come = self.seen.iter().any(|(name, (listed, before))| {
             let turn = pairing.records(name).turn(*listed);
-            let has_waited = matches!(before, Turn::Undecided | Turn::Deleted);
+            let has_waited = matches!(before, Turn::Undecided | Turn::Deleted | Turn::Empty);
             turn != *before && (has_waited || matches!(turn, Turn::Take | Turn::Ours))
         });
         let is_new =
@@ -178,7 +193,7 @@ impl Turns {
             .iter()
             .map(|(name, (_, turn))| (Arc::clone(name), *turn));
         let waiting: BTreeMap<_, _> = waiting
-            .filter(|(_, turn)| matches!(turn, Turn::Undecided | Turn::Deleted))
+            .filter(|(_, turn)| matches!(turn, Turn::Undecided | Turn::Deleted | Turn::Empty))
             .collect();
         let before = std::mem::replace(&mut *pairing.waiting(), waiting.clone());
         self.logged.retain(|name| waiting.contains_key(name));
@@ -186,7 +201,10 @@ impl Turns {
             // A new copy of the pair looks like this until its record is read.
             if before.get(topic) != Some(turn) {
                 effects.push(Effect::Retry);
-            } else if context.coordinates() && self.logged.insert(Arc::clone(topic)) {
+            } else if context.coordinates()
+                && *turn != Turn::Empty
+                && self.logged.insert(Arc::clone(topic))
+            {
                 let reason = pairing.names.reason(*turn, topic);
                 warn!(%mirror, %topic, %reason, "neither mirror of the pair copies the topic");
             }

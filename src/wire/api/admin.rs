@@ -90,6 +90,8 @@ calls! {
     OffsetFetchRequest => OffsetFetchResponse;
     "OffsetCommit" key 8, versions 6..=9, flexible from 8:
     OffsetCommitRequest => OffsetCommitResponse;
+    "OffsetDelete" key 47, versions 0..=0, flexible from 32767:
+        OffsetDeleteRequest => OffsetDeleteResponse;
     "DescribeTransactions" key 65, versions 0..=0, flexible from 0:
     DescribeTransactionsRequest => DescribeTransactionsResponse;
     "ListTransactions" key 66, versions 0..=0, flexible from 0:

@@ -202,3 +202,6 @@ wire_struct! {
         error_message: Option<Arc<str>> [0..],
     }
 }
+
+/// The message of a topic of which a recovery has only ended another task.
+pub const ACKNOWLEDGES_TASK: &str = "acknowledges the task";

@@ -6,6 +6,7 @@
 
 mod changes;
 mod epochs;
+mod readiness;
 mod removals;
 mod states;
 mod views;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 pub use self::changes::*;
 pub use self::epochs::*;
+pub use self::readiness::*;
 pub use self::removals::*;
 pub use self::states::*;
 pub use self::views::*;
@@ -67,5 +69,5 @@ macro_rules! mirror_responses {
 mirror_responses! {
     StartMirrorTopicsResponse StopMirrorTopicsResponse ListClusterMirrorsResponse DescribeClusterMirrorsResponse
     ReadMirrorStatesResponse WriteMirrorStatesResponse PauseMirrorTopicsResponse ResumeMirrorTopicsResponse
-    DeleteClusterMirrorResponse RecoverMirrorTopicsResponse
+    DeleteClusterMirrorResponse RecoverMirrorTopicsResponse DescribeReadinessResponse
 }

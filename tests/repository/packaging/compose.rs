@@ -44,7 +44,7 @@ fn text(value: &Value) -> &str {
 fn images_have_versions_and_all_that_is_mounted_is_there() {
     let compose = compose();
     assert_eq!(compose["name"], "truemirror");
-    let page = fs::read_to_string(root().join("docs/permissions.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/reference/permissions.md")).unwrap();
     let tested = page.lines().find(|line| line.starts_with("| tested |"));
     let version = Regex::new(r"^v?[0-9]+\.[0-9]+\.[0-9]+$").unwrap();
     for (name, service) in compose["services"].as_object().unwrap() {

@@ -184,7 +184,7 @@ fn values_reach_the_program_and_the_pods() {
 
 #[test]
 fn the_values_of_the_manual_give_a_configuration() {
-    let page = fs::read_to_string(root().join("docs/install.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/guide/kubernetes.md")).unwrap();
     let (_, rest) = page.split_once("```yaml\n").unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), rest.split_once("```").unwrap().0).unwrap();
@@ -244,5 +244,34 @@ fn values_with_which_no_pod_works_are_refused_by_name() {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{change}");
         assert!(error.contains(wanted), "{change}: {error}");
+    }
+}
+
+#[test]
+fn a_site_that_takes_over_gets_the_address_of_its_pod() {
+    let with = |bind: &str| format!("site=eu,config.site.eu.destination.takeover.bind={bind}:9096");
+    let brokers = "networkPolicy.brokers[0].ipBlock.cidr=10.0.0.0/8";
+    let all = serde_json::to_string(&release(
+        ONE,
+        &["--set", &with("0.0.0.0"), "--set", brokers],
+    ))
+    .unwrap();
+    for words in [
+        "TRUEMIRROR_SITE",
+        "status.podIP",
+        r#""port":9096"#,
+        "[site.eu.destination.takeover]",
+    ] {
+        assert!(all.contains(words), "{words}: {all}");
+    }
+    for (bind, words) in [
+        ("10.0.0.5", "must be 0.0.0.0:PORT"),
+        ("0.0.0.0", "networkPolicy.brokers is missing"),
+    ] {
+        let output = template(ONE, &["--set", &with(bind)]);
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains(words),
+            "{output:?}"
+        );
     }
 }

@@ -172,9 +172,9 @@ fn each_process_stands_beside_the_broker_whose_id_it_has() {
 /// Operations by type and name of the resource.
 type Rights = BTreeMap<(String, String), BTreeSet<String>>;
 
-/// The rights in the commands of docs/permissions.md for one side.
+/// The rights in the commands of docs/reference/permissions.md for one side.
 fn documented(side: &str) -> Rights {
-    let page = std::fs::read_to_string(root().join("docs/permissions.md")).unwrap();
+    let page = std::fs::read_to_string(root().join("docs/reference/permissions.md")).unwrap();
     let mut rights = Rights::new();
     let operation = Regex::new("--operation ([A-Za-z]+)").unwrap();
     let resource = Regex::new("--(topic|group|cluster)(?: ([^ ]+))?$").unwrap();

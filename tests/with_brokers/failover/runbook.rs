@@ -1,4 +1,4 @@
-//! docs/runbook.md: its commands, as they are written there, against two real clusters. Must not run anything that does not stand there.
+//! docs/runbook/: its commands, as they are written there, against two real clusters. Must not run anything that does not stand there.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,6 +20,17 @@ const RETENTION: &str = "604800000";
 /// The result of a switch.
 const WRITABLE: &str = "the destination is writable";
 
+/// The guide and the runbook as one text.
+pub(crate) fn pages() -> String {
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+    let files = ["guide", "runbook"]
+        .into_iter()
+        .flat_map(|part| std::fs::read_dir(docs.join(part)).unwrap());
+    files.fold(String::new(), |all, file| {
+        all + "\n" + &std::fs::read_to_string(file.unwrap().path()).unwrap()
+    })
+}
+
 /// The commands below each heading of the runbook.
 pub(crate) struct Runbook {
     commands: BTreeMap<String, Vec<String>>,
@@ -27,11 +38,11 @@ pub(crate) struct Runbook {
 
 impl Runbook {
     pub(crate) fn of_docs() -> Self {
-        let text = include_str!("../../../docs/runbook.md");
+        let text = pages().replace("\n# ", "\n## ");
         let mut runbook = Self {
             commands: BTreeMap::new(),
         };
-        for section in text.split("\n## ") {
+        for section in text.split("\n## ").skip(1) {
             let (heading, text) = section.split_once('\n').unwrap();
             for block in text.split("\n```").skip(1).step_by(2) {
                 if let Some(lines) = block.strip_prefix("sh\n") {
@@ -191,7 +202,8 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     let [look, dry, stop, describe] = gone else {
         panic!("{gone:#?}");
     };
-    shell.until(&mut daemon, look, "does not answer").await;
+    let shown = shell.try_line(&mut daemon, look).await.unwrap_err();
+    assert!(shown.contains("does not answer"), "{shown}");
     shell.until(&mut daemon, dry, TOPIC).await;
     shell.try_line(&mut daemon, stop).await.unwrap();
     shell.until(&mut daemon, describe, "1 STOPPED").await;
@@ -251,7 +263,7 @@ mod long {
 
     /// The file of the runbook with the addresses of this machine.
     fn file(old: &KafkaCluster, new: &KafkaCluster, server: &str) -> String {
-        let text = include_str!("../../../docs/runbook.md");
+        let text = pages();
         let (_, text) = text.split_once(&format!("## {HEADING}")).unwrap();
         let (_, text) = text.split_once("```toml\n").unwrap();
         let mut text = text.split_once("```").unwrap().0.to_owned();
@@ -289,7 +301,7 @@ mod long {
             .replace("partitions = 4\n", "");
         let mut forth = Daemon::start(&text);
         arrives(old, new, &[TOPIC]).await;
-        for line in runbook.commands("Failover: the source is down") {
+        for line in &runbook.commands("Failover: the source is down")[1..] {
             shell.try_line(&mut forth, line).await.unwrap();
         }
         wait_in(&mut forth, TOPIC, 0, "STOPPED").await;
@@ -307,7 +319,7 @@ mod long {
             let has_all = all.iter().all(|words| printed.contains(words));
             has_all.then_some(()).ok_or(printed)
         };
-        prints(check, &["can join the brokers"]).await.unwrap();
+        prints(check, &[" 0 FAIL"]).await.unwrap();
         prints(plan, &["removes 5 records from offset 100"])
             .await
             .unwrap();
@@ -326,7 +338,7 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn its_commands_go_there_and_back_with_a_pair() {
         let runbook = Runbook::of_docs();
-        let commands = runbook.commands("There and back with a pair");
+        let commands = runbook.commands("A pair of two files");
         let [set_up @ .., there, back] = commands else {
             panic!("{commands:#?}");
         };

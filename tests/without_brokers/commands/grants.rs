@@ -86,8 +86,8 @@ fn an_unknown_principal_gets_no_rights_until_it_is_named() {
     let named: Vec<&str> = named.split(' ').collect();
     let words = text(&pasted(&grants(token, "g", &named)).stdout);
     let start = "[--command-config][eu.properties][--add][--allow-principal][User:me]";
-    assert_eq!(words.matches(start).count(), 3, "{words}");
-    assert_eq!(words.matches("[--add]").count(), 3, "{words}");
+    assert_eq!(words.matches(start).count(), 4, "{words}");
+    assert_eq!(words.matches("[--add]").count(), 4, "{words}");
 
     for wrong in [
         &["--principal", "me"][..],

@@ -552,7 +552,10 @@ async fn what_is_offered_reads_the_same_elsewhere_in_every_version() {
         let answer = theirs::ApiVersionsResponse::decode(&mut body, version).unwrap();
         assert!(body.is_empty());
         let keys: Vec<i16> = answer.api_keys.iter().map(|api| api.api_key).collect();
-        assert_eq!(keys, [18, 95, 96, 98, 99, 100, 101, 102, 103, 104, 106]);
+        assert_eq!(
+            keys,
+            [18, 95, 96, 98, 99, 100, 101, 102, 103, 104, 106, 10_000]
+        );
     }
 }
 

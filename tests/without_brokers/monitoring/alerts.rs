@@ -100,6 +100,7 @@ fn healthy() -> Metrics {
     stopped.lag_seconds.set(86_400.0);
     open_transaction(&metrics, 900.0);
     late_writes(&metrics, 0);
+    finding(&metrics, "wait");
     metrics.cleaner_stuck.with_label_values(&["m"]).set(0);
     let source = &metrics.source_last_contact_seconds;
     source.with_label_values(&["m"]).set(60.0);
@@ -119,6 +120,13 @@ fn healthy() -> Metrics {
         .with_label_values(&["listener"])
         .set(in_days(15));
     metrics
+}
+
+fn finding(metrics: &Metrics, severity: &str) {
+    metrics
+        .findings
+        .with_label_values(&["m", "eu", "us", severity, "c"])
+        .set(1);
 }
 
 fn late_writes(metrics: &Metrics, records: i64) {
@@ -224,6 +232,16 @@ fn faults() -> Vec<(
             None,
         ),
         (UNWRITABLE, |_| {}, None),
+        (
+            "TruemirrorNotReady",
+            |m| finding(m, "obstacle"),
+            Some(("destination", "us")),
+        ),
+        (
+            "TruemirrorTaskOpen",
+            |m| finding(m, "task"),
+            Some(("source", "eu")),
+        ),
         (
             "TruemirrorStateNotLoaded",
             |m| m.show_state_partitions(50, 49),
@@ -377,7 +395,7 @@ fn alerts_speak_of_metrics_and_labels_that_there_are() {
 #[test]
 fn alerts_say_how_bad_it_is_and_what_to_do() {
     let duration = Regex::new("^[1-9][0-9]*[smh]$").unwrap();
-    let page = include_str!("../../../docs/monitoring.md");
+    let page = include_str!("../../../docs/runbook/alerts.md");
     for rule in rules() {
         let what = &rule.alert;
         assert!(duration.is_match(&rule.lasting), "{what}: {}", rule.lasting);
@@ -389,7 +407,7 @@ fn alerts_say_how_bad_it_is_and_what_to_do() {
         assert!(rule.annotations["description"].len() > 100, "{what}");
         assert!(
             page.contains(&format!("| `{what}` |")),
-            "{what} is not in docs/monitoring.md"
+            "{what} is not in docs/runbook/alerts.md"
         );
     }
 }

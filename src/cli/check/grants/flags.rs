@@ -2,6 +2,7 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgAction, ArgMatches};
+use truemirror_config::FullConfig;
 use truemirror_kafka::cluster::Side;
 
 use super::needed::Extras;
@@ -13,6 +14,8 @@ pub struct GrantFlags {
     pub only_grants: bool,
     pub(super) extras: Extras,
     pub(super) side: Option<Side>,
+    /// The value of `--side`, if it is the name of a cluster.
+    pub(super) cluster: Option<String>,
     pub(super) principal: Option<String>,
     pub(super) admin_file: Option<String>,
 }
@@ -33,9 +36,8 @@ impl GrantFlags {
                 .help("Also grant the rights for drills, for the way back after a failover, or for a switch"),
             flag("side")
                 .value_name("SIDE")
-                .value_parser(["source", "destination"])
                 .requires("grants")
-                .help("Print only the commands for this side"),
+                .help("Print only the commands for this side: source, destination, or a name"),
             flag("principal")
                 .value_name("User:NAME")
                 .value_parser(principal)
@@ -49,12 +51,49 @@ impl GrantFlags {
         ]
     }
 
+    /// The file of a pair needs all rights. `other` is its configuration at the other site.
+    pub(crate) fn with_way_back(&self, other: Option<&FullConfig>) -> Self {
+        let all = |other: &FullConfig| Extras {
+            drill: true,
+            failback: true,
+            switch: true,
+            back_takes_over: other.destination.takeover.is_some(),
+        };
+        Self {
+            extras: other.map_or(self.extras, all),
+            ..self.clone()
+        }
+    }
+
+    /// The same, with the side of a named cluster.
+    pub(crate) fn for_sites(
+        &self,
+        own: &FullConfig,
+        other: Option<&FullConfig>,
+    ) -> Result<Self, String> {
+        let mut flags = self.with_way_back(other);
+        if let Some(name) = &self.cluster {
+            let mut sides = own
+                .mirrors
+                .iter()
+                .filter(|_| own.mirrors.len() == 1)
+                .flat_map(|mirror| own.cluster_names(mirror))
+                .zip([Side::Source, Side::Destination]);
+            let found = sides.find(|(known, _)| known == name).ok_or_else(|| format!("--side {name}: allowed are source, destination and the names of the clusters of a single mirror"))?;
+            flags.side = Some(found.1);
+        }
+        Ok(flags)
+    }
+
     /// The flags in `matches`, if its subcommand is `check`.
     pub(crate) fn from_matches(matches: &ArgMatches) -> Self {
         let Some(flags) = matches.subcommand_matches("check") else {
             return Self::default();
         };
         let text = |name: &str| flags.get_one::<String>(name).cloned();
+        let side = [Side::Source, Side::Destination]
+            .into_iter()
+            .find(|side| text("side") == Some(side.to_string()));
         let is_for = |work: &str| {
             let mut named = flags.get_many::<String>("for").into_iter().flatten();
             named.any(|name| name == work)
@@ -65,11 +104,10 @@ impl GrantFlags {
                 drill: is_for("drill"),
                 failback: is_for("failback"),
                 switch: is_for("switch"),
+                back_takes_over: false,
             },
-            side: text("side").map(|side| match side.as_str() {
-                "source" => Side::Source,
-                _ => Side::Destination,
-            }),
+            side,
+            cluster: text("side").filter(|_| side.is_none()),
             principal: text("principal"),
             admin_file: text("admin-config"),
         }

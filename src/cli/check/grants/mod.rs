@@ -31,13 +31,24 @@ pub(super) type Reached<'c> = [(Endpoint<'c>, Connected)];
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Script {
     side: String,
-    bootstrap_server: String,
+    pub(super) bootstrap_server: String,
+    /// The script has the rights for drills, switches and the way back.
+    #[serde(skip)]
+    pub(super) is_complete: bool,
     /// The file of `--command-config`.
     command_config: Option<String>,
     commands: Vec<String>,
 }
 
 impl Script {
+    /// True if a remedy has a command that grants a right to the same principal at the same cluster.
+    pub(super) fn has_grant_in(&self, remedy: &str) -> bool {
+        self.commands
+            .first()
+            .and_then(|command| command.split_once(" --operation"))
+            .is_some_and(|(start, _)| remedy.contains(start))
+    }
+
     fn new(config: &Config, account: &Account<'_>, flags: &GrantFlags) -> Self {
         let tools = account.tools();
         let named = |principal| {
@@ -63,6 +74,7 @@ impl Script {
         }
         Self {
             side: tools.side().to_string(),
+            is_complete: flags.extras.drill && flags.extras.failback && flags.extras.switch,
             bootstrap_server: tools.server().to_owned(),
             command_config: tools.admin_file().map(str::to_owned),
             commands,
@@ -140,7 +152,7 @@ pub struct Grants {
 fn policy_note(cluster: &str, rights: &[String]) -> String {
     format!(
         "{cluster} gets no commands: with IAM a policy grants the rights. Allow kafka-cluster:Connect, and the actions for these rights \
-         (docs/permissions.md lists them):\n  {}",
+         (docs/reference/permissions.md lists them):\n  {}",
         rights.join("\n  ")
     )
 }

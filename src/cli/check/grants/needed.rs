@@ -1,4 +1,4 @@
-//! Decides which rights a configuration needs; `docs/permissions.md` has the same as a table. Must not send requests, nor depend on the
+//! Decides which rights a configuration needs; `docs/reference/permissions.md` has the same as a table. Must not send requests, nor depend on the
 //! topics and groups that exist: a principal without rights sees none.
 
 use truemirror_config::{Config, Mirror};
@@ -54,6 +54,8 @@ pub(super) struct Extras {
     pub(super) failback: bool,
     /// `truemirror switch --fence --raise-epochs`, and the hand-over of its write fence.
     pub(super) switch: bool,
+    /// The other site of a pair has `[destination.takeover]`.
+    pub(super) back_takes_over: bool,
 }
 
 /// Our principal on one cluster.
@@ -93,7 +95,10 @@ pub(super) fn needed<'c>(
             config,
             mirror,
             extras,
-            on_divergence: mirror.policy.on_divergence,
+            on_divergence: match mirror.policy.on_divergence {
+                OnDivergence::Fail if extras.failback => OnDivergence::Recreate,
+                policy => policy,
+            },
             from: version_of(endpoint.servers),
             to: version_of(&config.destination.bootstrap_servers),
         };
@@ -101,13 +106,20 @@ pub(super) fn needed<'c>(
         forth.as_destination(&mut at_destination);
         if extras.failback {
             let back = Direction {
-                on_divergence: OnDivergence::Recreate,
+                on_divergence: if extras.back_takes_over {
+                    OnDivergence::Truncate
+                } else {
+                    OnDivergence::Recreate
+                },
                 from: forth.to,
                 to: forth.from,
                 ..forth
             };
             back.as_source(&mut at_destination);
             back.as_destination(&mut at_source);
+            if extras.back_takes_over {
+                add_takeovers(&mut at_source);
+            }
         }
         accounts.push(Account {
             endpoint,
@@ -115,9 +127,7 @@ pub(super) fn needed<'c>(
         });
     }
     if config.destination.takeover.is_some() {
-        at_destination.add_on_cluster(&[ALTER, CLUSTER_ACTION, DESCRIBE, DESCRIBE_CONFIGS]);
-        // The controller can place a new partition of any topic on truemirror, which must see it to move it away.
-        at_destination.add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
+        add_takeovers(&mut at_destination);
     }
     accounts.push(Account {
         endpoint: Endpoint::destination(config),
@@ -149,9 +159,8 @@ impl Direction<'_> {
         if self.from == Version::Current {
             rights.add(Kind::Group, &groups, &[DESCRIBE_CONFIGS]);
         }
-        if !mirror.acls.is_empty() {
-            rights.add_on_cluster(&[DESCRIBE]);
-        }
+        // The ACLs and the SCRAM users of applications.
+        rights.add_on_cluster(&[DESCRIBE]);
         if mirror.quotas.sync {
             rights.add_on_cluster(&[DESCRIBE_CONFIGS]);
         }
@@ -187,6 +196,10 @@ impl Direction<'_> {
         rights.add(Kind::Group, &[members], &[READ]);
         let groups = self.groups();
         rights.add(Kind::Group, &groups, &[READ]);
+        // A pair removes the copied commits of a deleted group.
+        if mirror.pair.is_some() {
+            rights.add(Kind::Group, &groups, &[DELETE]);
+        }
         if self.from.min(self.to) == Version::Current {
             rights.add(Kind::Group, &groups, &[ALTER_CONFIGS, DESCRIBE_CONFIGS]);
         }
@@ -242,6 +255,12 @@ fn of_rescue_topics(topics: &Scope) -> Scope {
     }
 }
 
+fn add_takeovers(rights: &mut Rights) {
+    rights.add_on_cluster(&[ALTER, CLUSTER_ACTION, DESCRIBE, DESCRIBE_CONFIGS]);
+    // The controller can place a new partition of any topic on truemirror, which must see it to move it away.
+    rights.add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -278,7 +297,7 @@ mod tests {
 
     #[test]
     fn the_documented_script_is_that_of_a_minimal_configuration() {
-        let page = std::fs::read_to_string("../../docs/permissions.md").unwrap();
+        let page = std::fs::read_to_string("../../docs/reference/permissions.md").unwrap();
         let documented = ["$SOURCE", "$DESTINATION"].map(|server| {
             let start = format!(
                 "kafka-acls.sh --bootstrap-server {server} --add --allow-principal User:truemirror "

@@ -263,6 +263,8 @@ impl<'f> FlowKeys<'f> {
             source: cluster(self.file, self.source),
             topics,
             settings: Settings {
+                pair: None,
+                copies_acls: false,
                 refresh_seconds: refresh.filter(|seconds| *seconds < REFRESH_SECONDS),
                 exclude,
                 config_exclude,

@@ -1,6 +1,9 @@
-//! The operator of a journey: follows `docs/runbook.md` through failovers and ways back, and checks the promises after each step.
+//! The operator of a journey: follows `docs/runbook/` through failovers and ways back, and checks the promises after each step.
 
+mod cut_paths;
+pub(super) mod life;
 pub(super) mod old_sources;
+mod remedies;
 mod switches;
 
 use std::cell::RefCell;
@@ -214,6 +217,14 @@ impl<'w> Operator<'w> {
 
     /// Follows the remedy in the reason of a refused deletion or truncation.
     async fn remove_obstacle(&self, mirror: &Mirror, reason: &str) {
+        if reason.contains("to give it up for the incomplete copy") {
+            assert!(
+                self.may_differ,
+                "a complete copy counts as incomplete: {reason}"
+            );
+            let recovering = mirror.borrow().command("recover --all --yes");
+            recovering.await;
+        }
         if reason.contains("lacks Create") {
             let destination = mirror.borrow().destination.clone();
             let mut state = destination.state();

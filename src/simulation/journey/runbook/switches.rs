@@ -161,7 +161,7 @@ impl<'w> Operator<'w> {
     }
 
     /// An unplanned failover. The old source returns with its tail, and `on_divergence` decides about it.
-    async fn lose_active_cluster(&mut self) {
+    pub(super) async fn lose_active_cluster(&mut self) {
         info!("the operator fails over without the source");
         let mirror = self.copying();
         self.surprise_mirror();
@@ -235,7 +235,7 @@ impl<'w> Operator<'w> {
     }
 
     /// A planned failover. The operator repeats the same command until it ends with 0.
-    async fn switch(&mut self) {
+    pub(super) async fn switch(&mut self) {
         let (world, (source, destination)) = (self.world, self.clusters());
         let fences = source.state().has_authorizer && chance(70);
         let victim =
@@ -376,7 +376,8 @@ impl<'w> Operator<'w> {
         let is_clean = self.clusters().0.state().faults.lost == 0.0
             && !story.contains("a process is killed")
             && !story.contains("a cluster goes down")
-            && !story.contains("a broker goes down");
+            && !story.contains("a broker goes down")
+            && !story.contains("a path is cut");
         self.check(self.copying(), |pair| {
             let lost = pair.missing();
             assert!(lost.is_empty(), "a switch loses records: {lost:?}");
@@ -429,8 +430,20 @@ impl<'w> Operator<'w> {
         if settings.on_divergence == "fail" {
             return;
         }
-        // The way back notices the other writer at its next append.
-        world.applications.borrow_mut().write_to_first_partition();
+        // After an earlier repair, or while the producer has written, the topic waits for the operator.
+        self.until(async || {
+            if self
+                .describe(self.copying())
+                .await
+                .iter()
+                .any(|row| super::reason(row).contains("move its producers"))
+            {
+                self.command(self.copying(), "recover --all --yes", Outcome::is_done)
+                    .await;
+            }
+            self.check(self.copying(), |pair| pair.has_equal_records())
+        })
+        .await;
         Box::pin(self.await_equal_copies()).await;
         assert!(
             !settings.rescue || first.is_none_or(|first| world.records().contains(&first)),

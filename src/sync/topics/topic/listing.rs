@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tracing::debug;
+use truemirror_domain::failback::pair_words::mirror_loop;
 use truemirror_domain::failover::additions::is_new;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::records::align::Shared;
@@ -192,9 +193,7 @@ impl Topic {
         }
         // The way back of a stopped topic is no loop. A start lists the topic again before it compares the logs.
         if let Some(mirror) = reverse_mirror.filter(|_| !(self.outdated && self.ready)) {
-            let reason = Code::MirrorLoop.with(format!(
-                "mirror loop: mirror {mirror} of the source cluster mirrors this topic from this destination; stop it there first"
-            ));
+            let reason = Code::MirrorLoop.with(mirror_loop(&mirror));
             return self.put_off(context, &reason);
         }
         if let Some(mirror) = context.rival(name) {

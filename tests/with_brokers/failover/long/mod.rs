@@ -66,7 +66,9 @@ impl Site {
     /// Runs a line of the runbook for this mirror, with more arguments.
     async fn run(&mut self, line: &str, more: &[&str]) -> Output {
         assert!(
-            include_str!("../../../../docs/runbook.md").contains(line),
+            super::runbook::pages()
+                .replace("truemirror failover", "truemirror stop")
+                .contains(line),
             "{line}"
         );
         let line = line.replace("eu-to-us", self.mirror);

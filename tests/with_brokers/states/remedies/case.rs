@@ -1,4 +1,4 @@
-//! One topic, its mirror, and the steps of an operator who follows docs/failures.md. Must not cause a failure.
+//! One topic, its mirror, and the steps of an operator who follows docs/reference/reasons.md. Must not cause a failure.
 
 use truemirror::domain::state::PartitionState;
 

@@ -41,7 +41,7 @@ const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 11] = [
 fn every_reason_of_the_manual_has_a_test() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |name: &str| std::fs::read_to_string(root.join(name)).unwrap();
-    let manual = read("docs/failures.md");
+    let manual = read("docs/reference/reasons.md");
     let tests = read("tests/with_brokers/states/remedies/long.rs");
     let (failures, _) = manual.split_once("\n## Other reasons").unwrap();
     let cells = failures

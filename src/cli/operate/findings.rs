@@ -1,0 +1,119 @@
+//! Requests the verdict on readiness, and prints the findings that concern a `switch` or a `stop`. Must not judge a cluster.
+
+use std::time::Duration;
+
+use truemirror_domain::reasons::Code;
+use truemirror_readiness::{Depth, Finding, Report, Severity};
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
+use truemirror_wire::mirror_rpc::MirrorResponse;
+
+use super::server::{OperateError, Server, ServerArgs, accepted};
+use crate::selection::Selection;
+
+/// A switch takes a cluster for dead after this time.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// A stop goes on without the verdict after this time.
+const STOP_PATIENCE: Duration = Duration::from_secs(3);
+
+/// The report of a process; empty if it has an older version.
+pub(super) async fn report(
+    args: &ServerArgs,
+    request: &DescribeReadinessRequest,
+    timeout: Duration,
+) -> Result<Report, OperateError> {
+    let response = match Server::connect(&ServerArgs {
+        timeout,
+        ..args.clone()
+    })
+    .await?
+    .call(request)
+    .await
+    {
+        Err(OperateError::NotOurs { .. }) => return Ok(Report::default()),
+        response => response?,
+    };
+    if response.error_code != ErrorCode::UNSUPPORTED_VERSION {
+        accepted("readiness", response.error_code, response.error_message())?;
+    }
+    Ok(serde_json::from_slice(&response.report).unwrap_or_default())
+}
+
+/// The findings about the selected topics of a mirror. Those of its pair are at most tasks.
+fn selected(report: Report, mirror: &str, selection: &Selection) -> Vec<Finding> {
+    let mut all = Vec::new();
+    for verdict in report.mirrors {
+        let is_own = verdict.mirror == mirror && !verdict.has(Code::SwitchRuns);
+        for mut finding in verdict
+            .findings
+            .into_iter()
+            .filter(|finding| !finding.is(Code::SwitchRuns))
+        {
+            if !is_own {
+                finding.severity = finding.severity.max(Severity::Task);
+            }
+            if finding.topics.is_empty()
+                || finding.topics.iter().any(|topic| selection.means(topic))
+            {
+                all.push(finding);
+            }
+        }
+    }
+    all
+}
+
+pub(super) async fn of_switch(
+    args: &ServerArgs,
+    mirror: &str,
+    selection: &Selection,
+) -> Result<Vec<Finding>, OperateError> {
+    Ok(selected(
+        report(
+            args,
+            &Depth::Findings.request(Some(mirror), PATIENCE),
+            3 * PATIENCE,
+        )
+        .await?,
+        mirror,
+        selection,
+    ))
+}
+
+/// The losses of a stop. The stop has its own words for a dead source.
+pub(super) async fn of_stop(
+    args: &ServerArgs,
+    mirror: &str,
+    selection: &Selection,
+) -> Vec<Finding> {
+    let request = DescribeReadinessRequest {
+        is_urgent: true,
+        ..Depth::Findings.request(Some(mirror), STOP_PATIENCE / 2)
+    };
+    match report(args, &request, STOP_PATIENCE.min(args.timeout)).await {
+        Ok(report) => {
+            let is_loss = |finding: &Finding| {
+                finding.is(Code::IncompleteCopy)
+                    || (finding.severity <= Severity::Wait && !finding.is(Code::ClusterSilent))
+            };
+            selected(report, mirror, selection)
+                .into_iter()
+                .filter(is_loss)
+                .collect()
+        }
+        // The stop itself reports these errors.
+        Err(OperateError::Unreachable { .. } | OperateError::Config(_)) => Vec::new(),
+        Err(error) => vec![Finding::new(
+            Severity::Note,
+            Code::NotChecked,
+            format!("the copies are not checked: {}", error.first_line()),
+            "run truemirror status after the stop",
+        )],
+    }
+}
+
+pub(super) fn warnings(findings: &[Finding]) -> String {
+    findings
+        .iter()
+        .flat_map(|one| ["WARNING: ", &one.text, "; ", &one.remedy, "\n"])
+        .collect()
+}

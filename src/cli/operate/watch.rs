@@ -1,0 +1,35 @@
+//! `--watch`: prints an output again and again. Must not make the output.
+
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use tokio::time::sleep;
+use truemirror_host as host;
+
+use super::change::write;
+use super::server::OperateError;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Ends at an interrupt.
+pub(super) async fn watch(
+    output: impl AsyncFn() -> Result<String, OperateError>,
+) -> Result<bool, OperateError> {
+    // ECMA-48: move the cursor home and erase the screen.
+    let clear = io::stdout().is_terminal().then_some("\x1b[H\x1b[2J");
+    let clear = clear.unwrap_or_default();
+    // Created once, so that an interrupt between two refreshes is not lost.
+    let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
+    loop {
+        let text = tokio::select! {
+            // After an error the server may respond again at the next refresh.
+            text = output() => text.unwrap_or_else(|error| format!("{error}\n")),
+            _ = &mut interrupted => return Ok(true),
+        };
+        write(host::stdout(), &format!("{clear}{text}\n"))?;
+        tokio::select! {
+            () = sleep(INTERVAL) => {}
+            _ = &mut interrupted => return Ok(true),
+        }
+    }
+}

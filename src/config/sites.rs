@@ -1,0 +1,230 @@
+//! One file for both mirrors of a pair. Its tables describe one direction. At the other site the clusters change places, and `[site.NAME]`
+//! has the keys that differ. Must not read the keys: `keys` does.
+
+use std::sync::OnceLock;
+
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+static CHOSEN: OnceLock<String> = OnceLock::new();
+
+/// Sets the site for which this process reads all files.
+pub fn choose_site(site: &str) {
+    CHOSEN.get_or_init(|| site.to_owned());
+}
+
+pub fn chosen_site() -> Option<&'static str> {
+    CHOSEN.get().map(String::as_str)
+}
+
+/// `eu-to-us` becomes `us-to-eu`.
+pub fn way_back(name: &str) -> String {
+    match name.split_once("-to-") {
+        Some((from, to)) if !from.is_empty() && !to.is_empty() => format!("{to}-to-{from}"),
+        _ => format!("{name}-back"),
+    }
+}
+
+/// A table, or the only table of a list.
+fn as_table<'v, 't>(value: &'v mut Spanned<DeValue<'t>>) -> Option<&'v mut DeTable<'t>> {
+    match value.get_mut() {
+        DeValue::Table(table) => Some(table),
+        DeValue::Array(list) if list.len() == 1 => as_table(list.iter_mut().next()?),
+        _ => None,
+    }
+}
+
+/// The table at `path`. Adds it if it is missing.
+fn table<'v, 't>(root: &'v mut DeTable<'t>, path: &[&'static str]) -> Option<&'v mut DeTable<'t>> {
+    path.iter().try_fold(root, |outer, key| {
+        as_table(
+            outer
+                .entry(Spanned::new(0..0, (*key).into()))
+                .or_insert(Spanned::new(0..0, DeValue::Table(DeTable::new()))),
+        )
+    })
+}
+
+fn text(table: &DeTable<'_>, key: &str) -> Option<String> {
+    Some(table.get(key)?.get_ref().as_str()?.to_owned())
+}
+
+fn set(table: &mut DeTable<'_>, key: &'static str, text: String) {
+    table.insert(
+        Spanned::new(0..0, key.into()),
+        Spanned::new(0..0, DeValue::String(text.into())),
+    );
+}
+
+fn merge<'t>(into: &mut DeTable<'t>, over: DeTable<'t>) {
+    for (key, mut value) in over {
+        match (into.get_mut(&key).and_then(as_table), as_table(&mut value)) {
+            (Some(old), Some(new)) => merge(old, std::mem::take(new)),
+            _ => drop(into.insert(key, value)),
+        }
+    }
+}
+
+/// Turns the tables of one mirror into those of its way back. `None` if a value has the wrong type.
+pub(crate) fn reverse(root: &mut DeTable<'_>) -> Option<()> {
+    let mirror = table(root, &["mirror"])?;
+    let name = text(mirror, "name")?;
+    set(
+        mirror,
+        "name",
+        text(mirror, "pair").unwrap_or_else(|| way_back(&name)),
+    );
+    set(mirror, "pair", name);
+    // The id and the controllers of a cluster belong to its own side.
+    if let Some(fill) = mirror
+        .get_mut("fill")
+        .and_then(as_table)
+        .filter(|fill| text(fill, "method").as_deref() == Some("takeover"))
+    {
+        fill.remove("method");
+    }
+    let (mut old, mut new) = (std::mem::take(table(mirror, &["source"])?), DeTable::new());
+    let destination = table(root, &["destination"])?;
+    destination.remove("takeover");
+    for key in ["name", "bootstrap_servers", "security"] {
+        new.extend(destination.remove_entry(key));
+        destination.extend(old.remove_entry(key));
+    }
+    *table(root, &["mirror", "source"])? = new;
+    Some(())
+}
+
+/// Makes the tables those of `site`; by default it is the destination. Returns the other site, if the file is that of a pair.
+pub(crate) fn resolve(
+    root: &mut DeTable<'_>,
+    site: Option<&str>,
+) -> Result<Option<String>, String> {
+    let to = root
+        .get_mut("destination")
+        .and_then(as_table)
+        .and_then(|table| text(table, "name"));
+    let Some(mut sites) = root.remove("site") else {
+        return match site.filter(|site| to.as_deref() != Some(site)) {
+            Some(site) => Err(format!(
+                "the file has no table [site.{site}]; add it, or leave out --site and TRUEMIRROR_SITE"
+            )),
+            None => Ok(None),
+        };
+    };
+    let needs = || {
+        "the file of a pair needs one named [[mirror]], and different names in [destination] and [mirror.source]".to_owned()
+    };
+    let from = table(root, &["mirror", "source"]).and_then(|table| text(table, "name"));
+    let (from, to) = from
+        .zip(to)
+        .filter(|(from, to)| from != to)
+        .ok_or_else(needs)?;
+    let allowed = format!("allowed: [site.{from}] and [site.{to}]");
+    let sites =
+        as_table(&mut sites).filter(|sites| sites.values().all(|site| site.get_ref().is_table()));
+    let sites = sites.ok_or_else(|| format!("found a value, {allowed}"))?;
+    let mut named = sites.keys().map(|name| &**name.get_ref()).chain(site);
+    if let Some(unknown) = named.find(|name| *name != from && *name != to) {
+        return Err(format!("no cluster has the name {unknown:?}, {allowed}"));
+    }
+    let (own, other) = match site == Some(&from) {
+        true => reverse(root).map(|()| (from, to)).ok_or_else(needs)?,
+        false => (to, from),
+    };
+    if let Some(keys) = sites.get_mut(own.as_str()).and_then(as_table) {
+        merge(root, std::mem::take(keys));
+    }
+    add_defaults(root).ok_or_else(needs)?;
+    Ok(Some(other))
+}
+
+/// Both directions of a pair repair their standby.
+fn add_defaults(root: &mut DeTable<'_>) -> Option<()> {
+    let can_truncate = table(root, &["destination"])?.contains_key("takeover");
+    let mirror = table(root, &["mirror"])?;
+    if !mirror.contains_key("pair") {
+        set(mirror, "pair", way_back(&text(mirror, "name")?));
+    }
+    let policy = table(mirror, &["policy"])?;
+    if !policy.contains_key("on_divergence") {
+        set(
+            policy,
+            "on_divergence",
+            if can_truncate { "truncate" } else { "recreate" }.to_owned(),
+        );
+    }
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::failback::recreate::OnDivergence;
+
+    use crate::FullConfig;
+
+    const FILE: &str = r#"destination = { name = "us", bootstrap_servers = "us:9092" }
+[[mirror]]
+name = "eu-to-us"
+source = { name = "eu", bootstrap_servers = "eu:9092", cluster_id = "E" }
+topics.include = "t"
+[site.eu]
+destination.takeover = { controllers = "eu:9093", broker_id = 900, bind = "10.0.0.1:9095" }
+mirror.source.cluster_id = "U"
+"#;
+
+    #[test]
+    fn each_site_gets_its_direction_and_its_keys() {
+        for (site, wanted, policy) in [
+            (
+                None,
+                "eu-to-us us-to-eu eu:9092 us:9092 E eu",
+                OnDivergence::Recreate,
+            ),
+            (
+                Some("us"),
+                "eu-to-us us-to-eu eu:9092 us:9092 E eu",
+                OnDivergence::Recreate,
+            ),
+            (
+                Some("eu"),
+                "us-to-eu eu-to-us us:9092 eu:9092 U us",
+                OnDivergence::Truncate,
+            ),
+        ] {
+            let config = FullConfig::parse_site("f", FILE, site).unwrap();
+            let mirror = config.mirrors[0].clone();
+            let [from, to] = [
+                &mirror.source.bootstrap_servers,
+                &config.destination.bootstrap_servers,
+            ]
+            .map(|all| all[0].to_string());
+            let found = [
+                mirror.name,
+                mirror.pair.unwrap(),
+                from,
+                to,
+                mirror.source.cluster_id.unwrap(),
+                config.other_site.unwrap(),
+            ];
+            assert_eq!(
+                (found.join(" ").as_str(), mirror.policy.on_divergence),
+                (wanted, policy)
+            );
+        }
+    }
+
+    #[test]
+    fn a_fault_has_its_place_in_the_file() {
+        for (old, new, site, wanted) in [
+            ("900", "-1", "eu", "f:7:63: destination.takeover.broker_id"),
+            ("", "", "asia", "no cluster has the name \"asia\""),
+            ("site.eu", "site.EU", "us", "no cluster has the name \"EU\""),
+            ("name = \"us\",", "", "eu", "different names"),
+        ] {
+            let error = FullConfig::parse_site("f", &FILE.replace(old, new), Some(site))
+                .unwrap_err()
+                .to_string();
+            assert!(error.contains(wanted), "{error}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Removes the records of deleted mirrors and of ended topics from the state partitions of this process. Must not mark them.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use truemirror_domain::shard::Shard;
+use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::notes::NoteKey;
+use truemirror_domain::state_topic::route;
+
+use super::Coordinators;
+use super::actor::Decision;
+
+/// The delay between the mark and the removal. All processes must see the mark, or they would write the states again.
+pub(super) const FORGET_PAUSE: Duration = Duration::from_secs(2);
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Marked {
+    Mirror(Arc<str>),
+    Topic(NoteKey),
+}
+
+impl Marked {
+    fn is_in(&self, shard: &Shard) -> bool {
+        match self {
+            Self::Mirror(mirror) => shard.iter().any(|(key, _)| key.mirror() == Some(mirror)),
+            Self::Topic(note) => shard.has_topic_of(note),
+        }
+    }
+}
+
+impl Coordinators {
+    fn marked(&self) -> BTreeSet<Marked> {
+        let mut marked = BTreeSet::new();
+        for (mirror, value) in self.model.mirrors() {
+            let ended = self.model.notes(Note::Ended, &mirror).into_keys();
+            marked.extend(ended.map(|topic| Marked::Topic(Note::Ended.of(&mirror, &topic))));
+            marked.extend(value.deleting.then_some(Marked::Mirror(mirror)));
+        }
+        marked
+    }
+
+    /// The state partition with the mark comes last. True while a mark exists.
+    pub(super) fn forget_marked(
+        &self,
+        own: &BTreeSet<i32>,
+        since: &mut BTreeMap<Marked, Instant>,
+    ) -> bool {
+        let all = self.marked();
+        since.retain(|marked, _| all.contains(marked));
+        for marked in all {
+            if since
+                .entry(marked.clone())
+                .or_insert_with(Instant::now)
+                .elapsed()
+                < FORGET_PAUSE
+            {
+                continue;
+            }
+            let (Marked::Mirror(mirror) | Marked::Topic(NoteKey { mirror, .. })) = &marked;
+            let home = route::of_mirror(mirror, self.parts.topic.partitions);
+            let mut due = self.model.shards_where(|shard| marked.is_in(shard));
+            due.remove(&home);
+            due.extend(due.is_empty().then_some(home));
+            let shards = self.shards.borrow();
+            for shard in due.intersection(own).filter_map(|index| shards.get(index)) {
+                let marked = marked.clone();
+                let job = Decision(Box::new(move |draft| {
+                    match &marked {
+                        Marked::Mirror(mirror) => draft.forget_mirror(mirror),
+                        Marked::Topic(note) => draft.forget_ended(note),
+                    }
+                    Box::new(|| {})
+                }));
+                // If the queue is full, the next call retries.
+                let _sent = shard.jobs.try_send(job);
+            }
+        }
+        !since.is_empty()
+    }
+}
+
+impl super::Handle {
+    /// False during an upgrade from a version that would not remove the records of an ended topic.
+    #[doc(hidden)]
+    pub fn all_know_notes(&self) -> bool {
+        self.membership
+            .borrow()
+            .members
+            .iter()
+            .all(|member| !["0.1.0", "0.2.0"].contains(&&*member.version))
+    }
+}

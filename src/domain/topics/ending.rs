@@ -1,0 +1,67 @@
+//! Decides whether the records of a topic have outlived it. They belong to two topic ids, not to a name. Must not list a cluster.
+
+use crate::state_topic::values::TopicValue;
+use crate::topics::desired::TopicIdentity;
+use crate::topics::desired::sight;
+use crate::types::TopicId;
+
+/// True if a cluster that lists `found` under a name has lost the `known` topic.
+pub fn is_gone(known: TopicId, found: Option<TopicId>) -> bool {
+    sight(known, found, 0) != TopicIdentity::Same
+}
+
+/// True if the records of a topic must go. `source` is `None` while the source does not answer.
+pub fn has_ended(
+    record: &TopicValue,
+    source: Option<Option<TopicId>>,
+    destination: Option<TopicId>,
+    has_pair: bool,
+) -> bool {
+    let lost_source = source.is_some_and(|found| is_gone(record.source_topic_id, found));
+    if !has_pair {
+        // Only the record keeps this mirror away from a stopped topic, and from a new topic of the destination.
+        return lost_source && destination.is_none() && record.is_unfinished();
+    }
+    let has_nothing_to_stop = destination.is_none()
+        && record.is_to_be_given_back()
+        && record.recreating.is_none()
+        && !record.destination_topic_id.is_zero();
+    has_nothing_to_stop || (lost_source && is_gone(record.destination_topic_id, destination))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state_topic::state::DesiredState::{Mirroring, Stopped};
+
+    #[test]
+    fn records_end_with_both_of_their_topics() {
+        let [same, other] = [1, 2].map(|byte| Some(TopicId([byte; 16])));
+        for (desired, is_held, source, destination, wanted) in [
+            (Mirroring, true, Some(None), None, [true, true]),
+            (Mirroring, true, Some(other), None, [true, true]),
+            (Mirroring, true, Some(other), other, [false, true]),
+            (Mirroring, true, Some(None), same, [false, false]),
+            (Mirroring, true, Some(same), None, [false, false]),
+            (Mirroring, true, None, None, [false, false]),
+            (Stopped, true, None, None, [false, true]),
+            (Stopped, false, None, None, [false, false]),
+            (Stopped, false, Some(None), None, [false, true]),
+            (Stopped, false, Some(other), same, [false, false]),
+        ] {
+            let record = TopicValue {
+                desired,
+                source_topic_id: TopicId([1; 16]),
+                destination_topic_id: TopicId([1; 16]),
+                restored_configs: Vec::from_iter(is_held.then(|| ("retention.ms".into(), None))),
+                ..TopicValue::default()
+            };
+            let found =
+                [false, true].map(|has_pair| has_ended(&record, source, destination, has_pair));
+            assert_eq!(
+                found, wanted,
+                "{desired} {is_held} {source:?} {destination:?}"
+            );
+        }
+    }
+}

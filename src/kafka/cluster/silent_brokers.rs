@@ -1,0 +1,121 @@
+//! A broker that falls silent closes no connection. This file keeps it from costing more than the time in which Kafka notices it.
+
+use std::sync::Arc;
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::time::sleep;
+use truemirror_domain::types::BrokerId;
+use truemirror_wire::schema::Request;
+
+use super::{Cluster, Inner, Lane, Metadata};
+use crate::network::connection::{Connection, RequestError};
+use crate::network::pool::Key;
+
+/// After this time a further broker gets a request that any broker can answer.
+const SHORT_WAIT: Duration = Duration::from_secs(1);
+/// While a request waits for longer, the metadata is refreshed at this interval.
+const LONG_WAIT: Duration = Duration::from_secs(2);
+/// The further brokers of one request.
+const FURTHER_BROKERS: u32 = 2;
+
+type Outcome<R> = Result<<R as Request>::Response, RequestError>;
+
+impl Cluster {
+    /// Sends a request that any broker can answer, and that changes nothing. `first` gets it first.
+    pub(crate) async fn ask_any<R: Request>(
+        &self,
+        first: &Connection,
+        request: &R,
+        limit: Duration,
+    ) -> Outcome<R> {
+        self.inner.ask_any(first.clone(), request, limit).await.1
+    }
+}
+
+impl Inner {
+    pub(super) fn preferred(&self) -> MutexGuard<'_, Option<BrokerId>> {
+        self.preferred
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the outcome of `first`, or an earlier response of another broker.
+    pub(super) async fn ask_any<R: Request>(
+        &self,
+        first: Connection,
+        request: &R,
+        limit: Duration,
+    ) -> (Connection, Outcome<R>) {
+        let others = async {
+            sleep(SHORT_WAIT).await;
+            let mut brokers: Vec<_> = self.leaders.borrow().brokers.clone().into_iter().collect();
+            let has_choice = brokers.len() > 1;
+            brokers.retain(|(_, node)| has_choice && node.address.to_string() != first.peer());
+            super::shuffle(&mut brokers);
+            let mut requests = FuturesUnordered::new();
+            for (place, (id, node)) in (0..FURTHER_BROKERS).zip(brokers) {
+                requests.push(async move {
+                    sleep(SHORT_WAIT * place).await;
+                    let connection = self
+                        .pool
+                        .connection(Key::Broker(id, Lane::Control), &node.address)
+                        .await
+                        .ok()?;
+                    let response = connection.call(request, limit).await.ok()?;
+                    *self.preferred() = Some(id);
+                    Some((connection, Ok(response)))
+                });
+            }
+            loop {
+                if let Some(found) = requests.next().await? {
+                    return Some(found);
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = first.call(request, limit) => (first.clone(), outcome),
+            Some(found) = others => found,
+        }
+    }
+
+    /// Ends the requests to the brokers that `metadata` no longer lists. A broker that starts can list none.
+    pub(super) fn close_unlisted(&self, metadata: &Metadata) {
+        let known = Arc::clone(&self.leaders.borrow());
+        for (id, node) in &known.brokers {
+            let is_listed = metadata.brokers.contains_key(id)
+                || metadata
+                    .brokers
+                    .values()
+                    .any(|other| other.address == node.address);
+            if !is_listed && !metadata.brokers.is_empty() {
+                self.pool.close_at(&node.address);
+            }
+        }
+    }
+
+    pub(super) async fn until_unlisted(&self, id: BrokerId) {
+        self.leaders
+            .subscribe()
+            .wait_for(|known| !known.brokers.contains_key(&id))
+            .await
+            .ok();
+    }
+
+    /// Ends when a broker is slow, and another broker can say whether it is gone.
+    pub(super) async fn until_stalled(&self) {
+        loop {
+            self.leaders
+                .subscribe()
+                .wait_for(|known| known.brokers.len() > 1)
+                .await
+                .ok();
+            sleep(LONG_WAIT).await;
+            if self.pool.has_wait(LONG_WAIT) {
+                return;
+            }
+        }
+    }
+}

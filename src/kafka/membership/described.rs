@@ -1,0 +1,51 @@
+//! The truemirror processes of a cluster, as the coordinator of their group describes them to any client. Must not join the group.
+
+use std::sync::Arc;
+
+use futures::future::{FutureExt, select_ok};
+use truemirror_domain::assign::offers::Offer;
+use truemirror_wire::consumer_protocol::{ConsumerProtocolSubscription, MemberData, decode};
+use truemirror_wire::paths;
+
+use super::Identity;
+use super::offering::offer_of;
+use crate::admin::describe_group;
+use crate::cluster::{Cluster, Lane};
+
+pub struct DescribedMember {
+    pub identity: Identity,
+    /// The address from which it connects to the broker.
+    pub host: String,
+    pub offer: Option<Offer>,
+}
+
+/// `None` if no broker describes the group, or if its members are joining.
+#[truemirror_host::boxed]
+pub async fn describe_members(cluster: &Cluster, group: &Arc<str>) -> Option<Vec<DescribedMember>> {
+    // FindCoordinator would make a new cluster create `__consumer_offsets`.
+    let mut requests = Vec::new();
+    for id in cluster.leaders().brokers.keys().copied() {
+        let request = async move {
+            let connection = cluster.broker(id, Lane::Control).await.map_err(drop)?;
+            describe_group(&connection, group, cluster.options().request_timeout)
+                .await
+                .map_err(drop)
+        };
+        requests.push(request.boxed());
+    }
+    let (described, _) = select_ok(Some(requests).filter(|all| !all.is_empty())?)
+        .await
+        .ok()?;
+    let members = described.members.into_iter().map(|member| {
+        let bytes = decode::<ConsumerProtocolSubscription>(member.member_metadata)
+            .ok()?
+            .user_data?;
+        let data: MemberData = decode(bytes.clone()).ok()?;
+        Some(DescribedMember {
+            offer: offer_of(&data, &paths::decode::<MemberData>(Some(bytes))),
+            identity: Identity::from_data(data),
+            host: member.client_host.trim_start_matches('/').to_owned(),
+        })
+    });
+    members.collect()
+}

@@ -1,0 +1,36 @@
+//! Finds the records of other writers while the source is idle, when no append shows them. Must not append.
+
+use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_kafka::records::log::Log;
+
+use crate::context::Context;
+use crate::effects::Effects;
+use crate::offsets::READ_TIMEOUT;
+use crate::partition::Partition;
+use crate::response::{PartitionResponse, Response};
+
+/// Takes the end of the destination's log. Reads the writer of a record that this process has not sent.
+pub(crate) fn end_read(partition: &Partition, end: i64, cx: &Context, effects: &mut Effects) {
+    let is_mirroring = partition.recorded().value().state == PartitionState::Mirroring
+        && cx.ownership.holds(partition.name());
+    let Some(offset) = partition
+        .machine()
+        .cursor()
+        .filter(|cursor| is_mirroring && *cursor < end)
+    else {
+        return;
+    };
+    let (tag, name) = partition.target();
+    let log = Log::new(
+        &cx.parts.destination,
+        &name,
+        partition.destination_topic_id(),
+    )
+    .with_patience(READ_TIMEOUT);
+    effects.send(async move {
+        let producer_id = log.writer_at(offset).await.ok().flatten().filter(|id| !is_of_truemirror(*id));
+        let reason = format!("destination changed by another writer at offset {offset}; stop the program that writes to this topic on the destination");
+        Response::Partitions(Vec::from_iter(producer_id.map(|_| (tag, PartitionResponse::ForeignWriter { offset, reason, producer_id }))))
+    });
+}

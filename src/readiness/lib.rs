@@ -1,0 +1,172 @@
+//! The one verdict on whether applications could move to the copy: obstacles and tasks, each with its remedy. `switch`, `stop`, `check`,
+//! `status`, the page and a metric show it. Must not change anything.
+//!
+//! The verdict follows from both clusters and their state topics alone. So each process of either site, and a command without any
+//! process, gives the same verdict.
+
+mod clusters;
+mod direction;
+mod processes;
+mod rights;
+mod tasks;
+mod topics;
+mod verdict;
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_config::{FullConfig, Mirror, NamePatterns};
+use truemirror_coordinator::Pairing;
+use truemirror_coordinator::ReadModel;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_kafka::cluster::Cluster;
+use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
+
+use self::clusters::Seen;
+use self::direction::Direction;
+pub use self::processes::blocked_stop;
+pub use self::verdict::{ClusterState, Finding, Process, Report, Severity, Verdict};
+
+/// How much an inspection asks the clusters. Each depth includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Depth {
+    /// No request.
+    Names,
+    /// Whether the clusters answer, and their processes.
+    Contact,
+    Findings,
+    Lag,
+}
+
+impl Depth {
+    const ALL: [Self; 4] = [Self::Names, Self::Contact, Self::Findings, Self::Lag];
+
+    pub fn of(request: &DescribeReadinessRequest) -> Self {
+        (0..)
+            .zip(Self::ALL)
+            .find(|(number, _)| *number == request.depth)
+            .map_or(Self::Lag, |(_, depth)| depth)
+    }
+
+    pub fn request(self, mirror: Option<&str>, patience: Duration) -> DescribeReadinessRequest {
+        DescribeReadinessRequest {
+            mirror_names: mirror.map(Arc::from).into_iter().collect(),
+            depth: (0..)
+                .zip(Self::ALL)
+                .find(|(_, depth)| *depth == self)
+                .map_or(0, |(number, _)| number),
+            patience_ms: patience.as_millis().try_into().unwrap_or(i32::MAX),
+            ..DescribeReadinessRequest::default()
+        }
+    }
+}
+
+/// Inspects one mirror and its pair.
+pub struct Inspector {
+    mirror: Mirror,
+    ignored_principals: NamePatterns,
+    group: Arc<str>,
+    state_topic: String,
+    /// These have the source first.
+    names: [String; 2],
+    clusters: [Cluster; 2],
+    states: ReadModel,
+    pairing: Option<Arc<Pairing>>,
+}
+
+impl Inspector {
+    /// `states` is the state topic of the destination.
+    pub fn new(
+        config: &FullConfig,
+        mirror: &Mirror,
+        clusters: [&Cluster; 2],
+        states: &ReadModel,
+        pairing: Option<Arc<Pairing>>,
+    ) -> Self {
+        Self {
+            mirror: mirror.clone(),
+            ignored_principals: config.added_keys(&mirror.name).ignore_principals,
+            group: config.group.id.as_str().into(),
+            state_topic: config.state.topic.clone(),
+            names: config.cluster_names(mirror),
+            clusters: clusters.map(Cluster::clone),
+            states: states.clone(),
+            pairing,
+        }
+    }
+
+    /// The verdict on the mirror, and then that on its pair. Each step waits for a cluster for at most `patience`.
+    #[truemirror_host::boxed]
+    pub async fn inspect(&self, depth: Depth, patience: Duration) -> Vec<Verdict> {
+        let ([source, destination], [from, to]) = (&self.clusters, &self.names);
+        let (source, destination) = tokio::join!(
+            Seen::read(
+                source,
+                from,
+                self.pairing.as_ref().map(|_| &self.group),
+                depth,
+                patience
+            ),
+            Seen::read(destination, to, Some(&self.group), depth, patience),
+        );
+        let (mirror, pairing) = (
+            Arc::from(self.mirror.name.as_str()),
+            self.pairing.as_deref(),
+        );
+        let own = || {
+            self.states
+                .topics(&mirror)
+                .into_iter()
+                .map(|(name, one)| (name, one.desired != DesiredState::Stopped))
+                .collect()
+        };
+        let mut sides: BTreeMap<Arc<str>, bool> = pairing.map_or_else(own, Pairing::sides);
+        sides.retain(|name, _| {
+            [&source, &destination].iter().any(|seen| {
+                seen.listing
+                    .as_ref()
+                    .is_none_or(|all| all.id_of(name).is_some())
+            })
+        });
+        let at = |side: bool| {
+            sides
+                .iter()
+                .filter(|(_, found)| **found == side)
+                .map(|(name, _)| Arc::clone(name))
+                .collect::<BTreeSet<_>>()
+        };
+        let (here, there, reversed) = (at(true), at(false), pairing.map(Pairing::reversed));
+        let forth = Direction {
+            inspector: self,
+            mirror: &mirror,
+            is_local: true,
+            states: &self.states,
+            pairing,
+            other_states: reversed.as_ref().map(Pairing::states),
+            source: &source,
+            destination: &destination,
+            active: &here,
+            moved: there.len(),
+            patience,
+        };
+        let mut verdicts = vec![forth.verdict(depth).await];
+        if let Some(pairing) = &reversed {
+            let back = Direction {
+                mirror: &pairing.names.mirror,
+                is_local: false,
+                states: pairing.states(),
+                pairing: Some(pairing),
+                other_states: Some(&self.states),
+                source: &destination,
+                destination: &source,
+                active: &there,
+                moved: here.len(),
+                ..forth
+            };
+            verdicts.push(back.verdict(depth).await);
+        }
+        verdicts
+    }
+}

@@ -1,0 +1,288 @@
+//! Accounts for each topic of the source that the mirror selects or has. Topics with the same cause share a finding.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_domain::failback::turns::Turn;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::Reason;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::state_topic::values::PartitionValue;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::status::with_command;
+use truemirror_domain::topics::desired::may_be_mirrored;
+use truemirror_domain::topics::ending::has_ended;
+use truemirror_domain::topics::ending::is_gone;
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::cluster::tools::quoted;
+
+use crate::Finding;
+use crate::Severity::{Obstacle, Task, Wait};
+use crate::direction::{Direction, in_command, in_words};
+
+/// Why a topic is not ready.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    /// With the code of the reason.
+    Failed(Option<String>),
+    Undecided,
+    SourceGone,
+    OnlyCopy,
+    Ended,
+    Paused,
+    NotCopied,
+}
+
+type Partitions = BTreeMap<MirrorPartition, PartitionValue>;
+
+impl Direction<'_> {
+    /// Also returns the topics that would move with a switch.
+    pub(crate) async fn of_topics(&self) -> (Vec<Finding>, BTreeSet<Arc<str>>) {
+        let filter = &self.inspector.mirror.topics.filter;
+        let (mut used, mut causes) = (
+            self.active.clone(),
+            BTreeMap::<Cause, (String, Vec<Arc<str>>)>::new(),
+        );
+        let mut add = |name: &Arc<str>, (cause, detail)| {
+            causes
+                .entry(cause)
+                .or_insert((detail, Vec::new()))
+                .1
+                .push(Arc::clone(name))
+        };
+        match (
+            self.source
+                .listing
+                .as_ref()
+                .zip(self.destination.listing.as_ref()),
+            self.pairing,
+        ) {
+            (Some((source, destination)), Some(pairing))
+                if self.is_local || self.states.is_loaded() =>
+            {
+                for (name, listed) in pairing
+                    .list(source, destination, &|name| filter.matches(name))
+                    .await
+                {
+                    match pairing.records(&name).turn(listed) {
+                        Turn::Ours | Turn::Take => {
+                            used.insert(name);
+                            continue;
+                        }
+                        Turn::Unknown if self.states.topic(self.mirror, &name).is_none() => {
+                            used.insert(name);
+                            continue;
+                        }
+                        Turn::Undecided if self.leads() => {
+                            add(&name, (Cause::Undecided, String::new()))
+                        }
+                        Turn::Deleted => add(&name, (Cause::OnlyCopy, String::new())),
+                        Turn::Theirs | Turn::Stopped => continue,
+                        Turn::Undecided | Turn::Empty | Turn::Unknown => {}
+                    }
+                    used.remove(&name);
+                }
+            }
+            (Some((source, _)), None) if self.leads() => {
+                let selected = source.topics.iter().filter(|(name, found)| {
+                    filter.matches(name) && may_be_mirrored(name, found.is_internal)
+                });
+                let is_new = |name: &Arc<str>| {
+                    self.states
+                        .mirrors()
+                        .keys()
+                        .all(|mirror| self.states.topic(mirror, name).is_none())
+                };
+                used.extend(
+                    selected
+                        .map(|(name, _)| Arc::clone(name))
+                        .filter(|name| !self.active.contains(name) && is_new(name)),
+                );
+            }
+            _ => {}
+        }
+        let (partitions, mut records) = (
+            self.states.partitions_of(self.mirror),
+            self.states.topics(self.mirror),
+        );
+        records.retain(|_, record| record.desired != DesiredState::Stopped);
+        for name in used.iter().chain(records.keys()).collect::<BTreeSet<_>>() {
+            if let Some(cause) = self.cause(name, records.get(name), &partitions) {
+                add(name, cause);
+            }
+        }
+        used.retain(|name| {
+            self.source
+                .listing
+                .as_ref()
+                .is_none_or(|all| all.id_of(name).is_some())
+        });
+        let findings = causes
+            .into_iter()
+            .map(|(cause, (detail, topics))| self.finding(&cause, &detail, &topics).about(topics));
+        (findings.collect(), used)
+    }
+
+    /// The cause, and its words for the first partition that has it. `record` is absent unless the mirror has the topic.
+    fn cause(
+        &self,
+        name: &Arc<str>,
+        record: Option<&TopicValue>,
+        partitions: &Partitions,
+    ) -> Option<(Cause, String)> {
+        let listing = self.source.listing.as_ref();
+        let (source, destination) = (
+            listing.map(|all| all.id_of(name)),
+            self.destination.listing.as_ref()?.id_of(name),
+        );
+        let key = |index| MirrorPartition::new(self.mirror, name, index);
+        let failed = partitions
+            .range(key(0)..=key(i32::MAX))
+            .find(|(_, value)| value.state == PartitionState::Failed);
+        let reason = Reason::read(
+            failed
+                .and_then(|(_, value)| value.error_message.as_deref())
+                .unwrap_or("no reason is known"),
+        );
+        // Until its next hold, a record has the ids of an earlier turn.
+        let is_replaced = |record: &TopicValue| {
+            !record.was_with_clients()
+                && source.is_some_and(|found| is_gone(record.source_topic_id, found))
+        };
+        let cause = match (record, failed) {
+            (Some(record), _) if has_ended(record, source, destination, self.pairing.is_some()) => {
+                Cause::Ended
+            }
+            _ if source == Some(None)
+                || record.is_some_and(is_replaced)
+                || reason.is(Code::SourceTopicRecreated) =>
+            {
+                Cause::SourceGone
+            }
+            (Some(record), _) if record.desired == DesiredState::Paused => Cause::Paused,
+            (_, Some((key, _))) => {
+                let text = with_command(reason.text, self.mirror, name);
+                return Some((
+                    Cause::Failed(reason.name().map(str::to_owned)),
+                    format!("{} is FAILED: {text}", key.partition),
+                ));
+            }
+            _ => {
+                let mut indexes = listing?.topics.get(name)?.partitions.keys();
+                let state = |index: &i32| {
+                    partitions
+                        .get(&key(*index))
+                        .map(PartitionValue::shown_state)
+                        .unwrap_or_default()
+                };
+                let index = indexes
+                    .find(|index| record.is_none() || state(index) != PartitionState::Mirroring)?;
+                return Some((
+                    Cause::NotCopied,
+                    format!("{name}-{index} is {}", state(index)),
+                ));
+            }
+        };
+        Some((cause, String::new()))
+    }
+
+    fn finding(&self, cause: &Cause, detail: &str, topics: &[Arc<str>]) -> Finding {
+        let (source, destination, words) =
+            (self.source.name, self.destination.name, in_words(topics));
+        // The tool takes a regular expression.
+        let pattern = quoted(&in_command(topics).replace('.', "[.]").replace(',', "|"));
+        let delete_at = |cluster: &Cluster| {
+            format!(
+                "{} --delete --topic {pattern}",
+                cluster.tools().command("kafka-topics.sh")
+            )
+        };
+        let (severity, code, text, remedy) = match cause {
+            Cause::Failed(code) => {
+                let repairs = [
+                    Code::Recreating,
+                    Code::Truncating,
+                    Code::AwaitsRepair,
+                    Code::RepairWaits,
+                ]
+                .map(|code| Some(code.name()));
+                let remedy = match repairs.contains(&code.as_deref()) {
+                    true => "truemirror repairs the topic by itself, unless the reason names an obstacle".to_owned(),
+                    false => format!("remove the cause, then run {}", self.command("recover", topics)),
+                };
+                let more = if topics.len() > 1 {
+                    format!(" (this cause has {words})")
+                } else {
+                    String::new()
+                };
+                (
+                    Obstacle,
+                    Code::PartitionFailed,
+                    format!("{detail}{more}"),
+                    remedy,
+                )
+            }
+            Cause::Undecided => {
+                let reason = self
+                    .pairing
+                    .map(|pairing| pairing.names.reason(Turn::Undecided, &in_command(topics)));
+                (
+                    Obstacle,
+                    Code::Undecided,
+                    format!("neither mirror copies {words}"),
+                    reason.unwrap_or_default(),
+                )
+            }
+            Cause::SourceGone => (
+                Obstacle,
+                Code::SourceTopicDeleted,
+                format!(
+                    "{source} no longer shows the original of {words}, and {destination} still has the copy"
+                ),
+                format!(
+                    "if the original was deleted and nobody needs its records, delete the copy: {}",
+                    delete_at(self.destination.cluster)
+                ),
+            ),
+            Cause::OnlyCopy => (
+                Task,
+                Code::Undecided,
+                format!("{source} has {words}, which somebody has deleted at {destination}"),
+                format!(
+                    "if clients use {source}, run {}, else {}",
+                    self.command("start", topics),
+                    delete_at(self.source.cluster)
+                ),
+            ),
+            Cause::Ended => (
+                Obstacle,
+                Code::TopicEnded,
+                format!("both clusters have lost or replaced {words}"),
+                "wait for metadata_refresh_interval: truemirror then forgets the old topic"
+                    .to_owned(),
+            ),
+            Cause::Paused => (
+                Obstacle,
+                Code::TopicPaused,
+                format!(
+                    "{words} {} paused",
+                    if topics.len() == 1 { "is" } else { "are" }
+                ),
+                format!("resume it first: {}", self.command("resume", topics)),
+            ),
+            Cause::NotCopied => (
+                Wait,
+                Code::NotCopied,
+                format!("{destination} has no complete copy of {words} yet: {detail}"),
+                format!(
+                    "wait; truemirror describe --mirror {} says why",
+                    self.mirror
+                ),
+            ),
+        };
+        Finding::new(severity, code, text, remedy)
+    }
+}

@@ -1,0 +1,147 @@
+//! The verdict on a mirror, as plain values. Their JSON is the output of `status --json` and of `/api/v1/readiness`.
+
+use serde::{Deserialize, Serialize};
+use truemirror_domain::reasons::Code;
+
+/// The worst comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// A switch is refused.
+    Obstacle,
+    /// A switch waits until this has passed.
+    Wait,
+    /// A switch works, but an operator has something to do.
+    Task,
+    /// truemirror could not check something.
+    #[serde(other)]
+    Note,
+}
+
+impl Severity {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Obstacle => "obstacle",
+            Self::Wait => "wait",
+            Self::Task => "task",
+            Self::Note => "note",
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    pub severity: Severity,
+    /// The name of a [`Code`].
+    pub code: String,
+    /// Empty if the finding is about the whole mirror.
+    pub topics: Vec<String>,
+    pub text: String,
+    pub remedy: String,
+}
+
+impl Finding {
+    pub fn new(
+        severity: Severity,
+        code: Code,
+        text: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Self {
+        Self {
+            severity,
+            code: code.name().to_owned(),
+            topics: Vec::new(),
+            text: text.into(),
+            remedy: remedy.into(),
+        }
+    }
+
+    pub fn about(self, topics: impl IntoIterator<Item: ToString>) -> Self {
+        Self {
+            topics: topics.into_iter().map(|topic| topic.to_string()).collect(),
+            ..self
+        }
+    }
+
+    pub fn is(&self, code: Code) -> bool {
+        self.code == code.name()
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterState {
+    pub name: String,
+    /// `None` if the cluster was not asked.
+    pub answers: Option<bool>,
+    /// The number of the mirror's topics that clients use here.
+    pub active_topics: usize,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Process {
+    pub id: String,
+    pub host: String,
+    pub listener: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Verdict {
+    pub mirror: String,
+    pub pair: Option<String>,
+    /// False for the mirror at the other site of a pair.
+    pub is_local: bool,
+    pub source: ClusterState,
+    pub destination: ClusterState,
+    /// The offsets that only the source has. A failover now would lose at most so many records.
+    pub lag: Option<i64>,
+    /// The sum of the ends of all copies. Its growth is the rate.
+    pub copied: Option<i64>,
+    /// The processes that have the mirror; `None` if they are unknown.
+    pub processes: Option<Vec<Process>>,
+    pub findings: Vec<Finding>,
+}
+
+impl Verdict {
+    /// True if a switch would work now.
+    pub fn is_ready(&self) -> bool {
+        self.findings
+            .iter()
+            .all(|finding| finding.severity > Severity::Wait)
+    }
+
+    /// True if the mirror has no topics, because clients use its destination.
+    pub fn stands_by(&self) -> bool {
+        self.source.active_topics == 0 && self.destination.active_topics > 0
+    }
+
+    /// True if a switch would use this mirror.
+    pub fn leads(&self) -> bool {
+        self.source.active_topics > 0 || (self.destination.active_topics == 0 && self.is_local)
+    }
+
+    pub fn has(&self, code: Code) -> bool {
+        self.findings.iter().any(|finding| finding.is(code))
+    }
+
+    /// The flags of a `switch` or `failover` of all topics. An address is no name for `--to`.
+    pub fn flags_for_all(&self) -> String {
+        match self.pair.is_none() || self.destination.name.contains(':') {
+            true => format!("--mirror {} --all", self.mirror),
+            false => format!("--to {}", self.destination.name),
+        }
+    }
+}
+
+/// The verdicts of one process.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    pub mirrors: Vec<Verdict>,
+    /// The process has a broken path, or no contact to its group. Another process may serve commands better.
+    pub is_impaired: bool,
+    /// The listeners of the other processes.
+    pub peers: Vec<String>,
+}

@@ -1,0 +1,75 @@
+//! A mirror on three hosts. One host keeps all its paths, so the copy, a switch and a failover must work as with that host alone.
+
+use tokio::time::sleep;
+use tracing::info;
+
+use super::Operator;
+use crate::chance::{below, chance, millis_below, one_of};
+use crate::journey::deployment::Outcome;
+use crate::journey::world::World;
+use crate::network::{self, Cut};
+
+impl<'w> Operator<'w> {
+    pub(in crate::journey) async fn lose_paths(world: &'w World) {
+        network::start();
+        let (mut operator, mirror) = (Self::new(world), &world.mirrors[0]);
+        let mut hosts = mirror.borrow_mut().use_three_hosts();
+        hosts.rotate_left(below(3));
+        operator.begin();
+        world.mirrors[1].borrow_mut().is_installed = true;
+        if chance(15) {
+            cut(world, hosts);
+        }
+        Box::pin(operator.start_mirrors()).await;
+        for _ in 0..=below(3) {
+            if chance(20) {
+                info!("all paths are back");
+                network::change(std::collections::BTreeMap::clear);
+            }
+            cut(world, hosts);
+            sleep(millis_below(one_of(&[1_000, 20_000]))).await;
+        }
+        if chance(60) {
+            Box::pin(operator.await_equal_copies()).await;
+            operator
+                .command(mirror, "describe", |shown: &Outcome| {
+                    shown.is_done() && !shown.output.contains("b: the source does not answer")
+                })
+                .await;
+        }
+        let repairs = mirror.borrow().settings().on_divergence != "fail";
+        match repairs && chance(50) {
+            true => Box::pin(operator.lose_active_cluster()).await,
+            false => Box::pin(operator.switch()).await,
+        }
+        Box::pin(operator.await_equal_copies()).await;
+    }
+}
+
+/// The first host keeps its paths.
+fn cut(world: &World, hosts: [u16; 3]) {
+    let brokers = |at: usize| {
+        Vec::from_iter(
+            world.clusters[at]
+                .bootstrap_servers()
+                .iter()
+                .map(|address| address.split_once(':').unwrap().1.parse::<u16>().unwrap()),
+        )
+    };
+    let (host, kind) = (one_of(&hosts[1..]), one_of(&[Cut::Silent, Cut::Refused]));
+    let paths: Vec<_> = match below(4) {
+        0 => brokers(0).into_iter().map(|port| (host, port)).collect(),
+        1 => vec![(host, one_of(&brokers(below(2))))],
+        2 => vec![(host, one_of(&hosts))],
+        _ => hosts.map(|from| (from, host)).into(),
+    };
+    info!(?paths, ?kind, "a path is cut");
+    network::change(|cuts| {
+        cuts.extend(
+            paths
+                .into_iter()
+                .filter(|(from, to)| from != to)
+                .map(|path| (path, kind)),
+        )
+    });
+}

@@ -1,0 +1,328 @@
+//! The ordinary life of a pair: administrators, deployment tools and forgotten jobs change both clusters between the switches.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use tokio::time::sleep;
+use tracing::info;
+use truemirror_domain::access::acls::{AclRule, Operation, Permission};
+use truemirror_domain::topics::write_fence::denial;
+use truemirror_domain::types::TopicId;
+use truemirror_domain::types::TopicPartition;
+
+use super::Operator;
+use super::remedies::KEYS;
+use crate::chance::{below, chance, millis_below, one_of};
+use crate::journey::applications::numbers;
+use crate::journey::world::{Events, World};
+use crate::kafka::{APPLICATIONS, Commit, Configs};
+
+/// A topic that applications use.
+struct Used {
+    side: usize,
+    id: TopicId,
+    /// The end of the first partition after the last write.
+    end: Cell<i64>,
+    /// Readers, and whether they have their right.
+    rights: BTreeMap<AclRule, bool>,
+}
+
+struct Life<'w> {
+    operator: Operator<'w>,
+    world: &'w World,
+    used: BTreeMap<&'static str, Used>,
+    /// The cluster of new topics.
+    main: usize,
+    steps: usize,
+}
+
+pub(in crate::journey) async fn live(world: &World) {
+    for (cluster, mirror) in world.clusters.iter().zip(&world.mirrors) {
+        cluster.state().add_authorizer();
+        let mut mirror = mirror.borrow_mut();
+        (mirror.keys, mirror.is_installed) = (KEYS.to_owned(), true);
+        mirror.configure(|settings| settings.on_divergence = one_of(&["recreate", "truncate"]));
+    }
+    let mut life = Life {
+        operator: Operator::new(world),
+        world,
+        used: BTreeMap::new(),
+        main: 0,
+        steps: 0,
+    };
+    life.create("t0").await;
+    life.write("t0", 0);
+    life.settle().await;
+    world
+        .events
+        .set(one_of(&[Events::None, Events::None, Events::Kills]));
+    for _ in 0..12 {
+        Box::pin(life.step()).await;
+        pause().await;
+        life.check();
+    }
+    life.switch(None, 1 - life.main).await;
+    life.settle().await;
+}
+
+async fn pause() {
+    sleep(millis_below(one_of(&[10, 1_000, 8_000]))).await;
+}
+
+/// The clusters that a change reaches: only the active cluster, or both in any order.
+fn sides(active: usize) -> Vec<usize> {
+    one_of(&[vec![active], vec![0, 1], vec![1, 0]])
+}
+
+impl Life<'_> {
+    async fn step(&mut self) {
+        self.steps += 1;
+        let name = one_of(&["t0", "t1", "t1", "t2"]);
+        let Some(side) = self.used.get(name).map(|used| used.side) else {
+            return self.create(name).await;
+        };
+        let cluster = &self.world.clusters[side];
+        match below(14) {
+            0..3 if name != "t0" => {
+                self.used.remove(name);
+                for side in sides(side) {
+                    info!(side, name, "an administrator deletes a topic");
+                    self.world.clusters[side].change(|state| state.delete_topic(name));
+                    pause().await;
+                }
+            }
+            3 => {
+                let count = cluster.state().topics[name].partitions.len() + 1;
+                for side in sides(side) {
+                    info!(side, name, count, "an administrator adds a partition");
+                    self.world.clusters[side].change(|state| {
+                        state
+                            .topics
+                            .contains_key(name)
+                            .then(|| state.widen(name, count))
+                    });
+                    pause().await;
+                }
+            }
+            4 | 5 => self.change_right(name),
+            6 => {
+                info!(side, name, "an administrator deletes a group");
+                cluster.state().groups.remove(name);
+            }
+            7 => self.switch(Some(name), 1 - side).await,
+            8 | 9 => self.switch(None, 1 - self.main).await,
+            10 if self.has_records(name, side) && self.has_records(name, 1 - side) => {
+                for _ in 0..=below(3) {
+                    self.write(name, 1 - side);
+                    pause().await;
+                }
+            }
+            11 if chance(40) && self.used.values().all(|used| used.side == self.main) => {
+                self.rebuild(1 - self.main).await
+            }
+            12 => self.settle().await,
+            _ => self.write(name, side),
+        }
+    }
+
+    fn has_records(&self, name: &str, side: usize) -> bool {
+        self.world.clusters[side]
+            .state()
+            .partition(name, 0)
+            .is_ok_and(|found| found.log.end() > 0)
+    }
+
+    async fn create(&mut self, name: &'static str) {
+        let (side, clusters) = (self.main, &self.world.clusters);
+        if clusters[side].state().topics.contains_key(name) {
+            return;
+        }
+        for side in sides(side) {
+            pause().await;
+            info!(side, name, "an administrator creates a topic");
+            clusters[side].change(|state| state.create_topic(name, 1, Configs::new()));
+        }
+        let id = clusters[side].state().topics[name].id;
+        self.used.insert(
+            name,
+            Used {
+                side,
+                id,
+                end: Cell::new(0),
+                rights: BTreeMap::new(),
+            },
+        );
+        // While both clusters are active, only a record shows the side of a topic.
+        if chance(60) || self.used.values().any(|used| used.side != side) {
+            self.operator
+                .until(
+                    async || match clusters[side].state().denies_write(name, APPLICATIONS) {
+                        true => Err(format!("a new topic is not writable: {name}")),
+                        false => Ok(()),
+                    },
+                )
+                .await;
+            self.write(name, side);
+        }
+    }
+
+    /// At the active side, the group with the name of the topic reads the record.
+    fn write(&self, name: &str, side: usize) {
+        let (cluster, partition) = (&self.world.clusters[side], TopicPartition::new(name, 0));
+        if cluster.state().denies_write(name, APPLICATIONS) {
+            return;
+        }
+        info!(side, name, "a producer writes");
+        self.world
+            .applications
+            .borrow_mut()
+            .write_as_forgotten(cluster, &partition, false);
+        if self.used[name].side == side {
+            let offset = cluster.state().partition(name, 0).unwrap().log.end();
+            self.used[name].end.set(offset);
+            cluster.state().group(name).offsets.insert(
+                partition,
+                Commit {
+                    offset,
+                    ..Commit::default()
+                },
+            );
+        }
+    }
+
+    fn change_right(&mut self, name: &str) {
+        let used = self.used.get_mut(name).unwrap();
+        let acls = &mut self.world.clusters[used.side].state().acls;
+        let granted = used
+            .rights
+            .iter()
+            .find(|(_, has)| **has)
+            .map(|(rule, _)| rule.clone());
+        let rule = granted.unwrap_or_else(|| AclRule {
+            operation: Operation::Read,
+            permission: Permission::Allow,
+            ..denial(&name.into(), &format!("User:reader{}", self.steps).into())
+        });
+        let has = !acls.remove(&rule) && acls.insert(rule.clone());
+        info!(used.side, %rule, has, "an administrator changes a right");
+        used.rights.insert(rule, has);
+    }
+
+    async fn rebuild(&self, side: usize) {
+        let cluster = &self.world.clusters[side];
+        cluster.kill().await;
+        self.world.wipe(cluster);
+        cluster.change(|state| {
+            state.cluster_id = format!("{}{}", state.name, self.steps);
+            state.acls.clear();
+            state.add_authorizer();
+        });
+        self.world.mirrors[1 - side].borrow_mut().kill_all();
+        cluster.start();
+    }
+
+    async fn follow_remedies(&self) -> Result<(), String> {
+        let outcome = self
+            .operator
+            .follow_remedies(|name| Some(self.used.get(name)?.side))
+            .await;
+        self.check();
+        if outcome.is_err() {
+            sleep(super::POLL * 3).await;
+        }
+        outcome
+    }
+
+    async fn settle(&self) {
+        self.operator
+            .until(async || self.follow_remedies().await)
+            .await;
+    }
+
+    /// Moves one topic or all topics. Exit code 0 must mean that their applications can go on.
+    async fn switch(&mut self, only: Option<&str>, to: usize) {
+        let is_moved =
+            |name: &str, used: &Used| used.side != to && only.is_none_or(|only| only == name);
+        if !self.used.iter().any(|(name, used)| is_moved(name, used)) {
+            self.main = to;
+            return;
+        }
+        let words = format!(
+            "switch --yes --timeout 20s {}{}",
+            only.map_or_else(|| "--all".to_owned(), |name| format!("--topics {name}")),
+            one_of(&["", " --fence"])
+        );
+        self.operator
+            .until(async || {
+                let running = self.world.mirrors[1 - to].borrow().command(&words);
+                match running.await {
+                    outcome if outcome.is_done() => Ok(()),
+                    outcome => Err(format!(
+                        "a switch fails: {:?} {outcome:?}",
+                        self.follow_remedies().await
+                    )),
+                }
+            })
+            .await;
+        for (name, used) in self
+            .used
+            .iter_mut()
+            .filter(|(name, used)| is_moved(name, used))
+        {
+            let [mut old, mut new] = [1 - to, to].map(|side| self.world.clusters[side].state());
+            let [before, after] = [&old, &new].map(|state| {
+                Some(Vec::from_iter(
+                    state
+                        .topics
+                        .get(*name)?
+                        .partitions
+                        .iter()
+                        .map(|one| numbers(&one.log)),
+                ))
+            });
+            assert_eq!(before, after, "a switch leaves records of {name} behind");
+            let [before, after] = [&mut old, &mut new].map(|state| {
+                state
+                    .group(name)
+                    .offsets
+                    .get(&TopicPartition::new(*name, 0))
+                    .map(|commit| commit.offset)
+            });
+            assert!(
+                before.is_none() || before == after,
+                "a switch leaves the commit of {name} behind"
+            );
+            assert!(
+                !new.denies_write(name, APPLICATIONS),
+                "{name} is not writable after a switch"
+            );
+            (used.side, used.id) = (to, new.topics[*name].id);
+        }
+        if self.used.values().all(|used| used.side == to) {
+            self.main = to;
+        }
+        self.check();
+    }
+
+    fn check(&self) {
+        for (name, used) in &self.used {
+            let state = self.world.clusters[used.side].state();
+            assert_eq!(
+                state.topics.get(*name).map(|topic| topic.id),
+                Some(used.id),
+                "{name} is in use, and was deleted"
+            );
+            assert!(
+                state.topics[*name].partitions[0].log.end() >= used.end.get(),
+                "{name} is in use, and was truncated"
+            );
+            for (rule, has) in &used.rights {
+                assert_eq!(
+                    state.acls.contains(rule),
+                    *has,
+                    "a right has changed by itself: {rule}"
+                );
+            }
+        }
+    }
+}

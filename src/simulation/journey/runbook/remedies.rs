@@ -1,0 +1,109 @@
+//! An operator who knows the output of `status`, and where the applications run. Must not look at a cluster or a log.
+
+use serde_json::Value;
+use tracing::info;
+
+use super::Operator;
+use crate::chance::below;
+
+pub(super) const KEYS: &str =
+    "acls.include = ['TOPIC;t.*;*;*;User:reader.*']\npolicy.fence_standby = true";
+
+/// The word behind `flag`.
+fn behind<'t>(text: &'t str, flag: &str) -> Option<&'t str> {
+    Some(
+        text.split_once(flag)?
+            .1
+            .split(' ')
+            .next()?
+            .trim_matches(['\'', '"', ',', ';']),
+    )
+}
+
+impl Operator<'_> {
+    /// Follows each remedy once. Fails unless the pair is ready and has no task. `side_of` gives the cluster of a topic in use.
+    pub(super) async fn follow_remedies(
+        &self,
+        side_of: impl Fn(&str) -> Option<usize>,
+    ) -> Result<(), String> {
+        let running = self.world.mirrors[below(2)]
+            .borrow()
+            .command("status --json");
+        let outcome = running.await;
+        let status: Value = serde_json::from_str(&outcome.output)
+            .map_err(|_| format!("status fails: {outcome:?}"))?;
+        let mut open = Vec::new();
+        for (side, verdict) in status["mirrors"].as_array().unwrap().iter().enumerate() {
+            for finding in verdict["findings"].as_array().unwrap() {
+                let text = format!(
+                    "{}; {}",
+                    finding["text"].as_str().unwrap(),
+                    finding["remedy"].as_str().unwrap()
+                );
+                info!(side, text, "status");
+                if let Some(topics) = behind(
+                    &text,
+                    &format!(
+                        "truemirror recover --mirror {} --topics ",
+                        verdict["mirror"].as_str().unwrap()
+                    ),
+                ) {
+                    self.try_once(side, &format!("recover --yes --topics {topics}"))
+                        .await;
+                }
+                for topic in finding["topics"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .filter_map(Value::as_str)
+                {
+                    self.decide(&text, topic, side, side_of(topic)).await;
+                }
+                if let Some(id) = behind(&text, "cluster_id = ") {
+                    self.accept_cluster(id);
+                }
+                open.push(text);
+            }
+        }
+        outcome
+            .is_done()
+            .then_some(())
+            .ok_or_else(|| format!("the pair is not ready: {open:?}"))
+    }
+
+    async fn try_once(&self, side: usize, words: &str) {
+        let running = self.world.mirrors[side].borrow().command(words);
+        running.await;
+    }
+
+    /// A remedy can ask which cluster has the original.
+    async fn decide(&self, text: &str, topic: &str, side: usize, used_at: Option<usize>) {
+        let deletes_at = behind(text, "--bootstrap-server ")
+            .filter(|_| text.contains("--delete"))
+            .map(|address| usize::from(address.starts_with('b')));
+        let original = used_at.or(deletes_at.is_none().then_some(side));
+        if let Some(side) = original.filter(|side| {
+            text.contains(&format!(
+                "truemirror start --mirror {}",
+                self.world.mirrors[*side].borrow().name
+            ))
+        }) {
+            self.try_once(side, &format!("start --yes --topics {topic}"))
+                .await;
+        } else if let Some(side) = deletes_at {
+            info!(side, topic, "the operator deletes a topic");
+            self.world.clusters[side].change(|state| state.delete_topic(topic));
+        }
+    }
+
+    fn accept_cluster(&self, id: &str) {
+        let (mut mirror, keys) = (
+            self.world.mirrors[usize::from(id.starts_with('b'))].borrow_mut(),
+            format!("{KEYS}\nsource.cluster_id = '{id}'"),
+        );
+        if mirror.keys != keys {
+            mirror.keys = keys;
+            mirror.configure(|_| {});
+        }
+    }
+}

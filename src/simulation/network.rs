@@ -1,0 +1,68 @@
+//! Paths between simulated hosts that can be cut. A task runs on the host of the task that has spawned it. Must not choose the cuts.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap};
+
+use tokio::io::{DuplexStream, copy_bidirectional, duplex};
+use tokio::sync::watch;
+use tokio::task::{self, Id};
+use truemirror_host::simulated;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cut {
+    Silent,
+    Refused,
+}
+
+#[derive(Default)]
+struct Network {
+    hosts: HashMap<Id, u16>,
+    /// By the calling host and the called port.
+    cuts: watch::Sender<BTreeMap<(u16, u16), Cut>>,
+}
+
+thread_local! { static NETWORK: RefCell<Network> = RefCell::default(); }
+
+pub(crate) fn start() {
+    NETWORK.take();
+    simulated::set_network(connect);
+}
+
+fn host() -> Option<u16> {
+    NETWORK.with_borrow(|network| network.hosts.get(&task::try_id()?).copied())
+}
+
+pub(crate) fn place(task: Id, host: u16) {
+    NETWORK.with_borrow_mut(|network| network.hosts.insert(task, host));
+}
+
+pub(crate) fn spawned(task: Id) {
+    if let Some(host) = host() {
+        place(task, host);
+    }
+}
+
+pub(crate) fn change(change: impl FnOnce(&mut BTreeMap<(u16, u16), Cut>)) {
+    NETWORK.with_borrow(|network| network.cuts.send_modify(change));
+}
+
+fn connect(port: u16, mut server: DuplexStream) -> DuplexStream {
+    let Some(host) = host() else { return server };
+    let ((ours, mut client), mut cuts) = (
+        duplex(1 << 20),
+        NETWORK.with_borrow(|network| network.cuts.subscribe()),
+    );
+    task::spawn(async move {
+        let mut copying = std::pin::pin!(copy_bidirectional(&mut client, &mut server));
+        loop {
+            let cut = cuts.borrow_and_update().get(&(host, port)).copied();
+            tokio::select! {
+                biased;
+                Ok(()) = cuts.changed(), if cut != Some(Cut::Refused) => {}
+                _ = &mut copying, if cut.is_none() => return,
+                else => return,
+            }
+        }
+    });
+    ours
+}

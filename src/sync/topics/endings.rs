@@ -1,0 +1,112 @@
+//! Finds the records whose topics are gone, removes the mirror's ACLs of these names, and marks the records as ended. Must not decide:
+//! `domain::topics::ending` does.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tracing::info;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::ending::has_ended;
+use truemirror_domain::topics::read_only::rule;
+use truemirror_kafka::cluster::{Metadata, Topics};
+
+use super::context::Context;
+use super::events::{Effect, Effects, Event};
+use super::hand_over::rules_of;
+use crate::access::denials::Denials;
+use crate::topics::step_error::StepError;
+
+/// The topics that the last listings have shown as ended.
+#[derive(Default)]
+pub(super) struct Endings(BTreeSet<Arc<str>>);
+
+type Records = BTreeMap<Arc<str>, TopicValue>;
+
+fn retain_ended(
+    context: &Context,
+    records: &mut Records,
+    source: Option<&Metadata>,
+    destination: &Metadata,
+) {
+    let has_pair = context.pairing.is_some();
+    records.retain(|name, record| {
+        has_ended(
+            record,
+            source.map(|source| source.id_of(name)),
+            destination.id_of(name),
+            has_pair,
+        )
+    });
+}
+
+impl Endings {
+    /// True if the mirror must not work on this name now.
+    pub(super) fn has(&self, context: &Context, name: &Arc<str>) -> bool {
+        self.0.contains(name) || context.has_ended(name)
+    }
+
+    /// A lagging broker can lack a topic, so only the second listing in a row counts.
+    pub(super) fn listed(
+        &mut self,
+        context: &Arc<Context>,
+        source: Option<&Metadata>,
+        destination: &Metadata,
+        effects: &mut Effects,
+    ) {
+        let mut records = context.records();
+        records.retain(|_, _| context.states.all_know_notes());
+        retain_ended(context, &mut records, source, destination);
+        let before = std::mem::replace(&mut self.0, records.keys().cloned().collect());
+        effects.extend((!records.is_empty()).then_some(Effect::Retry));
+        records.retain(|name, _| before.contains(name) && !context.has_ended(name));
+        if context.coordinates() && !records.is_empty() {
+            let (context, has_source) = (Arc::clone(context), source.is_some());
+            effects.push(Effect::run(async move {
+                Event::Written(end(&context, records, has_source).await.is_ok())
+            }));
+        }
+    }
+}
+
+async fn end(context: &Context, mut records: Records, has_source: bool) -> Result<(), StepError> {
+    // A listing also leaves out the topics that truemirror may not see. A request by name tells them apart.
+    let names = Topics::Named(records.keys().cloned().collect());
+    let source = match has_source {
+        true => Some(context.source.refresh(names.clone()).await?),
+        false => None,
+    };
+    let destination = context.destination.refresh(names).await?;
+    retain_ended(context, &mut records, source.as_deref(), &destination);
+    let _lock = context.read_only.exclusive_lock().await;
+    let (_, current) = context.states.records_here(&context.mirror).await?;
+    records.retain(|name, record| current.get(name) == Some(record));
+    // Kafka keeps the ACLs of a deleted topic. They would deny writes to the next topic of this name.
+    let (mut there, mut here) = (Vec::new(), Vec::new());
+    for (name, record) in &records {
+        there.extend(record.write_fences.at_source.map(|_| rule(name)));
+        here.extend(rules_of(name, record));
+        here.extend(record.write_denied.then(|| rule(name)));
+    }
+    for (cluster, rules) in [(&context.source, there), (&context.destination, here)] {
+        if !rules.is_empty() {
+            Denials {
+                cluster,
+                timeout: context.request_timeout,
+            }
+            .remove(&rules)
+            .await?;
+        }
+    }
+    let epochs = records
+        .iter()
+        .map(|(name, record)| (Arc::clone(name), record.state_epoch));
+    context
+        .states
+        .end_topics(&context.mirror, epochs.collect())
+        .await?;
+    for topic in records.keys() {
+        info!(mirror = %context.mirror, %topic, "the mirrored topic is gone: truemirror forgets it, and takes a topic of this name as a new topic");
+    }
+    Ok(())
+}

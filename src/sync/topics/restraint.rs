@@ -1,0 +1,216 @@
+//! Reads the facts that can keep a repair from a topic, and records the facts for later repairs. Must not decide:
+//! `domain::failback::restraint` does.
+
+use std::collections::BTreeSet;
+use std::slice::from_ref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::info;
+use truemirror_coordinator::Pairing;
+use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failback::recreate::divergence;
+use truemirror_domain::failback::restraint::{Difference, Restraint};
+use truemirror_domain::failback::turns::Link;
+use truemirror_domain::shard::TopicChange;
+use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::PartitionValue;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::cluster::Topics;
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::topic_ends;
+use truemirror_kafka::records::log::Log;
+use truemirror_kafka::records::reader::ReadError;
+
+use super::context::Context;
+use crate::topics::step_error::StepError;
+
+/// Clients are writing if the topic grows in each of these times. The first one also lets a new fence take effect.
+const WATCHES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
+
+async fn ends(cluster: &Cluster, topic: &Arc<str>, kind: OffsetKind) -> Result<Ends, StepError> {
+    let metadata = cluster
+        .refresh(Topics::Named(vec![Arc::clone(topic)]))
+        .await?;
+    let found = topic_ends(cluster, &metadata, from_ref(topic), kind)
+        .await
+        .remove(topic);
+    found.ok_or_else(|| {
+        StepError::Waiting(format!(
+            "the {} does not say where the topic ends",
+            cluster.side()
+        ))
+    })
+}
+
+async fn is_of_client(
+    context: &Context,
+    topic: &Arc<str>,
+    (index, offset): (i32, i64),
+) -> Result<bool, StepError> {
+    let topic_id = context.destination.leaders().topic_id(topic);
+    let log = Log::new(
+        &context.destination,
+        &TopicPartition::of(topic, index),
+        topic_id,
+    );
+    match log
+        .with_timeout(context.request_timeout)
+        .writer_at(offset)
+        .await
+    {
+        Err(error @ ReadError::Unavailable { .. }) => {
+            Err(StepError::Waiting(chain(&error).to_string()))
+        }
+        writer => Ok(writer
+            .ok()
+            .flatten()
+            .is_some_and(|id| !is_of_truemirror(id))),
+    }
+}
+
+/// Records the ends that a new copy must reach to be complete.
+pub(super) async fn note_first_ends(context: &Context, topic: &Arc<str>) -> Result<(), StepError> {
+    // A partition without a leader must not hold up the others.
+    let found = ends(&context.source, topic, OffsetKind::LastStable)
+        .await
+        .ok();
+    context
+        .set_note(
+            Note::FirstEnds,
+            topic,
+            found.filter(|ends| ends.values().any(|end| *end > 0)),
+        )
+        .await
+}
+
+pub(super) async fn note_repair(
+    context: &Context,
+    topic: &Arc<str>,
+    is_recreated: bool,
+) -> Result<(), StepError> {
+    let ends = match is_recreated {
+        true => Ends::new(),
+        false => ends(&context.destination, topic, OffsetKind::HighWatermark).await?,
+    };
+    context.set_note(Note::Repaired, topic, Some(ends)).await?;
+    context.set_note(Note::RepairAllowed, topic, None).await
+}
+
+/// Why the topic must stay.
+pub(super) async fn restraint(
+    context: &Context,
+    topic: &Arc<str>,
+    states: &[(i32, PartitionValue)],
+) -> Result<Option<Restraint>, StepError> {
+    let note = |note| {
+        context
+            .states
+            .note_here(&context.mirror, note, Arc::clone(topic))
+    };
+    let (repaired, is_allowed) = (
+        note(Note::Repaired).await?,
+        note(Note::RepairAllowed).await?.is_some(),
+    );
+    let pair = context.upstream.model().zip(context.pair());
+    let never_copied = pair.map_or(0, |(there, pair)| there.never_copied(pair, topic));
+    let is_at_active_cluster = context
+        .pairing
+        .as_ref()
+        .is_some_and(|pairing| pairing.sides().values().any(|at_source| !at_source));
+    let mut differing = BTreeSet::new();
+    for (index, value) in states {
+        let Some(offset) = divergence(value)
+            .map(|found| found.offset)
+            .filter(|offset| *offset >= 0)
+        else {
+            continue;
+        };
+        differing.insert(*index);
+        let difference = Difference {
+            offset,
+            is_of_client: true,
+            adopted_below: Some(value.adopted_below).filter(|end| *end >= 0),
+            repaired_end: repaired
+                .as_ref()
+                .map(|ends| ends.get(index).copied().unwrap_or(0)),
+            never_copied,
+            is_at_active_cluster,
+        };
+        // The log is read only if its writer matters.
+        if !is_allowed && difference.restraint().is_some() {
+            let is_of_client = is_of_client(context, topic, (*index, offset)).await?;
+            if let Some(found) = (Difference {
+                is_of_client,
+                ..difference
+            })
+            .restraint()
+            {
+                return Ok(Some(found));
+            }
+        }
+    }
+    // truemirror does not append to a partition that differs.
+    let mut before = ends(&context.destination, topic, OffsetKind::HighWatermark).await?;
+    for pause in WATCHES {
+        sleep(pause).await;
+        let now = ends(&context.destination, topic, OffsetKind::HighWatermark).await?;
+        if differing
+            .iter()
+            .all(|index| now.get(index) <= before.get(index))
+        {
+            return Ok(None);
+        }
+        before = now;
+    }
+    Ok(Some(Restraint::Written))
+}
+
+/// True if the topic of a pair may be empty at the source, and has no direction from a switch.
+pub(super) fn may_follow_clients(
+    context: &Context,
+    topic: &Arc<str>,
+    value: &PartitionValue,
+) -> bool {
+    let is_new = |pairing: &Arc<Pairing>| {
+        pairing.link() == Link::Mutual && pairing.records(topic).theirs.is_none()
+    };
+    divergence(value).is_some_and(|found| found.offset == 0)
+        && context.desired(topic) == DesiredState::Mirroring
+        && context.pairing.as_ref().is_some_and(is_new)
+}
+
+/// Stops an empty topic whose clients write at the destination, so that the pair copies it. True if it did.
+pub(super) async fn follow_clients(
+    context: &Context,
+    topic: &Arc<str>,
+    states: &[(i32, PartitionValue)],
+) -> Result<bool, StepError> {
+    let Some((index, _)) = states
+        .iter()
+        .find(|(_, value)| may_follow_clients(context, topic, value))
+    else {
+        return Ok(false);
+    };
+    let source = ends(&context.source, topic, OffsetKind::HighWatermark).await?;
+    if source.values().any(|end| *end > 0) || !is_of_client(context, topic, (*index, 0)).await? {
+        return Ok(false);
+    }
+    context
+        .states
+        .change_topics(
+            Arc::clone(&context.mirror),
+            vec![Arc::clone(topic)],
+            TopicChange::Stop,
+            None,
+            false,
+        )
+        .await?;
+    info!(mirror = %context.mirror, %topic, "the topic is empty at the source, and clients write at the destination: the pair copies it from there");
+    Ok(true)
+}

@@ -1,0 +1,37 @@
+//! Our own call, which asks a process for its verdicts on readiness. Must not know a verdict.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::error_code::ErrorCode;
+use crate::schema::{wire_api, wire_struct};
+
+wire_api! {
+    "DescribeReadiness" key 10000, versions 0..=0, flexible from 0:
+    DescribeReadinessRequest => DescribeReadinessResponse
+}
+
+wire_struct! {
+    pub struct DescribeReadinessRequest {
+        /// The mirrors, or their pairs; none: all.
+        mirror_names: Vec<Arc<str>> [0..],
+        /// 0: only names and active topics. 1: also whether the clusters answer. 2: also the findings. 3: also the lag.
+        depth: i8 [0..],
+        /// A cluster that takes longer counts as silent.
+        patience_ms: i32 [0..],
+        /// A failover waits for the response, so a source that has fallen silent gets less time.
+        is_urgent: bool [0..],
+        /// The process must not ask other processes.
+        is_forwarded: bool [0..],
+    }
+}
+
+wire_struct! {
+    pub struct DescribeReadinessResponse {
+        error_code: ErrorCode [0..],
+        error_message: Option<Arc<str>> [0..],
+        /// The JSON of `/api/v1/readiness`.
+        report: Bytes [0..],
+    }
+}
