@@ -1,4 +1,4 @@
-# Alert rules for Prometheus (rule_files). docs/monitoring.md explains the metrics and the steps for each alert. Adjust the thresholds in
+# Alert rules for Prometheus (rule_files). docs/runbook/alerts.md explains the metrics and the steps for each alert. Adjust the thresholds in
 # "expr" and the times in "for". Prometheus adds the labels instance and job.
 groups:
   - name: truemirror
@@ -12,7 +12,28 @@ groups:
           summary: "{{ $value }} partitions of mirror {{ $labels.mirror }} are FAILED"
           description: >-
             truemirror does not copy them. Run "truemirror describe --mirror {{ $labels.mirror }} --failed" and look up the reason in
-            docs/failures.md. Remove the cause. Then run "truemirror recover", unless the reason says that truemirror retries by itself.
+            docs/runbook/failed.md. Remove the cause. Then run "truemirror recover", unless the reason says that truemirror retries by itself.
+
+      # Both sites of a pair report each finding.
+      - alert: TruemirrorNotReady
+        expr: max by (mirror, source, destination, code) (truemirror_readiness_findings{severity="obstacle"}) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A switch from {{ $labels.source }} to {{ $labels.destination }} would be refused: {{ $labels.code }}"
+          description: >-
+            A failover now can leave topics or applications behind. Run "truemirror status": it names each obstacle with its remedy.
+
+      - alert: TruemirrorTaskOpen
+        expr: max by (mirror, source, destination, code) (truemirror_readiness_findings{severity="task"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The mirror from {{ $labels.source }} to {{ $labels.destination }} has a task: {{ $labels.code }}"
+          description: >-
+            A switch would work, but an operator has something to do. Run "truemirror status": it names each task with its command.
 
       # The threshold is the time whose records a failover may lose. States above 2 (PAUSED, STOPPED, FAILED ...) are not meant to follow.
       - alert: TruemirrorLag
@@ -68,10 +89,11 @@ groups:
             {{ $labels.mirror }}", and move the producers to the destination. If the source stays in use on purpose, "truemirror recover
             --mirror {{ $labels.mirror }} --topics {{ $labels.topic }}" acknowledges this.
 
-      # A mirror that has failed over needs no source.
+      # The source must be silent for all processes. A mirror that has failed over needs no source.
       - alert: TruemirrorSourceSilent
         expr: >-
           truemirror_source_last_contact_seconds > 60
+          unless on (mirror) truemirror_source_last_contact_seconds <= 60
           unless on (mirror) (truemirror_partitions{state="STOPPED"} > 0 unless on (mirror) truemirror_partitions{state!="STOPPED"} > 0)
         for: 1m
         labels:
@@ -81,7 +103,7 @@ groups:
           description: >-
             The copied records are safe, and mirroring continues by itself. Find out if the source is down or only unreachable from here:
             "truemirror check" on this host, and the status of the other processes. If the source stays down, decide on a failover:
-            docs/runbook.md. "truemirror stop --mirror {{ $labels.mirror }} --all --dry-run" shows the effect.
+            docs/runbook/source-down.md. "truemirror stop --mirror {{ $labels.mirror }} --all --dry-run" shows the effect.
 
       - alert: TruemirrorDestinationAway
         expr: truemirror_destination_last_contact_seconds > 60

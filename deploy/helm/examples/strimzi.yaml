@@ -1,4 +1,4 @@
-# Mirrors topics of the Strimzi cluster "eu" to the Strimzi cluster "us", with one process beside each broker. docs/install.md#strimzi has
+# Mirrors topics of the Strimzi cluster "eu" to the Strimzi cluster "us", with one process beside each broker. docs/guide/kubernetes.md#strimzi has
 # the commands, also those for the Secret truemirror-source.
 image:
   repository: registry.example.org/truemirror

@@ -1,6 +1,6 @@
-# The values of the chart, with their defaults. More: docs/install.md#kubernetes
+# The values of the chart, with their defaults. More: docs/guide/kubernetes.md
 #
-# destination, mirrors and config become truemirror.toml, and have its keys: docs/configuration.md.
+# destination, mirrors and config become truemirror.toml, and have its keys: docs/reference/configuration.md.
 
 image:
   # Required. Build the image from the Dockerfile, and push it to your registry.
@@ -19,6 +19,10 @@ destination:
   #   ca_file: /etc/truemirror-destination/ca.crt
   #   username: truemirror
   #   password_file: /etc/truemirror-destination/password
+  # takeover:
+  #   controllers: [controller-0.example.org:9093]
+  #   broker_id: 900
+  #   bind: 0.0.0.0:9096   # brokers get the address of the pod
 
 # The [[mirror]] tables by name. At least one is required. A change comes into force without a restart.
 # topics.on_unselected is "keep" unless you set it, so that a typing error stops no topic.
@@ -28,6 +32,10 @@ mirrors: {}
   #     bootstrap_servers: [kafka.eu.example.org:9092]
   #   topics:
   #     include: [orders, payments-.*]
+
+# For a pair: the name of the cluster beside this release. Both sites use the same other values, with a name in destination and in the
+# source. config.site.NAME has the keys that differ.
+site: ""
 
 # All other tables. A change here or in destination restarts the pods.
 config:
@@ -65,13 +73,13 @@ besideBrokers:
 strimzi:
   # The name of the Kafka resource. Without it the chart has no user.
   cluster: ""
-  # Or "source": docs/install.md#strimzi.
+  # Or "source": docs/guide/kubernetes.md#strimzi.
   side: destination
   # Or "scram-sha-512".
   authentication: tls
   # The topics of the rights, each as NAME or PREFIX.*. Default: topics.include of all mirrors.
   topics: []
-  # More entries for authorization.acls, for example for drills and truncation: docs/permissions.md.
+  # More entries for authorization.acls, for example for drills and truncation: docs/reference/permissions.md.
   extraAcls: []
 
 networkPolicy:
@@ -79,6 +87,8 @@ networkPolicy:
   enabled: true
   # The namespace that reaches the metrics and the status page.
   monitoringNamespace: monitoring
+  # The brokers, as the entries of "from" in a NetworkPolicy. Required with a takeover table.
+  brokers: []
   extraIngress: []
 
 # Needs the Prometheus operator.
@@ -96,7 +106,7 @@ serviceAccount:
   name: ""
   annotations: {}
 
-# The row "memory" of `truemirror check` gives the memory that a pod needs: docs/install.md#memory.
+# The row "memory" of `truemirror check` gives the memory that a pod needs: docs/guide/install.md#memory.
 resources:
   requests:
     cpu: 250m

@@ -4,7 +4,7 @@
 #   kubectl apply -k deploy/kubernetes/strimzi                     # in that of the destination
 #
 # The source is a Strimzi cluster named "eu". Copy its certificates to the destination as the Secret truemirror-source, with ca.crt of the
-# Secret eu-cluster-ca-cert, and user.crt and user.key of the Secret truemirror. docs/install.md#strimzi has the commands.
+# Secret eu-cluster-ca-cert, and user.crt and user.key of the Secret truemirror. docs/guide/kubernetes.md#strimzi has the commands.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: kafka

@@ -1,5 +1,5 @@
 # Written by deploy/kubernetes/render from deploy/helm. Make your changes in a copy.
-# The user of truemirror at the destination, with the rights that its mirrors need: docs/permissions.md. From Kafka 3.8 on.
+# The user of truemirror at the destination, with the rights that its mirrors need: docs/reference/permissions.md. From Kafka 3.8 on.
 apiVersion: kafka.strimzi.io/v1
 kind: KafkaUser
 metadata:

@@ -26,6 +26,12 @@ Helm's toToml writes the number 1 of a values file as 1.0, which truemirror refu
 {{- fail "destination.bootstrap_servers is missing: name the brokers of the destination" }}
 {{- end }}
 {{- include "truemirror.table" (dict "header" "[destination]" "path" "destination" "table" .Values.destination) }}
+{{- if and .Values.config.site (not .Values.site) }}
+{{- fail "config.site needs the value site: name the cluster beside this release" }}
+{{- end }}
+{{- if and .Values.site (not (hasKey .Values.config "site")) }}
+{{- include "truemirror.table" (dict "header" "[site]" "path" "site" "table" dict) }}
+{{- end }}
 {{- range $name, $table := .Values.config }}
 {{- if has $name (list "destination" "mirror" "mirrors") }}
 {{- fail (printf "config.%s is not allowed: use the values destination and mirrors" $name) }}
@@ -56,4 +62,16 @@ Helm's toToml writes the number 1 of a values file as 1.0, which truemirror refu
 {{/* The port of config.listener or config.http. */}}
 {{- define "truemirror.port" }}
 {{- .bind | splitList ":" | last }}
+{{- end }}
+
+{{/* The port of the takeover table of this site; empty without this table. */}}
+{{- define "truemirror.takeoverPort" }}
+{{- $isDestination := has .Values.site (list "" .Values.destination.name) }}
+{{- $shared := ternary (.Values.destination.takeover | default dict) dict $isDestination }}
+{{- with merge dict (dig "site" .Values.site "destination" "takeover" dict .Values.config) $shared }}
+{{- if not (regexMatch `^(0\.0\.0\.0|\[::\]):[0-9]+$` (.bind | default "")) }}
+{{- fail "takeover.bind must be 0.0.0.0:PORT, because a pod gets its address only when it starts" }}
+{{- end }}
+{{- include "truemirror.port" . }}
+{{- end }}
 {{- end }}

@@ -25,6 +25,15 @@ spec:
       ports:
         - port: http
     {{- end }}
+    {{- $port := include "truemirror.takeoverPort" . }}
+    {{- if and $port .Values.networkPolicy.brokers }}
+    - from:
+        {{- toYaml .Values.networkPolicy.brokers | nindent 8 }}
+      ports:
+        - port: {{ $port }}
+    {{- else if and $port (not .Values.networkPolicy.extraIngress) }}
+    {{- fail "networkPolicy.brokers is missing: the brokers must reach the port of the takeover" }}
+    {{- end }}
     {{- with .Values.networkPolicy.extraIngress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -18,6 +18,12 @@
 {{- $labels := include "truemirror.labels" $ }}
 {{- $affinity := deepCopy ($values.affinity | default dict) }}
 {{- $env := $values.env | default list }}
+{{- with $values.site }}
+{{- $env = prepend $env (dict "name" "TRUEMIRROR_SITE" "value" .) }}
+{{- end }}
+{{- if include "truemirror.takeoverPort" $ }}
+{{- $env = prepend $env (dict "name" "TRUEMIRROR_HOST" "valueFrom" (dict "fieldRef" (dict "fieldPath" "status.podIP"))) }}
+{{- end }}
 {{- if $id }}
 {{- $labels = printf "%s\ntruemirror/broker: %q" $labels $id }}
 {{- $env = prepend $env (dict "name" "TRUEMIRROR_BROKER_ID" "value" $id) }}

@@ -1,24 +1,21 @@
 {{- $strimzi := .Values.strimzi }}
 {{- if $strimzi.cluster }}
-{{- $isSource := eq $strimzi.side "source" }}
+{{- $isSource := and (eq $strimzi.side "source") (not .Values.site) }}
 {{- $topics := list }}
 {{- $rescues := false }}
-{{- $cluster := ternary list (list "Alter" "DescribeConfigs") $isSource }}
+{{- $cluster := ternary (list "Describe") (list "Alter" "DescribeConfigs") $isSource }}
 {{- range compact (values (.Values.mirrors | default dict)) }}
 {{- $include := dig "topics" "include" list . }}
 {{- $topics = concat $topics (ternary (list $include) $include (kindIs "string" $include)) }}
-{{- if and (ne (dig "policy" "on_divergence" "fail" .) "fail") (dig "policy" "rescue" true .) }}
+{{- if and (ne (dig "policy" "on_divergence" (ternary "fail" "recreate" (not $.Values.site)) .) "fail") (dig "policy" "rescue" true .) }}
 {{- $rescues = not $isSource }}
-{{- end }}
-{{- if and $isSource (dig "acls" "include" list .) }}
-{{- $cluster = append $cluster "Describe" }}
 {{- end }}
 {{- if dig "quotas" "sync" false . }}
 {{- $cluster = append $cluster (ternary "DescribeConfigs" "AlterConfigs" $isSource) }}
 {{- end }}
 {{- end }}
 {{- $onTopics := ternary "Read, Describe, DescribeConfigs" "Create, Write, Read, Delete, Describe, Alter, AlterConfigs, DescribeConfigs" $isSource -}}
-# The user of truemirror at the {{ $strimzi.side }}, with the rights that its mirrors need: docs/permissions.md.
+# The user of truemirror at the {{ $strimzi.side }}, with the rights that its mirrors need: docs/reference/permissions.md.
 {{- if not $isSource }} From Kafka 3.8 on.{{ end }}
 apiVersion: kafka.strimzi.io/v1
 kind: KafkaUser
@@ -51,7 +48,7 @@ spec:
       - resource: {type: topic, name: {{ dig "state" "topic" "__mirror_state" .Values.config | quote }}}
         operations: [{{ ternary "Read, Describe" "Create, Write, Read, Describe, DescribeConfigs" $isSource }}]
       - resource: {type: group, name: "*"}
-        operations: [{{ ternary "Describe, DescribeConfigs" "Read, DescribeConfigs, AlterConfigs" $isSource }}]
+        operations: [{{ ternary "Describe, DescribeConfigs" "Read, DescribeConfigs, AlterConfigs" $isSource }}{{ if .Values.site }}, Delete{{ end }}]
       {{- with $cluster }}
       - resource: {type: cluster}
         operations: [{{ uniq . | sortAlpha | join ", " }}]

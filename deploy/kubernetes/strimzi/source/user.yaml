@@ -1,5 +1,5 @@
 # Written by deploy/kubernetes/render from deploy/helm. Make your changes in a copy.
-# The user of truemirror at the source, with the rights that its mirrors need: docs/permissions.md.
+# The user of truemirror at the source, with the rights that its mirrors need: docs/reference/permissions.md.
 apiVersion: kafka.strimzi.io/v1
 kind: KafkaUser
 metadata:
@@ -20,3 +20,5 @@ spec:
         operations: [Read, Describe]
       - resource: {type: group, name: "*"}
         operations: [Describe, DescribeConfigs]
+      - resource: {type: cluster}
+        operations: [Describe]
