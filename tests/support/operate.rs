@@ -21,9 +21,9 @@ pub async fn operate(daemon: &mut Daemon, arguments: &[&str]) -> Output {
         .unwrap()
 }
 
-/// Runs `truemirror check` with a configuration: exit code, and all that it prints.
+/// Runs `truemirror check --verbose` with a configuration: exit code, and all that it prints.
 pub async fn check(config: &Path, arguments: &[&str]) -> (Option<i32>, String) {
-    offline("check", config, arguments).await
+    offline("check", config, &[arguments, &["--verbose"]].concat()).await
 }
 
 /// The same for any command that needs no daemon.

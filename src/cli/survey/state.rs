@@ -10,6 +10,7 @@ use truemirror_coordinator::{ReadModel, read_elsewhere};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
 use truemirror_kafka::admin::{Configs, NewTopic, create_topic, describe_configs};
+use truemirror_kafka::cluster::Topics;
 use truemirror_kafka::cluster::{Cluster, Metadata};
 use truemirror_wire::error_code::ErrorCode;
 
@@ -127,6 +128,19 @@ pub(crate) async fn creation(
     let Err(error) = create_topic(&connection, &new, true, destination.timeout).await else {
         return Ok(new);
     };
+    // A process can have created the topic since the listing.
+    if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS)
+        && let Ok(now) = destination
+            .cluster
+            .refresh(Topics::Named(vec![name.into()]))
+            .await
+        && now
+            .topics
+            .get(name)
+            .is_none_or(|found| found.error != ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+    {
+        return Ok(new);
+    }
     let grant = |operations: &[&str]| destination.tools.grant(operations, &["--topic", name]);
     let needed = ["Create", "Write", "Read", "Describe", "DescribeConfigs"];
     let found = chain(&error).to_string();

@@ -184,6 +184,7 @@ async fn a_person_is_asked_for_what_the_clusters_want_with_python() {
     let answers = [
         ("Source, the cluster to copy from", "127.0.0.1"),
         ("is not host:port", &secure.source.bootstrap()),
+        ("A client.properties for the source", ""),
         ("authority of the source's", "/no/such/file"),
         // A file without a certificate, and the certificate of somebody else.
         ("No such file", &path(&us.key_file)),
@@ -195,6 +196,7 @@ async fn a_person_is_asked_for_what_the_clusters_want_with_python() {
             "Destination, the cluster to copy to",
             &login.destination.bootstrap(),
         ),
+        ("A client.properties for the destination", ""),
         ("SASL mechanism", "scram"),
         ("type one of the three names", "plain"),
         ("User at the destination [truemirror]", "mirror"),
@@ -205,6 +207,7 @@ async fn a_person_is_asked_for_what_the_clusters_want_with_python() {
         ("User at the destination [mirror]", ""),
         ("Password", PASSWORD),
         ("Topics to mirror", &topic),
+        ("switch back later", "no"),
         ("Name of the mirror", "a b"),
         ("allowed: 1 to 249", "asked"),
         ("Run truemirror check now?", "no"),

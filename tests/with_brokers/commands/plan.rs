@@ -64,7 +64,7 @@ async fn plan(config: &Path) -> Ran {
     let (code, json, errors) = command(config, &["--json"]).await;
     assert_eq!(errors, "");
     let json: Value = serde_json::from_str(&json).unwrap_or_else(|e| panic!("{e}: {json}"));
-    let (table_code, table, _) = command(config, &[]).await;
+    let (table_code, table, _) = command(config, &["--verbose"]).await;
     assert_eq!(code, table_code, "{table}\n{json:#}");
     Ran { code, table, json }
 }

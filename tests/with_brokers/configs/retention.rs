@@ -20,7 +20,7 @@ async fn records_are_kept_after_a_stop_as_the_defaults_of_the_source_have_it() {
     destination.alter_config(&ConfigOf::AllBrokers, &week).await;
     let mut daemon = start(source, destination, &[&topic]);
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
-    let shown = done(&mut daemon, &["describe", "--mirror", "test"]).await;
+    let shown = done(&mut daemon, &["describe", "--verbose"]).await;
     assert!(shown.contains("retention.ms=-1"), "{shown}");
     let stop = ["stop", "--mirror", "test", "--topics", &topic, "--yes"];
     done(&mut daemon, &stop).await;

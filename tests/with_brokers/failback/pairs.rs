@@ -45,15 +45,8 @@ async fn a_pair_continues_each_stopped_topic_by_itself() {
             summary.is_some_and(|summary| !summary.contains("Note:"))
         })
         .await;
-    // Both clusters have the twin, so an operator must say which is the original.
-    forth
-        .wait_logged(&["no record says whose turn it is", &twin])
-        .await;
-    done(
-        &mut forth,
-        &["start", "--mirror", "test", "--topics", &twin],
-    )
-    .await;
+    // The twin is empty at both clusters, so it follows its first record.
+    produce(a, &twin, 0, &records(1, 1)).await;
     for name in [&topic, &twin] {
         wait_in(&mut forth, name, 0, "MIRRORING").await;
     }

@@ -1,6 +1,7 @@
 //! `on_divergence`: a destination topic that is ahead of its source or differs from it is deleted and mirrored again, or is not,
 //! also where that is a way back after a failover, on real Kafka.
 
+use crate::support::operate::{operate, text};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -179,6 +180,19 @@ async fn a_topic_that_was_there_and_is_another_is_replaced() {
     assert_eq!(lines.len(), 1, "{lines:#?}");
 }
 
+/// truemirror repairs a topic only once by itself.
+async fn allow_further_repair(daemon: &mut Daemon, topic: &str) {
+    poll_until("the topic stays", async || {
+        let shown = text(&operate(daemon, &["describe", "--json"]).await.stdout);
+        shown
+            .contains("again since its last repair")
+            .then_some(())
+            .ok_or(shown)
+    })
+    .await;
+    topic_command(daemon, "recover", topic).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_while_it_recreates_it_ends_what_was_begun_and_deletes_no_more_than_that() {
     let (source, destination) = shared_pair().await;
@@ -195,6 +209,11 @@ async fn killed_while_it_recreates_it_ends_what_was_begun_and_deletes_no_more_th
         ids.extend(topic_id(destination, &topic).await);
         assert_eq!(ids.len(), 1);
         produce(destination, &topic, round % 3, &records(9, 1)).await;
+        if round > 0 {
+            daemon.start_again();
+            allow_further_repair(&mut daemon, &topic).await;
+            daemon.kill();
+        }
         tokio::select! {
             () = watch(destination, &topic, &mut ids) => {}
             // From its start until it mirrors again takes such a process about three seconds.
@@ -256,6 +275,9 @@ async fn two_sidecars_recreate_a_topic_once_whoever_owns_what() {
     for partition in [0, 5] {
         let before = topic_id(destination, &topic).await;
         produce(destination, &topic, partition, &records(9, 1)).await;
+        if partition > 0 {
+            allow_further_repair(&mut sidecars[0], &topic).await;
+        }
         poll_until("it is another topic", async || {
             let now = topic_id(destination, &topic).await;
             if now.is_some() && now != before {

@@ -14,7 +14,16 @@ use crate::support::security::{PASSWORD, add_scram_user, secret_file};
 use crate::support::status::wait_mirrored;
 use crate::support::steps::{arrives, produce};
 
-const SWITCH: [&str; 6] = ["switch", "--mirror", "test", "--all", "--yes", "--fence"];
+/// The producer has no rights at the standby.
+const SWITCH: [&str; 7] = [
+    "switch",
+    "--mirror",
+    "test",
+    "--all",
+    "--yes",
+    "--ignore-rights",
+    "--fence",
+];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
@@ -46,6 +55,7 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
     ));
     wait_mirrored(&mut forth, &topic, 0).await;
 
+    refused(&mut forth, &SWITCH[..5], "User:mirror cannot work at").await;
     done(&mut forth, &SWITCH).await;
     assert_refused(&writer, &topic).await;
     assert!(all(home).await.contains(&deny(&topic)));
@@ -118,7 +128,7 @@ async fn the_way_back_of_a_super_user_keeps_the_fence() {
     wait_mirrored(&mut back, &topic, 0).await;
     assert!(all(home).await.contains(&deny(&topic)));
     assert_refused(&writer, &topic).await;
-    done(&mut back, &SWITCH[..5]).await;
+    done(&mut back, &SWITCH[..6]).await;
     stranger(home)
         .await
         .produce(&topic, 0, &records(3, 1))

@@ -318,7 +318,7 @@ async fn three(listeners: &mut Listeners) -> (SocketAddr, Scripted) {
 async fn describe_asks_all_members_merges_and_says_who_did_not_answer() {
     let mut listeners = Listeners::default();
     let (server, _) = three(&mut listeners).await;
-    let outcome = run(server, "describe").await;
+    let outcome = run(server, "describe --verbose").await;
     assert_eq!(outcome.code, 0, "{outcome:?}");
     let table = cells(&outcome.stdout);
     assert_eq!(
