@@ -172,8 +172,9 @@ fn taken(from: &mut Table, key: &str) -> Table {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use truemirror_domain::fill::Method;
+
+    use super::*;
 
     const FORTH: &str = r#"
 [destination]

@@ -31,7 +31,7 @@ const PARTITION_BYTES: i32 = 1024 * 1024;
 /// Maximum size of a decompressed batch.
 const INFLATED_BYTES: usize = 64 * 1024 * 1024;
 /// Maximum delay of a response without records.
-const LONG_POLL: Duration = Duration::from_millis(500);
+const LONG_POLL: Duration = Duration::from_secs(1);
 /// Pause while no leader is known.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Pauses after failed fetches. A broker shows a new topic a moment before it has its logs.

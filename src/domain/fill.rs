@@ -21,7 +21,7 @@ const BACKLOG: i64 = 1_000;
 pub const THRESHOLD: Duration = Duration::from_secs(10);
 
 /// Control records wait for the batch in front of them, and the next batch waits for them.
-const HOLE_TIME: Duration = Duration::from_millis(1);
+pub const HOLE_TIME: Duration = Duration::from_millis(1);
 
 /// The registration as a broker, the elections and the hand-back of a takeover.
 pub const TAKEOVER_TIME: Duration = Duration::from_secs(2);
@@ -214,6 +214,10 @@ pub struct Means {
     pub may_bulk: bool,
     /// The number of offsets in the source's log.
     pub source_offsets: i64,
+    /// The time for the holes of the stretch, at the measured speed of the destination.
+    pub measured: Duration,
+    /// A switch or a stop waits for the copy.
+    pub is_awaited: bool,
 }
 
 /// True if control records for this stretch could make look-ups by time fail.
@@ -223,6 +227,14 @@ pub fn spoils_times(stretch: Stretch, means: Means) -> bool {
 
 /// The one decision for a stretch.
 pub fn choose(stretch: Stretch, means: Means) -> Way {
+    let limit = if means.is_awaited {
+        TAKEOVER_TIME
+    } else {
+        means.threshold
+    };
+    if means.method == Method::Takeover && means.may_lead && means.measured > limit {
+        return Way::Leave;
+    }
     if !is_slow(stretch, means) && !spoils_times(stretch, means) {
         return plain_way(stretch.kind);
     }
@@ -344,6 +356,8 @@ mod tests {
 
     fn means(method: Method) -> Means {
         Means {
+            measured: Duration::ZERO,
+            is_awaited: false,
             method,
             threshold: THRESHOLD,
             partitions: 1,

@@ -94,7 +94,9 @@ codes! {
     RescueTopic = "rescue-topic":,
     FenceRemoved = "fence-removed":,
     WritesAfterStop = "writes-after-stop":,
-    SyncFailed = "sync-failed":, SwitchRuns = "switch-runs":,
+    SyncFailed = "sync-failed":,
+    SwitchRuns = "switch-runs":,
+    SlowTransactions = "slow-transactions":,
 }
 
 impl Code {

@@ -456,9 +456,9 @@ impl Mirror {
                 let keys: Vec<_> = found.iter().map(|(tag, _)| tag.key).collect();
                 retention::trim(&mut self.partitions, &keys, &self.cx, &mut self.effects);
             }
-            Response::Filled(lane, responses) => {
-                self.markers.filled(lane, responses, partitions, effects)
-            }
+            Response::Filled(lane, responses) => self
+                .markers
+                .filled(lane, responses, partitions, cx, effects),
             Response::Aligned(pair, tag, alignment) => {
                 self.aligner
                     .aligned(pair, partitions.current(tag), alignment, cx, effects)

@@ -52,6 +52,10 @@ fn connect(port: u16, mut server: DuplexStream) -> DuplexStream {
         duplex(1 << 20),
         NETWORK.with_borrow(|network| network.cuts.subscribe()),
     );
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the task ends with its connection"
+    )]
     task::spawn(async move {
         let mut copying = std::pin::pin!(copy_bidirectional(&mut client, &mut server));
         loop {

@@ -18,6 +18,7 @@ mod short;
 mod state;
 mod takeover;
 mod topics;
+mod transactions;
 mod write_fence;
 
 use std::collections::BTreeMap;
@@ -199,6 +200,7 @@ async fn check_mirror(
         if plan::identity(&pair).is_none() {
             let existing = plan::existing::plan(&pair, &planned).await;
             existing_topics(existing.rows, report);
+            transactions::check(&pair, &survey::topics::to_be_copied(&planned), report).await;
             fill::check(&pair, &planned, &existing.restarts.deleted, report).await;
         }
     }

@@ -1,5 +1,6 @@
 //! Starts the log of the process: text or JSON on standard error. Must not log anything but panics.
 
+mod bursts;
 mod targets;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -8,6 +9,8 @@ use std::panic;
 
 use tracing::error;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 use truemirror_config::{Log, LogFormat};
 
 use self::targets::{ReleasedTargets, directives_for_modules};
@@ -21,6 +24,11 @@ pub(crate) fn start_logging(log: &Log) -> Result<(), String> {
     };
     let filter = EnvFilter::try_new(directives_for_modules(directives))
         .map_err(|error| format!("RUST_LOG: found {variable:?}: {error}"))?;
+    let bursts = (filter.max_level_hint() == Some(tracing::level_filters::LevelFilter::INFO))
+        .then(bursts::Bursts::default);
+    if let Some(bursts) = bursts.clone() {
+        std::thread::spawn(move || bursts.report());
+    }
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(io::stderr);
@@ -29,11 +37,15 @@ pub(crate) fn start_logging(log: &Log) -> Result<(), String> {
         LogFormat::Text => builder
             .with_ansi(has_colours)
             .map_event_format(|format| ReleasedTargets::text(format.with_ansi(has_colours)))
+            .finish()
+            .with(bursts)
             .init(),
         LogFormat::Json => builder
             .json()
             .flatten_event(true)
             .map_event_format(ReleasedTargets::json)
+            .finish()
+            .with(bursts)
             .init(),
     }
     panic::set_hook(Box::new(log_panic));

@@ -36,11 +36,10 @@ use self::change::{Change, TopicCommand, write};
 pub use self::confirmation::RemovalFlags;
 pub use self::forecast::LimitArgs;
 use self::members::{find, gather};
+pub use self::route_flags::RouteFlags;
 pub use self::server::{OperateError, ServerArgs};
 use self::server::{Server, accepted};
 pub use self::switch::{SwitchArgs, switch};
-
-pub use self::route_flags::RouteFlags;
 pub use self::topics::TopicArgs;
 use crate::selection::{Selection, topic_list};
 

@@ -319,7 +319,7 @@ impl RouteFlags {
         *server = found
             .as_ref()
             .map(|(args, _)| args)
-            .or(route.listeners.last())
+            .or_else(|| route.listeners.last())
             .unwrap_or(server)
             .clone();
         if !is_named || verdicts.iter().any(|one| one.mirror == *mirror) {

@@ -6,11 +6,14 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::Reason;
 use truemirror_host as host;
 use truemirror_readiness::{Depth, Finding, Severity, Verdict};
+use truemirror_wire::mirror_rpc::DescribedMirror;
 
 use super::change::write;
 use super::findings::report;
+use super::members::gather;
 use super::route::{Route, STEP};
 use super::route_flags::RouteFlags;
 use super::server::{OperateError, ServerArgs};
@@ -90,12 +93,22 @@ async fn read(args: &StatusArgs, route: &Route<'_>) -> Result<Status, OperateErr
                 server.server
             )));
         }
-        report(
-            &server,
-            &Depth::Lag.request(args.mirror.as_deref(), PATIENCE),
-            server.timeout,
-        )
-        .await
+        let request = Depth::Lag.request(args.mirror.as_deref(), PATIENCE);
+        let (report, described) = tokio::join!(
+            report(&server, &request, server.timeout),
+            tokio::time::timeout(PATIENCE, gather(&server, None))
+        );
+        let mut report = report?;
+        for mirror in described.into_iter().flatten().flat_map(|all| all.mirrors) {
+            if let Some(verdict) = report
+                .mirrors
+                .iter_mut()
+                .find(|one| *one.mirror == *mirror.mirror_name)
+            {
+                verdict.findings.extend(falling_behind(&mirror));
+            }
+        }
+        Ok(report)
     };
     let (mut mirrors, process_error) = match (Box::pin(asked).await, &route.config) {
         (Ok(report), _) => (report.mirrors, None),
@@ -116,6 +129,33 @@ async fn read(args: &StatusArgs, route: &Route<'_>) -> Result<Status, OperateErr
         ));
     }
     Ok(Status::new(mirrors, process_error))
+}
+
+/// Only the owner of a partition measures its speed.
+fn falling_behind(mirror: &DescribedMirror) -> Option<Finding> {
+    let all = mirror
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|one| (&topic.topic_name, one)));
+    let reasons = all.filter_map(|(topic, one)| {
+        Some((
+            topic,
+            one.partition_index,
+            Reason::read(one.error_message.as_deref()?),
+        ))
+    });
+    let mut slow = reasons.filter(|(.., reason)| reason.is(Code::SlowTransactions));
+    let (topic, index, reason) = slow.next()?;
+    let text = format!(
+        "the lag grows in {}, such as {topic}-{index}",
+        counted(slow.count() + 1, "partition")
+    );
+    Some(Finding::new(
+        Severity::Task,
+        Code::SlowTransactions,
+        text,
+        reason.text,
+    ))
 }
 
 impl Status {
@@ -185,7 +225,7 @@ impl Status {
         }
         match findings.len() {
             0 => parts.push("Nothing to do.".to_owned()),
-            ..=SHOWN => {}
+            1..=SHOWN => {}
             all => parts.push(format!(
                 "truemirror status --json shows all {all} findings."
             )),

@@ -163,6 +163,8 @@ impl Setup {
         let is_cleaned =
             part.is_cleanable && self.cleaner_obstacle.is_none() && topic.behind_horizon <= 50;
         let means = Means {
+            measured: Duration::ZERO,
+            is_awaited: false,
             method,
             threshold: self.fill.threshold,
             partitions: topic.partitions,

@@ -2,7 +2,7 @@
 
 pub(super) mod cost;
 pub(super) mod distance;
-mod samples;
+pub(crate) mod samples;
 pub(super) mod state;
 mod stretches;
 pub(super) mod topics;

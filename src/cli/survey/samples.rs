@@ -94,6 +94,27 @@ pub(super) async fn read(source: &Connected, topics: &[Uncopied]) -> BTreeMap<Ar
     samples
 }
 
+/// The number of holes in some offsets of a partition, judged by one read.
+pub(crate) async fn holes_in(
+    source: &Connected,
+    partition: TopicPartition,
+    offsets: Range<i64>,
+) -> Option<u64> {
+    let (broker, _) = source.cluster.leader(&partition)?;
+    let slice = Slice {
+        partition,
+        offsets,
+        is_compacted: false,
+    };
+    Some(
+        read_at(source, broker, vec![slice], Instant::now() + LIMIT)
+            .await
+            .pop()?
+            .1
+            .holes,
+    )
+}
+
 fn slice_of(range: &Range<i64>, number: i64) -> Range<i64> {
     let width = (range.end.saturating_sub(range.start) / SLICES).saturating_add(1);
     let start = range.start.saturating_add(width.saturating_mul(number));

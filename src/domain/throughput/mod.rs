@@ -2,6 +2,7 @@
 
 pub mod back_off;
 pub mod fetch_sizes;
+pub mod hole_pace;
 pub mod joining;
 pub mod lag;
 pub mod memory_need;

@@ -23,7 +23,7 @@ function failuresOf(partitions, rows) {
 
 /** The codes of slow copies that need an operator. A copy with a blocked fill does not end without one. */
 const BLOCKED_FILLS = ["cleaner-stuck", "gap-not-removed"];
-const SLOW_FILLS = [...BLOCKED_FILLS, "replica-has-fillers", "takeover-failed", "slow-gap", "slow-holes"];
+const SLOW_FILLS = [...BLOCKED_FILLS, "replica-has-fillers", "takeover-failed", "slow-gap", "slow-holes", "slow-transactions"];
 
 const isSlowFill = (one) => one.state !== "FAILED" && SLOW_FILLS.includes(one.reason_code);
 

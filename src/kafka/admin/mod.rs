@@ -440,6 +440,45 @@ pub async fn creatable_topic(
     })
 }
 
+fn creation(topics: &[NewTopic], timeout: Duration) -> CreateTopicsRequest {
+    let topics = topics.iter().map(|topic| {
+        let configs = topic.configs.iter().map(|(name, value)| {
+            let config = CreatableTopicConfig::default().with_name(text(name));
+            config.with_value(Some(text(value)))
+        });
+        CreatableTopic::default()
+            .with_name(text(&topic.name))
+            .with_num_partitions(topic.partitions)
+            .with_replication_factor(topic.replication_factor)
+            .with_configs(configs.collect())
+    });
+    CreateTopicsRequest::default()
+        .with_topics(topics.collect())
+        .with_timeout_ms(broker_timeout_ms(timeout))
+}
+
+/// Creates topics with one request. The broker refuses each topic by itself.
+#[truemirror_host::boxed]
+pub async fn create_topics(
+    connection: &Connection,
+    topics: &[NewTopic],
+    timeout: Duration,
+) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
+    let results = connection
+        .call(&creation(topics, timeout), timeout)
+        .await?
+        .topics
+        .into_iter();
+    Ok(results
+        .map(|one| {
+            (
+                one.name.as_str().into(),
+                outcome(one.error_code, one.error_message.as_ref()),
+            )
+        })
+        .collect())
+}
+
 async fn create(
     connection: &Connection,
     topic: &NewTopic,
@@ -447,19 +486,7 @@ async fn create(
     timeout: Duration,
 ) -> Result<CreatableTopicResult, AdminError> {
     const API: &str = "CreateTopics";
-    let configs = topic.configs.iter().map(|(name, value)| {
-        let config = CreatableTopicConfig::default().with_name(text(name));
-        config.with_value(Some(text(value)))
-    });
-    let new = CreatableTopic::default()
-        .with_name(text(&topic.name))
-        .with_num_partitions(topic.partitions)
-        .with_replication_factor(topic.replication_factor)
-        .with_configs(configs.collect());
-    let request = CreateTopicsRequest::default()
-        .with_topics(vec![new])
-        .with_timeout_ms(broker_timeout_ms(timeout))
-        .with_validate_only(validate_only);
+    let request = creation(std::slice::from_ref(topic), timeout).with_validate_only(validate_only);
     let response = connection.call(&request, timeout).await?;
     let mut results = response.topics.into_iter();
     let result = results

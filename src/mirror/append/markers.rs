@@ -67,6 +67,9 @@ impl Markers {
         };
         let end = partition.machine().acknowledged_end().saturating_add(count);
         partition.late_mut().sent(end, Instant::now());
+        if count <= FEW {
+            partition.hole_sent(cx);
+        }
         let lane = MarkerLane {
             broker,
             is_wide: count > FEW,
@@ -125,6 +128,7 @@ impl Markers {
         lane: MarkerLane,
         responses: Vec<(Tag, FillResponse)>,
         partitions: &mut Partitions,
+        cx: &Context,
         effects: &mut Effects,
     ) {
         self.lanes.entry(lane).or_default().in_flight = false;
@@ -135,6 +139,9 @@ impl Markers {
                 partition.late_mut().filler_lost(Instant::now());
             }
             if let Some(partition) = partitions.current(tag) {
+                if response == FillResponse::Written && !lane.is_wide {
+                    partition.hole_written(cx);
+                }
                 partition.drive(effects, |machine| machine.filled(response));
             }
         }

@@ -1,12 +1,21 @@
 //! The offsets without records that lie ahead of a partition, and its recorded [`FillStage`]. Must not choose a way itself:
 //! [`choose`] does.
 
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::warn;
+use truemirror_domain::fill::Method;
 use truemirror_domain::fill::{FillStage, Kind, Means, Stretch, Way, choose};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::shard::PartitionWrite;
+use truemirror_domain::throughput::hole_pace::Rates;
 
 use super::Partition;
 use crate::context::Context;
 use crate::effects::Effects;
+
+const WARNING_PAUSE: Duration = Duration::from_secs(600);
 
 impl Partition {
     /// The stage in the state topic.
@@ -63,8 +72,55 @@ impl Partition {
             partitions: partitions.unwrap_or(1),
             may_lead: self.takeover().may_lead(),
             may_bulk: true,
+            measured: self
+                .stretch()
+                .map_or(Duration::ZERO, |stretch| self.hole_pace.time_for(stretch)),
+            is_awaited: fill.method == Method::Takeover && self.is_awaited(cx),
             source_offsets: source_end.saturating_sub(self.logs.source_start.unwrap_or(0)),
         }
+    }
+
+    /// True while a stop or a switch waits for the last records.
+    pub(crate) fn is_awaited(&self, cx: &Context) -> bool {
+        self.state().stop().is_some()
+            || cx
+                .parts
+                .states
+                .model()
+                .switch(&cx.name)
+                .is_some_and(|switch| {
+                    !switch.step.is_over() && switch.topics.contains(&self.name.topic)
+                })
+    }
+
+    pub(crate) fn hole_sent(&mut self, cx: &Context) {
+        self.hole_pace.sent(cx.started_at.elapsed());
+    }
+
+    pub(crate) fn hole_written(&mut self, cx: &Context) {
+        let end = self
+            .logs
+            .source_ends
+            .map_or(0, |ends| ends.last_stable_offset);
+        if self.hole_pace.written(cx.started_at.elapsed(), end)
+            && self.warned_at.is_none_or(|at| at.elapsed() > WARNING_PAUSE)
+            && let Some(reason) = self.slow_transactions(cx)
+        {
+            self.warned_at = Some(Instant::now());
+            warn!(mirror = %cx.name, topic = %self.name.topic, partition = self.name.partition, reason, "partition falls behind");
+        }
+    }
+
+    /// The reason of a lag that grows because of transactions.
+    pub(crate) fn slow_transactions(&self, cx: &Context) -> Option<String> {
+        let rates = self
+            .hole_pace
+            .behind(self.stretch()?, self.lag_records()?.try_into().ok()?)?;
+        Some(Code::SlowTransactions.with(format!(
+            "{}; {}",
+            rates.found(),
+            Rates::remedy(cx.parts.config.fill.method)
+        )))
     }
 
     /// The way for the [stretch](Self::stretch) ahead.

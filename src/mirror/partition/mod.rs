@@ -29,6 +29,7 @@ use truemirror_domain::partition::{
 };
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::throughput::hole_pace::HolePace;
 use truemirror_domain::throughput::lag::UpToDate;
 use truemirror_domain::topics::desired::{TopicGate, TopicIdentity, sight};
 use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
@@ -72,6 +73,9 @@ pub(crate) struct Partition {
     logs: Logs,
     own: OwnRound,
     late: LateRequests<Instant>,
+    hole_pace: HolePace,
+    /// The last WARN about too many transactions.
+    warned_at: Option<Instant>,
     /// The end of the source's log, while the destination is ahead by the control records of a stop. The source's next batch ends the wait.
     source_ends_at: Option<i64>,
     /// The end of the source's log at the last comparison or gap. No fetch has named it at these moments.
@@ -124,6 +128,8 @@ impl Partition {
             logs: Logs::default(),
             own: OwnRound::default(),
             late: LateRequests::of_next_owner(Instant::now()),
+            hole_pace: HolePace::default(),
+            warned_at: None,
             source_ends_at: None,
             listed_source_end: 0,
             up_to_date: UpToDate::new(Instant::now()),

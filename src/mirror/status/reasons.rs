@@ -189,9 +189,42 @@ fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) ->
     })
     .or_else(|| {
         let distance = || distant_source(partition, limits, now, cx);
-        lags.then(|| limits.rate.clone().or_else(back_off).or_else(distance))
-            .flatten()
+        lags.then(|| {
+            limits
+                .rate
+                .clone()
+                .or_else(|| partition.slow_transactions(cx))
+                .or_else(back_off)
+                .or_else(distance)
+                .or_else(|| slow_side(partition, now, cx))
+        })
+        .flatten()
     })
+}
+
+/// The side that limits a copy which no setting holds back: records wait in the queue only for the destination.
+fn slow_side(partition: &Partition, now: Instant, cx: &Context) -> Option<String> {
+    if !partition.is_copied()
+        || partition.stands_still()
+        || partition.lag(now) <= EXPLAINED_LAG
+        || partition
+            .source()
+            .is_silent(now, cx.parts.config.fetch.max_wait)
+    {
+        return None;
+    }
+    Some(
+        match partition.queue().is_empty() && partition.is_drained() {
+            true => format!(
+                "copies as fast as source broker {} and the link to it deliver",
+                partition.source().broker()?
+            ),
+            false => format!(
+                "copies as fast as destination broker {} appends",
+                partition.destination().broker()?
+            ),
+        },
+    )
 }
 
 /// `limits.memory` is too small for the round trip to the source.

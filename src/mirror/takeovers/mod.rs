@@ -34,6 +34,8 @@ use super::response::{Response, TakeoverOutcome};
 /// The partitions of a topic ask for their takeover at almost the same time. They share a takeover if the first partition waits this long.
 const GATHER: Duration = Duration::from_millis(300);
 
+const LONGEST_REST: Duration = Duration::from_secs(5);
+
 /// The shortest pause after a takeover with an error. The longest is twice this time, so that two processes do not collide again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -157,6 +159,8 @@ pub(super) struct Takeovers {
     waiting: VecDeque<PartitionKey>,
     /// No takeover begins before this time.
     begin_at: Instant,
+    /// After a takeover that has caught up, clients get their partitions until this time, and further partitions gather.
+    rest_until: Instant,
     running: Option<Running>,
     /// The memory of the feeds, and its size.
     reserved: Option<(Held, usize)>,
@@ -179,6 +183,7 @@ impl Takeovers {
             source: Source::new(fetch_pace, append_pace, cx),
             waiting: VecDeque::new(),
             begin_at: cx.started_at,
+            rest_until: cx.started_at,
             running: None,
             reserved: None,
             may_be_registered: cx.parts.config.fill.method == Method::Takeover,
@@ -267,6 +272,15 @@ impl Takeovers {
         if !jumps.is_empty() {
             return (jumps, 0);
         }
+        if Instant::now() < self.rest_until
+            && !self
+                .waiting
+                .iter()
+                .filter_map(|key| partitions.get(*key))
+                .any(|one| one.is_awaited(cx))
+        {
+            return (Vec::new(), 0);
+        }
         let (_, bytes) = self.reserved.get_or_insert_with(|| {
             let bytes = takeover_bytes(cx.parts.memory_bytes.load(Ordering::Relaxed));
             (memory.reserve(bytes), bytes)
@@ -349,6 +363,14 @@ impl Takeovers {
         (self.may_have_leftovers, self.is_tidied) = (true, false);
         self.tidy_at = self.tidy_at.max(Instant::now() + TIDY_PAUSE);
         cx.parts.destination.request_refresh();
+        let rest = (cx.parts.config.fill.threshold / 2).min(LONGEST_REST);
+        if self.waiting.is_empty()
+            && begun_at.elapsed() < rest
+            && outcomes.values().any(|one| !one.served.is_empty())
+        {
+            self.rest_until = Instant::now() + rest;
+            effects.wake_at(self.rest_until, Timer::Takeover);
+        }
         let (mut errors, mut paused) = (Vec::new(), Vec::new());
         partitions.each(&members, |partition| {
             let outcome = outcomes.remove(partition.name()).unwrap_or_else(|| {

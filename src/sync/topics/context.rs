@@ -18,8 +18,8 @@ use crate::access::read_only::ReadOnly;
 use crate::groups::LastRound;
 
 /// The arguments that all parts and steps share.
-#[derive(Debug)]
 pub(super) struct Context {
+    pub(super) requests: super::requests::Requests,
     pub(super) mirror: Arc<str>,
     pub(super) states: Handle,
     pub(super) state_topic: Arc<str>,

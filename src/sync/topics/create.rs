@@ -10,15 +10,14 @@ use truemirror_domain::topics::desired::{
     HeldRule, Policy, Step, Values, creation, held_configs, next_step, restored_configs,
 };
 use truemirror_domain::types::TopicId;
+use truemirror_kafka::admin::effective;
 use truemirror_kafka::admin::{AdminError, Configs, NewTopic, create_partitions, create_topic};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
-use super::describe::{
-    at_destination, at_source, count, describe, source_configs, wait_for_leaders,
-};
+use super::describe::{at_destination, at_source, count, source_configs, wait_for_leaders};
 use super::events::Ready;
 use super::own_configs;
 use super::step_error::{StepError, refused};
@@ -65,7 +64,8 @@ pub(super) async fn create(
     was_refused: bool,
 ) -> Result<(), StepError> {
     let source = source_configs(context, topic).await?;
-    let source = source.configs(&destination_defaults(context).await?);
+    let defaults = destination_defaults(context).await?;
+    let source = source.configs(&defaults);
     // The configs are those of the mirrored topic only if the source still has this topic.
     at_source(context, topic, source_topic_id).await?;
     let factor = context.settings.replication_factor;
@@ -83,6 +83,15 @@ pub(super) async fn create(
     };
     let connection = context.destination.controller().await?;
     let held = held_configs(&source.effective, &Values::new());
+    // These configs depend on the version of the brokers. With them, the hold needs no request of its own.
+    let mut all_held = held_configs(&source.effective, &effective(&defaults));
+    all_held.retain(|key, _| held.contains_key(key) || !exclude(key));
+    new.configs.extend(
+        all_held
+            .iter()
+            .filter(|(key, _)| !held.contains_key(*key))
+            .map(|(key, rule)| (Arc::clone(key), rule.value())),
+    );
     let step_error = |error| refused(error, &context.destination.tools(), topic, "Create", factor);
     if was_refused
         && let Err(error) = try_to_create(&connection, &mut new, true, &held, context).await
@@ -101,7 +110,8 @@ pub(super) async fn create(
     }
     let mut kept = own_configs::recorded(context, &known.unwrap_or_default().restored_configs);
     own_configs::fit(context, &connection, &new, &mut kept).await;
-    let mut restored = restored_configs(&source, &held, &exclude, &|key| kept.get(key).cloned());
+    let mut restored =
+        restored_configs(&source, &all_held, &exclude, &|key| kept.get(key).cloned());
     for (key, value) in kept.into_iter().filter(|(key, _)| !held.contains_key(key)) {
         // The record keeps the config until the topic exists.
         restored.push((Arc::clone(&key), Some(Arc::clone(&value))));
@@ -188,7 +198,10 @@ pub(super) async fn create_from_record(
 /// the destination refuses: Kafka's defaults count then, until the topic is held.
 async fn destination_defaults(context: &Context) -> Result<Configs, StepError> {
     let connection = context.destination.any(Lane::Control).await?;
-    let found = describe(&connection, &context.state_topic, context.request_timeout).await?;
+    let found = context
+        .requests
+        .configs(&connection, &context.state_topic, context.request_timeout)
+        .await?;
     Ok(found.unwrap_or_default())
 }
 
@@ -202,16 +215,21 @@ async fn try_to_create(
 ) -> Result<Vec<String>, AdminError> {
     let limit = context.request_timeout;
     let mut left_out = Vec::new();
-    let mut created = create_topic(connection, new, validate_only, limit).await;
+    let mut created = match validate_only {
+        true => create_topic(connection, new, true, limit).await.map(drop),
+        false => context.requests.create(connection, new, limit).await,
+    };
     if let Err(error) = &created
         && error.code().is_some_and(ErrorCode::blames_a_config)
     {
         left_out = leave_refused_out(connection, new, held, context).await?;
         if !left_out.is_empty() {
-            created = create_topic(connection, new, validate_only, limit).await;
+            created = create_topic(connection, new, validate_only, limit)
+                .await
+                .map(drop);
         }
     }
-    created.map(|_| left_out)
+    created.map(|()| left_out)
 }
 
 /// Removes the configs that the destination refuses from a topic to be created, and returns them. Tries one further config at a time,

@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use truemirror_domain::types::TopicId;
 use truemirror_host::random::random;
+use truemirror_kafka::admin::Configs;
 use truemirror_kafka::admin::source_topic::SourceTopic;
-use truemirror_kafka::admin::{Configs, Refusal, describe_configs};
-use truemirror_kafka::cluster::{Lane, TopicMetadata, Topics};
+use truemirror_kafka::cluster::{Lane, TopicMetadata};
 use truemirror_kafka::network::backoff::Backoff;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
@@ -51,8 +51,10 @@ pub(super) async fn wait_for_leaders(
     let deadline = Instant::now() + LEADERS_DEADLINE;
     let mut polls = 0_u32;
     loop {
-        let names = Topics::Named(vec![Arc::clone(topic)]);
-        let metadata = context.destination.refresh(names).await?;
+        let metadata = context
+            .requests
+            .metadata(&context.destination, topic)
+            .await?;
         if let Some(found) = metadata.topics.get(topic)
             && found.error.is_none()
             && count(found) >= partitions
@@ -75,8 +77,10 @@ pub(super) async fn at_destination(
     context: &Context,
     topic: &Arc<str>,
 ) -> Result<Option<TopicMetadata>, StepError> {
-    let names = Topics::Named(vec![Arc::clone(topic)]);
-    let metadata = context.destination.refresh(names).await?;
+    let metadata = context
+        .requests
+        .metadata(&context.destination, topic)
+        .await?;
     match metadata.topics.get(topic) {
         None => Ok(None),
         Some(found) if found.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => Ok(None),
@@ -94,27 +98,12 @@ pub(super) async fn at_source(
     topic: &Arc<str>,
     topic_id: TopicId,
 ) -> Result<TopicMetadata, StepError> {
-    let names = Topics::Named(vec![Arc::clone(topic)]);
-    let metadata = context.source.refresh(names).await?;
+    let metadata = context.requests.metadata(&context.source, topic).await?;
     let found = metadata.topics.get(topic);
     let found = found.filter(|found| is_same(topic_id, found) && !found.partitions.is_empty());
     found.cloned().ok_or_else(|| {
         StepError::Waiting("the source does not have the topic that is mirrored".into())
     })
-}
-
-pub(super) async fn describe(
-    connection: &Connection,
-    topic: &Arc<str>,
-    timeout: Duration,
-) -> Result<Result<Configs, Refusal>, StepError> {
-    let responses = describe_configs(connection, std::slice::from_ref(topic), timeout).await?;
-    let mut responses = responses.into_iter();
-    let response = responses.find(|(name, _)| name == topic);
-    let (_, configs) = response.ok_or_else(|| {
-        StepError::Waiting("the answer to DescribeConfigs does not contain the topic".into())
-    })?;
-    Ok(configs)
 }
 
 /// The configs of the destination's topic.
@@ -123,7 +112,10 @@ pub(super) async fn destination_configs(
     connection: &Connection,
     topic: &Arc<str>,
 ) -> Result<Configs, StepError> {
-    let found = describe(connection, topic, context.request_timeout).await?;
+    let found = context
+        .requests
+        .configs(connection, topic, context.request_timeout)
+        .await?;
     found.map_err(|refusal| describe_refused(&context.destination.tools(), topic, refusal))
 }
 
@@ -135,8 +127,14 @@ pub(super) async fn source_configs(
     let restored = || (context.upstream).restored(topic, context.source.leaders().topic_id(topic));
     let before = restored();
     let connection = context.source.any(Lane::Control).await?;
-    let found = describe(&connection, topic, context.request_timeout).await?;
-    context.upstream.catch_up(&context.source).await;
+    let found = context
+        .requests
+        .configs(&connection, topic, context.request_timeout)
+        .await?;
+    context
+        .requests
+        .catch_up(&context.upstream, &context.source)
+        .await;
     let found = found.map(|found| SourceTopic::new(found, &[before, restored()].concat()));
     found.map_err(|refusal| describe_refused(&context.source.tools(), topic, refusal))
 }

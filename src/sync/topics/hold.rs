@@ -26,7 +26,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
 use super::describe::{
-    POLLS, at_destination, at_source, count, describe, destination_configs, source_configs,
+    POLLS, at_destination, at_source, count, destination_configs, source_configs,
 };
 use super::hand_over::{take_over, wait_for_take_over};
 use super::restraint::note_first_ends;
@@ -232,7 +232,11 @@ async fn leaders_hold(
                 return Ok(Err(chain(&error).to_string()));
             }
         };
-        let shown = match describe(&connection, topic, context.request_timeout).await {
+        let shown = match context
+            .requests
+            .configs(&connection, topic, context.request_timeout)
+            .await
+        {
             Ok(Ok(configs)) => configs,
             Ok(Err(refusal)) if refusal.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
                 return Ok(Err(format!("broker {leader}: {refusal}")));

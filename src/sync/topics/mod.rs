@@ -5,6 +5,7 @@
 //! effects. A topic that needs requests gets a step: `create`, `hold`, `restore` or `recreate`. After an error the next round comes sooner.
 
 mod additions;
+mod batches;
 mod context;
 mod create;
 mod describe;
@@ -17,6 +18,7 @@ mod others;
 mod own_configs;
 mod reasons;
 mod recreate;
+mod requests;
 mod rescue;
 mod restore;
 mod restraint;
@@ -181,6 +183,7 @@ impl TopicReconciler {
         sets: watch::Sender<Arc<TopicSet>>,
     ) -> Self {
         let context = Arc::new(Context {
+            requests: requests::Requests::default(),
             mirror: Arc::clone(&mirror.mirror),
             states: mirror.states.clone(),
             state_topic: options.state_topic,
@@ -350,8 +353,12 @@ impl TopicReconciler {
     fn handle(&mut self, event: Event) -> Result<(), TopicsError> {
         let may_wait = matches!(
             event,
-            Event::StepEnded(_, StepResult::Prepared(_, Ok(_)) | StepResult::Held(Ok(_)))
-                | Event::Claimed(..)
+            Event::StepEnded(
+                _,
+                StepResult::Prepared(_, Ok(_))
+                    | StepResult::Held(Ok(_))
+                    | StepResult::Restored(Ok(()))
+            ) | Event::Claimed(..)
         );
         match event {
             Event::Listed(source, destination, paired) => {

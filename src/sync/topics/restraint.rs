@@ -2,7 +2,6 @@
 //! `domain::failback::restraint` does.
 
 use std::collections::BTreeSet;
-use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,10 +19,7 @@ use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::cluster::Cluster;
-use truemirror_kafka::cluster::Topics;
 use truemirror_kafka::offsets::OffsetKind;
-use truemirror_kafka::offsets::log_ends::topic_ends;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
 
@@ -32,21 +28,6 @@ use crate::topics::step_error::StepError;
 
 /// Clients are writing if the topic grows in each of these times. The first one also lets a new fence take effect.
 const WATCHES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
-
-async fn ends(cluster: &Cluster, topic: &Arc<str>, kind: OffsetKind) -> Result<Ends, StepError> {
-    let metadata = cluster
-        .refresh(Topics::Named(vec![Arc::clone(topic)]))
-        .await?;
-    let found = topic_ends(cluster, &metadata, from_ref(topic), kind)
-        .await
-        .remove(topic);
-    found.ok_or_else(|| {
-        StepError::Waiting(format!(
-            "the {} does not say where the topic ends",
-            cluster.side()
-        ))
-    })
-}
 
 async fn is_of_client(
     context: &Context,
@@ -77,7 +58,9 @@ async fn is_of_client(
 /// Records the ends that a new copy must reach to be complete.
 pub(super) async fn note_first_ends(context: &Context, topic: &Arc<str>) -> Result<(), StepError> {
     // A partition without a leader must not hold up the others.
-    let found = ends(&context.source, topic, OffsetKind::LastStable)
+    let found = context
+        .requests
+        .ends(&context.source, topic, OffsetKind::LastStable)
         .await
         .ok();
     context
@@ -96,7 +79,12 @@ pub(super) async fn note_repair(
 ) -> Result<(), StepError> {
     let ends = match is_recreated {
         true => Ends::new(),
-        false => ends(&context.destination, topic, OffsetKind::HighWatermark).await?,
+        false => {
+            context
+                .requests
+                .ends(&context.destination, topic, OffsetKind::HighWatermark)
+                .await?
+        }
     };
     context.set_note(Note::Repaired, topic, Some(ends)).await?;
     context.set_note(Note::RepairAllowed, topic, None).await
@@ -156,10 +144,16 @@ pub(super) async fn restraint(
         }
     }
     // truemirror does not append to a partition that differs.
-    let mut before = ends(&context.destination, topic, OffsetKind::HighWatermark).await?;
+    let mut before = context
+        .requests
+        .ends(&context.destination, topic, OffsetKind::HighWatermark)
+        .await?;
     for pause in WATCHES {
         sleep(pause).await;
-        let now = ends(&context.destination, topic, OffsetKind::HighWatermark).await?;
+        let now = context
+            .requests
+            .ends(&context.destination, topic, OffsetKind::HighWatermark)
+            .await?;
         if differing
             .iter()
             .all(|index| now.get(index) <= before.get(index))
@@ -197,7 +191,10 @@ pub(super) async fn follow_clients(
     else {
         return Ok(false);
     };
-    let source = ends(&context.source, topic, OffsetKind::HighWatermark).await?;
+    let source = context
+        .requests
+        .ends(&context.source, topic, OffsetKind::HighWatermark)
+        .await?;
     if source.values().any(|end| *end > 0) || !is_of_client(context, topic, (*index, 0)).await? {
         return Ok(false);
     }

@@ -16,7 +16,7 @@ use crate::access::acl_error::AclError;
 use crate::jobs::RoundError;
 
 /// Why a step was not done.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum StepError {
     /// A broker was not reached. The contact of its cluster reports that. The step is retried.
     Unreached(String),

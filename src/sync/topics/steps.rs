@@ -16,8 +16,11 @@ use super::hold::hold_or_wait;
 use super::recreate::recreate;
 use super::restore::{restore, restore_together};
 
-/// Holds of different topics that run at the same time, and as many other steps.
-const AT_ONCE: usize = 8;
+/// Holds of different topics that run at the same time, and as many creations. They share their requests.
+const AT_ONCE: usize = 100;
+
+/// A recreation reads logs, so it starts only while fewer steps run.
+const RECREATED_AT_ONCE: usize = 8;
 
 /// Stopped topics that share their requests. Two such sets run at the same time.
 const RESTORED_TOGETHER: usize = 256;
@@ -55,7 +58,14 @@ impl Steps {
             self.holding = self.holding.saturating_add(1);
             return Some((topic, Work::Hold));
         }
-        let next = self.waiting.pop_front_if(|_| self.running < AT_ONCE)?;
+        let next = self.waiting.pop_front_if(|(_, work)| {
+            self.running
+                < if matches!(work, Work::Recreate) {
+                    RECREATED_AT_ONCE
+                } else {
+                    AT_ONCE
+                }
+        })?;
         self.running = self.running.saturating_add(1);
         Some(next)
     }

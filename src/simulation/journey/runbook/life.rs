@@ -285,7 +285,7 @@ impl Life<'_> {
                 state
                     .group(name)
                     .offsets
-                    .get(&TopicPartition::new(*name, 0))
+                    .get(&TopicPartition::new(name, 0))
                     .map(|commit| commit.offset)
             });
             assert!(

@@ -81,7 +81,7 @@ impl Operator<'_> {
         let deletes_at = behind(text, "--bootstrap-server ")
             .filter(|_| text.contains("--delete"))
             .map(|address| usize::from(address.starts_with('b')));
-        let original = used_at.or(deletes_at.is_none().then_some(side));
+        let original = used_at.or_else(|| deletes_at.is_none().then_some(side));
         if let Some(side) = original.filter(|side| {
             text.contains(&format!(
                 "truemirror start --mirror {}",

@@ -1,0 +1,105 @@
+//! Counts a burst of equal INFO lines about topics, in place of all but its first lines. Must not leave out a line of another level.
+
+use std::collections::HashMap;
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tracing::callsite::Identifier;
+use tracing::field::Field;
+use tracing::{Event, Level, Subscriber, info};
+use tracing_subscriber::layer::{Context, Layer};
+
+/// The lines of a burst that stay.
+const KEPT: usize = 20;
+/// The counts are written at this interval. A burst ends with an interval that has few lines.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+struct Burst {
+    kept: usize,
+    left_out: usize,
+    message: String,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Bursts(Arc<Mutex<HashMap<Identifier, Burst>>>);
+
+impl Bursts {
+    /// Never returns.
+    pub(super) fn report(&self) {
+        loop {
+            std::thread::sleep(INTERVAL);
+            for (line, count) in self.take_counts() {
+                info!(
+                    line,
+                    count, "further topics or partitions had this line; the level debug shows each"
+                );
+            }
+        }
+    }
+
+    fn take_counts(&self) -> Vec<(String, usize)> {
+        let mut counts = Vec::new();
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|_, burst| {
+                let count = std::mem::take(&mut burst.left_out);
+                counts.extend((count > 0).then(|| (burst.message.clone(), count)));
+                count > KEPT
+            });
+        counts
+    }
+
+    fn admits(&self, event: &Event<'_>) -> bool {
+        let about = event.metadata();
+        if *about.level() != Level::INFO || about.fields().field("topic").is_none() {
+            return true;
+        }
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let burst = all.entry(about.callsite()).or_default();
+        if burst.kept < KEPT {
+            burst.kept += 1;
+            return true;
+        }
+        burst.left_out += 1;
+        event.record(&mut |field: &Field, value: &dyn Debug| {
+            if field.name() == "message" {
+                burst.message = format!("{value:?}");
+            }
+        });
+        false
+    }
+}
+
+impl<S: Subscriber> Layer<S> for Bursts {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        self.admits(event)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing_subscriber::layer::SubscriberExt;
+
+    use super::*;
+
+    #[test]
+    fn only_a_burst_of_info_lines_about_topics_is_counted() {
+        let bursts = Bursts::default();
+        let _guard =
+            tracing::subscriber::set_default(tracing_subscriber::registry().with(bursts.clone()));
+        for (lines, counted) in [(100, 80), (100, 100), (1, 1), (1, 0)] {
+            for topic in 0..lines {
+                info!(topic, "created");
+                info!("called");
+                tracing::warn!(topic, "refused");
+            }
+            assert_eq!(
+                bursts.take_counts(),
+                Vec::from_iter((counted > 0).then(|| ("created".to_owned(), counted)))
+            );
+        }
+    }
+}

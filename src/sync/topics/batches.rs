@@ -1,0 +1,105 @@
+//! Lets the steps of many topics share their requests. Must not know a request.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, WeakShared};
+
+/// A request waits this long for further topics.
+const GATHER: Duration = Duration::from_millis(2);
+
+/// A controller refuses a request that makes more than 10,000 records.
+const MOST_RECORDS: usize = 5_000;
+
+struct Open<T, R> {
+    /// `None` once the request is sent.
+    items: Arc<Mutex<Option<Vec<T>>>>,
+    records: usize,
+    response: WeakShared<BoxFuture<'static, Arc<R>>>,
+}
+
+/// The requests of one kind that still take items, by their receiver. A request leaves after all of its items have come, so its response
+/// is as new as that of a single request.
+pub(super) struct Batches<T, R>(Mutex<BTreeMap<String, Open<T, R>>>);
+
+impl<T, R> Default for Batches<T, R> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<T: Send + 'static, R: Send + Sync + 'static> Batches<T, R> {
+    /// The response to a request with this item, which makes so many `records`. Only the first item's `send` is used.
+    pub(super) fn join<F: Future<Output = R> + Send>(
+        &self,
+        receiver: &str,
+        (item, records): (T, usize),
+        send: impl FnOnce(Vec<T>) -> F + Send + 'static,
+    ) -> futures::future::Shared<BoxFuture<'static, Arc<R>>> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(open) = all
+            .get_mut(receiver)
+            .filter(|open| open.records.saturating_add(records) <= MOST_RECORDS)
+            && let Some(response) = open.response.upgrade()
+            && let Some(items) = &mut *open.items.lock().unwrap_or_else(PoisonError::into_inner)
+        {
+            items.push(item);
+            open.records += records;
+            return response;
+        }
+        let items = Arc::new(Mutex::new(Some(vec![item])));
+        let gathered = Arc::clone(&items);
+        let response = async move {
+            tokio::time::sleep(GATHER).await;
+            let items = gathered
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .take();
+            Arc::new(send(items.unwrap_or_default()).await)
+        }
+        .boxed()
+        .shared();
+        all.extend(response.downgrade().map(|response| {
+            (
+                receiver.to_owned(),
+                Open {
+                    items,
+                    records,
+                    response,
+                },
+            )
+        }));
+        response
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn items_share_a_request_until_it_is_full_or_sent() {
+        let batches = Batches::default();
+        let join = |receiver, item: u8, records| {
+            batches.join(receiver, (item, records), std::future::ready)
+        };
+        let (dropped, shared, other, large) = (
+            join("a", 1, 1),
+            join("a", 2, 1),
+            join("b", 3, 1),
+            join("a", 4, MOST_RECORDS - 1),
+        );
+        drop(dropped);
+        assert_eq!(
+            [
+                &shared.await[..],
+                &other.await[..],
+                &large.clone().await[..]
+            ],
+            [&[1, 2][..], &[3], &[4]]
+        );
+        assert_eq!(*join("a", 5, 1).await, [5]);
+    }
+}

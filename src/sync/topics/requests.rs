@@ -1,0 +1,143 @@
+//! The requests about one topic that the steps of many topics share. Each topic gets its own outcome. Must not retry.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use truemirror_coordinator::Upstream;
+use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_kafka::admin::{
+    AdminError, Configs, NewTopic, Refusal, create_topics, describe_configs,
+};
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::cluster::Metadata;
+use truemirror_kafka::cluster::Topics;
+use truemirror_kafka::network::connection::Connection;
+use truemirror_kafka::network::connection::RequestError;
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::topic_ends;
+
+use super::batches::Batches;
+use super::step_error::StepError;
+
+type ByTopic<T> = BTreeMap<Arc<str>, T>;
+type Names<R> = Batches<Arc<str>, Result<R, StepError>>;
+
+#[derive(Default)]
+pub(super) struct Requests {
+    metadata: Names<Arc<Metadata>>,
+    configs: Names<ByTopic<Result<Configs, Refusal>>>,
+    ends: Names<ByTopic<Ends>>,
+    creations: Batches<NewTopic, Result<ByTopic<Result<(), Refusal>>, RequestError>>,
+    catch_ups: Batches<(), ()>,
+}
+
+impl Requests {
+    pub(super) async fn metadata(
+        &self,
+        cluster: &Cluster,
+        topic: &Arc<str>,
+    ) -> Result<Arc<Metadata>, StepError> {
+        let (side, cluster) = (cluster.side().to_string(), cluster.clone());
+        let send = async move |names| Ok(cluster.refresh(Topics::Named(names)).await?);
+        Result::clone(
+            &*self
+                .metadata
+                .join(&side, (Arc::clone(topic), 1), send)
+                .await,
+        )
+    }
+
+    /// The configs in force at this broker.
+    pub(super) async fn configs(
+        &self,
+        connection: &Connection,
+        topic: &Arc<str>,
+        timeout: Duration,
+    ) -> Result<Result<Configs, Refusal>, StepError> {
+        let broker = connection.clone();
+        let send = async move |names: Vec<_>| {
+            let names = Vec::from_iter(BTreeSet::from_iter(names));
+            Ok(describe_configs(&broker, &names, timeout)
+                .await?
+                .into_iter()
+                .collect())
+        };
+        let all = self
+            .configs
+            .join(connection.peer(), (Arc::clone(topic), 1), send)
+            .await;
+        let found = Result::as_ref(&all)
+            .map_err(Clone::clone)?
+            .get(topic)
+            .cloned();
+        found.ok_or_else(|| {
+            StepError::Waiting("the answer to DescribeConfigs does not contain the topic".into())
+        })
+    }
+
+    pub(super) async fn ends(
+        &self,
+        cluster: &Cluster,
+        topic: &Arc<str>,
+        kind: OffsetKind,
+    ) -> Result<Ends, StepError> {
+        let (side, cluster) = (cluster.side(), cluster.clone());
+        let send = async move |names: Vec<_>| {
+            Ok(topic_ends(
+                &cluster,
+                &*cluster.refresh(Topics::Named(names.clone())).await?,
+                &names,
+                kind,
+            )
+            .await)
+        };
+        let all = self
+            .ends
+            .join(&format!("{side} {kind:?}"), (Arc::clone(topic), 1), send)
+            .await;
+        let found = Result::as_ref(&all)
+            .map_err(Clone::clone)?
+            .get(topic)
+            .cloned();
+        found.ok_or_else(|| {
+            StepError::Waiting(format!("the {side} does not say where the topic ends"))
+        })
+    }
+
+    pub(super) async fn create(
+        &self,
+        connection: &Connection,
+        topic: &NewTopic,
+        timeout: Duration,
+    ) -> Result<(), AdminError> {
+        let records = usize::try_from(topic.partitions).unwrap_or(0) + topic.configs.len() + 1;
+        let (broker, api, subject) = (connection.clone(), "CreateTopics", Arc::clone(&topic.name));
+        let send = async move |topics: Vec<_>| create_topics(&broker, &topics, timeout).await;
+        let all = self
+            .creations
+            .join(connection.peer(), (topic.clone(), records), send)
+            .await;
+        match Result::as_ref(&all)
+            .map_err(Clone::clone)?
+            .get(&subject)
+            .cloned()
+        {
+            Some(outcome) => outcome.map_err(|refusal| AdminError::Refused {
+                api,
+                subject,
+                refusal,
+            }),
+            None => Err(AdminError::LeftOut { api, subject }),
+        }
+    }
+
+    /// See [`Upstream::catch_up`].
+    pub(super) async fn catch_up(&self, upstream: &Upstream, source: &Cluster) {
+        let (upstream, source) = (upstream.clone(), source.clone());
+        self.catch_ups
+            .join("", ((), 1), async move |_| upstream.catch_up(&source).await)
+            .await;
+    }
+}
