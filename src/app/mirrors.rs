@@ -17,6 +17,7 @@ use truemirror_domain::address::Address;
 use truemirror_domain::append::DRAIN;
 use truemirror_domain::assign::STATE_TOPIC;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::status::MirrorStatus;
 use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_failover::forecast::Forecaster;
@@ -42,6 +43,7 @@ use truemirror_sync::configs::{ConfigSync, bulk_fill};
 use truemirror_sync::groups::{self, LastRound, SwitchRounds};
 use truemirror_sync::jobs::Jobs;
 use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_sync::late_starts;
 use truemirror_sync::topics::{self, TopicsOptions};
 use truemirror_takeover::Takeover;
 
@@ -292,10 +294,12 @@ impl Mirrors {
             cluster(config, &mirror.name, side, servers, secured)
         };
         let whose = format!("source of {}", mirror.name);
-        let to_source = secured(&mirror.source.security, &whose, connection, metrics);
+        let to_source = secured(&mirror.source.security, &whose, connection, metrics)
+            .with_prefix(mirror.topics.filter.prefix());
         let source = cluster(Side::Source, &mirror.source.bootstrap_servers, &to_source)?;
         let servers = &config.destination.bootstrap_servers;
         let destination = cluster(Side::Destination, servers, to_destination)?;
+        states.model().show_late_starts(&source, &destination);
         let source_contact = Arc::new(Contact::new(&mirror.name, Side::Source));
         let destination_contact = Arc::new(Contact::new(&mirror.name, Side::Destination));
         let (sets, topics) = watch::channel(Arc::default());
@@ -374,7 +378,7 @@ impl Mirrors {
                 config,
                 mirror,
                 [&source, &destination],
-                states.model(),
+                (states.model(), &upstream),
                 states.pairing(&mirror.name),
             )),
             switcher: switcher.clone(),
@@ -449,6 +453,10 @@ impl Mirrors {
                 upstream.clone(),
             ),
         ]);
+        let start = config.added_keys(&mirror.name).start;
+        if start != Start::Earliest {
+            sync_jobs.push(late_starts::run(context.clone(), start));
+        }
         if !mirror.acls.is_empty() {
             sync_jobs.push(acls::run(
                 context.clone(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tracing::warn;
 use truemirror_domain::address::Address;
-use truemirror_domain::assign::paths::Paths;
+use truemirror_domain::assign::offers::Paths;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_kafka::cluster::Topics;

@@ -2,6 +2,7 @@
 
 use truemirror_config::{Config, Connection, Mirror, Security};
 use truemirror_domain::address::Address;
+use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_kafka::cluster::{ClusterOptions, Side};
 use truemirror_kafka::network::dial::Secured;
 
@@ -62,12 +63,14 @@ pub(super) struct Endpoint<'c> {
     pub(super) servers: &'c [Address],
     pub(super) security: &'c Security,
     pub(super) connection: &'c Connection,
+    pub(super) prefix: Option<&'c TopicPrefix>,
 }
 
 impl<'c> Endpoint<'c> {
     pub(super) fn destination(config: &'c Config) -> Self {
         Self {
             side: Side::Destination,
+            prefix: None,
             servers: &config.destination.bootstrap_servers,
             security: &config.destination.security,
             connection: &config.destination.connection,
@@ -77,6 +80,7 @@ impl<'c> Endpoint<'c> {
     pub(super) fn source(config: &'c Config, mirror: &'c Mirror) -> Self {
         Self {
             side: Side::Source,
+            prefix: Some(mirror.topics.filter.prefix()),
             servers: &mirror.source.bootstrap_servers,
             security: &mirror.source.security,
             connection: &config.destination.connection,
@@ -86,6 +90,7 @@ impl<'c> Endpoint<'c> {
     pub(super) fn secured(self) -> Secured {
         let timeout = self.connection.connect_timeout;
         Secured::for_command(self.security, &self.side.to_string(), timeout)
+            .with_prefix(&self.prefix.cloned().unwrap_or_default())
     }
 
     pub(super) fn options(self) -> ClusterOptions {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use clap::Args;
 use toml::{Table, Value};
+use truemirror_config::ConfigError;
 use truemirror_config::{Config, ConfigErrors, HTTP_BIND, LISTENER_BIND};
 use truemirror_config::{tables_of, way_back};
 
@@ -82,6 +83,19 @@ const NOTES: [(&str, &str); 4] = [
 pub fn reverse(args: &ReverseArgs) -> Result<String, ReverseError> {
     let (config, tables) = Config::load_tables(&args.config.config)?;
     let mirror = only(&config, args.mirror.as_deref())?;
+    if !mirror.topics.filter.prefix().is_empty() {
+        let message = "a mirror with a prefix has no way back, because its copies have other names than their originals".to_owned();
+        let fault = ConfigError {
+            file: args.config.config.display().to_string(),
+            place: None,
+            key: "mirror.topics.prefix".to_owned(),
+            message,
+        };
+        return Err(ConfigErrors {
+            faults: vec![fault],
+        }
+        .into());
+    }
     Ok(reversed(&tables, &mirror.name)?)
 }
 
@@ -94,6 +108,13 @@ fn reversed(tables: &Table, name: &str) -> Result<String, ConfigErrors> {
         .is_some_and(|table| table.get("takeover").is_some());
     let mut tables = tables_of(name, &written(tables, &forth, &Marks::default()), true)?;
     let mut mirror = mirror_table(&tables, &back);
+    if forth
+        .get("topics")
+        .and_then(|topics| topics.get("start")?.as_str())
+        .is_some_and(|start| start != "earliest")
+    {
+        return Ok(after_late_start(name, tables, mirror));
+    }
     let mut policy = taken(&mut mirror, "policy");
     policy.insert("on_divergence".to_owned(), "recreate".into());
     policy.entry("fence_standby").or_insert(true.into());
@@ -131,6 +152,26 @@ fn reversed(tables: &Table, name: &str) -> Result<String, ConfigErrors> {
     };
     out.push_str(&written(&tables, &mirror, &marks));
     Ok(out)
+}
+
+/// This way back is no pair, and must not delete the originals: only they have the older records.
+fn after_late_start(name: &str, mut tables: Table, mut mirror: Table) -> String {
+    let mut topics = taken(&mut mirror, "topics");
+    topics.remove("start");
+    mirror.insert("topics".to_owned(), Value::Table(topics));
+    mirror.retain(|key, _| !["pair", "policy"].contains(&key));
+    move_ports(&mut tables);
+    let text = written(
+        &tables,
+        &mirror,
+        &Marks {
+            notes: &NOTES,
+            fill_in: &FILL_IN,
+        },
+    );
+    format!(
+        "# The way back of mirror {name}, whose copies began late. Run it beside the old source after the stop of {name}.\n{text}"
+    )
 }
 
 /// Moves the listener and the HTTP port up, so that both directions can run on one host. Port 0 stays.

@@ -56,7 +56,19 @@ impl AclFilter {
     pub fn matches(&self, rule: &AclRule) -> bool {
         let is_read_only =
             read_only::topic_of(rule).is_some_and(|topic| self.mirrored.matches(topic));
-        !is_read_only && self.includes.iter().any(|include| include.matches(rule))
+        let is_topic = rule.resource_type == ResourceType::Topic;
+        let name = match self.mirrored.prefix().at_source(&rule.resource_name) {
+            _ if !is_topic => &rule.resource_name,
+            "" => "*",
+            name => name,
+        };
+        let closes_ring = is_topic && self.mirrored.closes_ring(&rule.resource_name);
+        !is_read_only
+            && !closes_ring
+            && self
+                .includes
+                .iter()
+                .any(|include| include.matches(rule, name))
     }
 }
 
@@ -67,7 +79,7 @@ impl fmt::Debug for AclFilter {
 }
 
 impl Include {
-    fn matches(&self, rule: &AclRule) -> bool {
+    fn matches(&self, rule: &AclRule, resource_name: &str) -> bool {
         fn any<T: PartialEq>(wanted: Option<T>, found: T) -> bool {
             wanted.is_none_or(|wanted| wanted == found)
         }
@@ -76,7 +88,7 @@ impl Include {
         any(self.resource_type, rule.resource_type)
             && any(self.operation, rule.operation)
             && any(self.permission, rule.permission)
-            && name.is_none_or(|name| name.matches(&rule.resource_name))
+            && name.is_none_or(|name| name.matches(resource_name))
             && principal.is_none_or(|principal| principal.matches(&rule.principal))
     }
 }

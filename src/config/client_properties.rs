@@ -22,7 +22,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "enable.sasl.oauthbearer.unsecure.jwt",
     "jaas:awsDebugCreds",
     "jaas:awsMax",
-    "jaas:awsStsRegion",
+    "jaas:awsAddDefaultProviders",
     "jaas:debug",
     "jaas:serviceName",
     "jaas:ssl.protocol",
@@ -71,13 +71,21 @@ pub(super) fn read(
     file: &Path,
     properties: &Properties,
     prefix: &str,
+    login: Option<Login>,
 ) -> Result<Security, ConfigErrors> {
     let mut settings = Settings::new(file, properties, prefix);
+    settings.login = login;
     let (tls, sasl) = read_protocol(&mut settings);
     let security = Security {
         tls: tls.then(|| read_tls(&mut settings)),
         sasl: sasl.then(|| read_sasl(&mut settings)).flatten(),
     };
+    if settings.login.is_some() && settings.faults.is_empty() {
+        settings.report_missing(
+            "sasl.mechanism",
+            "username and a password need a SASL protocol with PLAIN or SCRAM",
+        );
+    }
     let ignored = refuse_unsupported(&mut settings, &security);
     if !settings.faults.is_empty() {
         let faults = settings.faults;
@@ -317,12 +325,23 @@ fn class_name(class: &str) -> &str {
 }
 
 fn read_sasl(settings: &mut Settings<'_>) -> Option<Sasl> {
-    const ALLOWED: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM";
-    let remedy = format!(
-        "Kafka's default is Kerberos, which truemirror does not support, allowed: {ALLOWED}"
-    );
-    let mechanism = settings.require(&["sasl.mechanism", "sasl.mechanisms"], &remedy)?;
+    const ALLOWED: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, GSSAPI or AWS_MSK_IAM";
+    let kerberos = |settings: &mut Settings<'_>| {
+        read_jaas(settings, &["Krb5LoginModule"]);
+        crate::kerberos::from_properties(settings)
+    };
+    let Some(mechanism) = settings.take(&["sasl.mechanism", "sasl.mechanisms"]) else {
+        let login = kerberos(settings);
+        if login.is_none() {
+            settings.report_missing(
+                "sasl.mechanism",
+                &format!("Kafka's default is Kerberos, allowed: {ALLOWED}"),
+            );
+        }
+        return login;
+    };
     match mechanism.text.to_ascii_uppercase().as_str() {
+        "GSSAPI" => kerberos(settings),
         "PLAIN" => read_login(settings).map(Sasl::Plain),
         "SCRAM-SHA-256" => read_login(settings).map(Sasl::ScramSha256),
         "SCRAM-SHA-512" => read_login(settings).map(Sasl::ScramSha512),
@@ -356,8 +375,16 @@ fn read_jaas(settings: &mut Settings<'_>, modules: &[&str]) {
 
 fn read_login(settings: &mut Settings<'_>) -> Option<Login> {
     read_jaas(settings, &["PlainLoginModule", "ScramLoginModule"]);
+    if let Some(login) = settings.login.take() {
+        settings.take(&["jaas:username"]);
+        settings.take(&["jaas:password"]);
+        return Some(login);
+    }
     let mut require = |name: &str| {
-        let remedy = format!("set it, or the option {name} in sasl.jaas.config");
+        let remedy = format!(
+            "set it, or the option {name} in sasl.jaas.config. truemirror reads no JAAS file of its own: for such a login set \
+             username and password_file beside properties_file"
+        );
         let (key, option) = (format!("sasl.{name}"), format!("{OPTION}{name}"));
         settings.require(&[key.as_str(), option.as_str()], &remedy)
     };
@@ -403,6 +430,9 @@ fn read_oauth(settings: &mut Settings<'_>, mut is_aws: bool) -> Option<Oauth> {
             region: None,
             profile: take("jaas:awsProfileName"),
             role_arn: take("jaas:awsRoleArn"),
+            role_session_name: take("jaas:awsRoleSessionName"),
+            role_external_id: take("jaas:awsRoleExternalId"),
+            sts_region: take("jaas:awsStsRegion"),
         })))
     } else if is_google {
         Some(TokenOrigin::Cloud(CloudProvider::Google))
@@ -440,6 +470,13 @@ fn read_oauth_client(settings: &mut Settings<'_>) -> Option<OauthClient> {
         &["sasl.oauthbearer.grant.type"],
         &["client_credentials"],
     );
+    if let Some(token) = settings
+        .take(&["jaas:oauth.refresh.token"])
+        .or_else(|| settings.take(&["jaas:oauth.access.token"]))
+    {
+        let message = "is not supported; use oauth_token_command or oauth_token_file in place of the properties file";
+        settings.refuse(&token, message);
+    }
     let url = settings.require(URL, REMEDY);
     if let Some(url) = &url
         && !url.text.starts_with("http://")
@@ -454,12 +491,15 @@ fn read_oauth_client(settings: &mut Settings<'_>) -> Option<OauthClient> {
         settings.require(SECRET, REMEDY),
     );
     let scope = settings.take(&["sasl.oauthbearer.scope", "jaas:scope", "jaas:oauth.scope"]);
+    let audience = settings.take(&["jaas:oauth.audience"]);
     let ca_file = read_trust(settings, &[OPTION, "jaas:oauth."], "https.ca");
     Some(OauthClient {
         token_url: url?.text.as_str().to_owned(),
         client_id: id?.text.as_str().to_owned(),
         client_secret: secret(client_secret?),
-        scope: scope.map(|scope| scope.text.as_str().to_owned()),
+        scope: OauthClient::packed(
+            [scope, audience].map(|one| Some(one?.text.as_str().to_owned())),
+        ),
         ca_file,
     })
 }
@@ -516,7 +556,8 @@ mod tests {
         let of_path = |path: &PathBuf| place(&Location::of(path));
         let of_secret = |source: &SecretSource| place(&source.location());
         let properties = Properties::parse(text.as_bytes()).unwrap();
-        let security = read(Path::new("f"), &properties, prefix).map_err(|e| e.to_string())?;
+        let security =
+            read(Path::new("f"), &properties, prefix, None).map_err(|e| e.to_string())?;
         assert!(!format!("{security:?}").contains("hunter2"));
         let mut words = vec![security.protocol().to_owned()];
         if let Some(tls) = &security.tls {
@@ -674,8 +715,8 @@ mod tests {
             ),
             (
                 sasl,
-                "sasl.mechanism=GSSAPI\nsasl.jaas.config=x",
-                "found GSSAPI",
+                "sasl.mechanism=NTLM\nsasl.jaas.config=x",
+                "found NTLM",
             ),
             (
                 sasl,
@@ -745,7 +786,7 @@ mod tests {
         ] {
             let text = format!("security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\n{text}");
             let properties = Properties::parse(text.as_bytes()).unwrap();
-            let found = read(Path::new("f"), &properties, "").unwrap().sasl;
+            let found = read(Path::new("f"), &properties, "", None).unwrap().sasl;
             let (token, extensions) = (TokenOrigin::Cloud(wanted), Vec::new());
             assert_eq!(found, Some(Sasl::OauthBearer(Oauth { token, extensions })));
         }
@@ -785,5 +826,24 @@ mod tests {
         let keys: Vec<_> = properties.iter().map(|(key, _)| key.to_owned()).collect();
         let wanted = "acks, client.id, lines without a setting: 4";
         assert_eq!(listing(&keys, &properties), wanted);
+    }
+
+    #[test]
+    fn an_audience_is_sent() {
+        let properties = Properties::parse(include_bytes!(
+            "../../tests/data/imports/client-audience.properties"
+        ))
+        .unwrap();
+        let Some(Sasl::OauthBearer(Oauth {
+            token: TokenOrigin::Endpoint(client),
+            ..
+        })) = read(Path::new("f"), &properties, "", None).unwrap().sasl
+        else {
+            panic!("no endpoint")
+        };
+        assert_eq!(
+            Vec::from_iter(client.fields()),
+            [("scope", "s"), ("audience", "kafka")]
+        );
     }
 }

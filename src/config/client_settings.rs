@@ -35,6 +35,8 @@ pub(super) struct Settings<'p> {
     properties: &'p Properties,
     prefix: &'p str,
     left: BTreeMap<String, Property>,
+    /// The login of the security table, which wins over that of the file.
+    pub(crate) login: Option<crate::Login>,
     pub(super) faults: Vec<ConfigError>,
 }
 
@@ -65,6 +67,7 @@ impl<'p> Settings<'p> {
             properties,
             prefix,
             left: BTreeMap::new(),
+            login: None,
             faults: Vec::new(),
         };
         if prefix.is_empty() {

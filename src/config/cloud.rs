@@ -33,6 +33,14 @@ pub struct AwsLogin {
     pub profile: Option<String>,
     /// A role to assume with these credentials.
     pub role_arn: Option<String>,
+    /// The name of the session of this role.
+    #[doc(hidden)]
+    pub role_session_name: Option<String>,
+    #[doc(hidden)]
+    pub role_external_id: Option<String>,
+    /// The region of the Security Token Service. Default: that of the cluster.
+    #[doc(hidden)]
+    pub sts_region: Option<String>,
 }
 
 impl AwsLogin {
@@ -70,6 +78,17 @@ fn read_aws(section: &Section<'_>) -> AwsLogin {
             "a region, such as \"eu-west-1\"",
         ),
         profile: section.optional_text("aws_profile").map(|text| text.text),
+        role_session_name: section
+            .optional_text("aws_role_session_name")
+            .map(|text| text.text),
+        role_external_id: section
+            .optional_text("aws_role_external_id")
+            .map(|text| text.text),
+        sts_region: checked(
+            "aws_sts_region",
+            AwsLogin::is_region,
+            "a region, such as \"eu-west-1\"",
+        ),
         role_arn: checked(
             "aws_role_arn",
             |text: &str| text.starts_with("arn:") && text.contains(":role/"),

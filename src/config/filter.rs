@@ -4,12 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 
 use regex::Regex;
+use truemirror_domain::topics::prefix::TopicPrefix;
 
 /// A list of regular expressions, each of which must match a whole name.
 #[derive(Clone, Default)]
 pub struct NamePatterns {
     /// Shared, because many tasks of a mirror have a clone.
     compiled: Arc<Compiled>,
+    /// The patterns are for the names of originals, and callers have the names of copies.
+    prefix: TopicPrefix,
 }
 
 #[derive(Clone, Default)]
@@ -64,11 +67,23 @@ impl NamePatterns {
     /// The patterns that match the whole of `name`, as they were written, in any order.
     #[doc(hidden)]
     pub fn matching<'p>(&'p self, name: &'p str) -> impl Iterator<Item = &'p str> {
+        let is_of_mirror = self.prefix.original(name).is_some();
+        let name = self.prefix.at_source(name);
         let mut found = Vec::new();
         search(&self.compiled.simple, 0, name, &mut found);
         let regexes = self.compiled.regexes.iter();
         let others = regexes.filter(move |(_, regex)| regex.is_match(name));
-        found.into_iter().chain(others.map(|(text, _)| &**text))
+        found
+            .into_iter()
+            .chain(others.map(|(text, _)| &**text))
+            .filter(move |_| is_of_mirror)
+    }
+
+    pub(crate) fn with_prefix(self, prefix: &TopicPrefix) -> Self {
+        Self {
+            prefix: prefix.clone(),
+            ..self
+        }
     }
 
     /// The patterns as they were written.
@@ -139,7 +154,7 @@ impl fmt::Debug for NamePatterns {
 
 impl PartialEq for NamePatterns {
     fn eq(&self, other: &Self) -> bool {
-        self.texts().eq(other.texts())
+        self.texts().eq(other.texts()) && self.prefix == other.prefix
     }
 }
 
@@ -159,7 +174,22 @@ pub struct NameFilter {
 impl NameFilter {
     /// True if the filter selects `name`.
     pub fn matches(&self, name: &str) -> bool {
-        self.include.matches(name) && !self.exclude.matches(name)
+        self.include.matches(name) && !self.exclude.matches(name) && !self.closes_ring(name)
+    }
+
+    #[doc(hidden)]
+    pub fn prefix(&self) -> &TopicPrefix {
+        &self.include.prefix
+    }
+
+    /// See [`TopicPrefix::closes_ring`]. A topic that `include` has by its name cannot grow without end.
+    #[doc(hidden)]
+    pub fn closes_ring(&self, name: &str) -> bool {
+        self.prefix().closes_ring(name)
+            && !self
+                .include
+                .matching(name)
+                .any(|text| text.replace('\\', "") == self.prefix().at_source(name))
     }
 
     /// True if the filter selects both names with the same pattern.

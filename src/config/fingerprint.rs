@@ -6,6 +6,7 @@ use std::fmt::Display;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::Method;
 use truemirror_domain::records::align::OnGap;
+use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 
 use super::{AddedMirrorKeys, Config, FullConfig, Mirror, OnUnselected};
@@ -32,7 +33,9 @@ impl Checksum {
     #[rustfmt::skip]
     fn mirror(mut self, mirror: &Mirror, added: &AddedMirrorKeys) -> Self {
         let Mirror { source, topics, groups, fetch, append, fill, policy, retry, .. } = mirror;
-        let AddedMirrorKeys { join_exclude, names: _, fence_standby, ignore_principals } = added;
+        let AddedMirrorKeys { join_exclude, names: _, fence_standby, ignore_principals, start } = added;
+        self.add("prefix", Some(topics.filter.prefix().text()).filter(|text| !text.is_empty()));
+        self.add("start", match *start { Start::Earliest => None, Start::Latest => Some(-1), Start::Time(time) => Some(time) });
         self.add("fence_standby", fence_standby.then_some(true));
         self.add("ignore_principals", ignore_principals.texts());
         self.add("name", [&mirror.name]);

@@ -7,6 +7,7 @@ use std::path::Path;
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, Deserializer};
+use truemirror_domain::state_topic::late_start::Start;
 
 use super::document::Document;
 use super::{BROKER_ID, Changes, Config, ConfigErrors, NamePatterns, keys, read_file};
@@ -32,6 +33,8 @@ pub struct AddedMirrorKeys {
     pub fence_standby: bool,
     /// `acls.ignore_principals`: their rights are not compared.
     pub ignore_principals: NamePatterns,
+    /// `topics.start`
+    pub start: Start,
 }
 
 impl FullConfig {

@@ -18,23 +18,15 @@ use super::servers::read_servers;
 use super::takeover::read_takeover;
 use super::{
     Acks, AclFilter, Append, Config, Connection, Destination, Fetch, Fill, Group, Groups, Http,
-    Limits, Listener, Log, LogFormat, Mirror, NameFilter, NamePatterns, OnUnselected, Policy,
-    Quotas, Source, State, Topics, Verify, read_advertised,
+    Limits, Listener, Log, LogFormat, Mirror, NameFilter, OnUnselected, Policy, Quotas, Source,
+    State, Verify, read_advertised,
 };
 use super::{AddedMirrorKeys, FullConfig};
+use crate::topics::read_patterns;
+use crate::topics::read_topics;
 
 const SERVERS: &str = "bootstrap_servers";
 const SERVERS_EXAMPLE: &str = "[\"kafka-1.example.org:9092\"]";
-
-/// Configs that depend on the cluster.
-const CONFIG_EXCLUDE: [&str; 6] = [
-    "follower.replication.throttled.replicas",
-    "leader.replication.throttled.replicas",
-    "min.insync.replicas",
-    "unclean.leader.election.enable",
-    "remote.*",
-    "local.retention.*",
-];
 
 /// Reads every table. If a fault was recorded, the value is meaningless.
 pub(super) fn read(root: &Section<'_>) -> FullConfig {
@@ -72,7 +64,7 @@ pub(super) fn read(root: &Section<'_>) -> FullConfig {
             names: [None, destination_name.clone()],
             ..AddedMirrorKeys::default()
         };
-        let mirror = read_mirror(&section, &destination, &mirrors, &mut keys);
+        let mirror = read_mirror(&section, &destination, &state.topic, &mirrors, &mut keys);
         if keys.fence_standby && mirror.pair.is_none() {
             section.report_at_value("policy", "fence_standby needs the key pair in [[mirror]]");
         }
@@ -305,6 +297,7 @@ pub const HTTP_BIND: &str = "127.0.0.1:9495";
 fn read_mirror(
     section: &Section<'_>,
     destination: &Destination,
+    state_topic: &str,
     earlier: &[Mirror],
     added: &mut AddedMirrorKeys,
 ) -> Mirror {
@@ -313,7 +306,9 @@ fn read_mirror(
         check_name(section, name, earlier);
     }
     let pair = read_pair(section, name.as_ref());
-    let mut topics = section.read("topics", |topics| read_topics(topics, added));
+    let mut topics = section.read("topics", |topics| {
+        read_topics(topics, state_topic, pair.is_some(), added)
+    });
     // A stop turns the direction of a pair. A typing error in a pattern must not do that.
     if pair.is_some() {
         topics.on_unselected = OnUnselected::Keep;
@@ -416,31 +411,6 @@ fn read_source(section: &Section<'_>, destination: &Destination) -> Source {
     }
 }
 
-fn read_topics(section: &Section<'_>, added: &mut AddedMirrorKeys) -> Topics {
-    let include = section.required_texts("include", "[\"orders\", \"payments-.*\"]");
-    added.join_exclude = read_patterns(section, "join_exclude", section.texts("join_exclude", &[]));
-    Topics {
-        filter: NameFilter {
-            include: read_patterns(section, "include", include),
-            exclude: read_patterns(section, "exclude", section.texts("exclude", &["__.*"])),
-        },
-        config_exclude: read_patterns(
-            section,
-            "config_exclude",
-            section.texts("config_exclude", &CONFIG_EXCLUDE),
-        ),
-        replication_factor: read_replication_factor(section),
-        on_unselected: section.choice(
-            "on_unselected",
-            OnUnselected::Stop,
-            &[
-                ("\"stop\"", OnUnselected::Stop),
-                ("\"keep\"", OnUnselected::Keep),
-            ],
-        ),
-    }
-}
-
 fn read_groups(section: &Section<'_>) -> Groups {
     Groups {
         sync: section.flag("sync", true),
@@ -476,30 +446,6 @@ fn read_quotas(section: &Section<'_>) -> Quotas {
     Quotas {
         sync: section.flag("sync", false),
     }
-}
-
-fn read_replication_factor(section: &Section<'_>) -> i16 {
-    const KEY: &str = "replication_factor";
-    const ALLOWED: &str = "-1 (the destination's default) or a whole number from 1 to 32767";
-    let found = section.integer(KEY, -1, -1..=i16::MAX, ALLOWED);
-    if found == 0 {
-        section.report_at_value(KEY, &format!("found 0, allowed: {ALLOWED}"));
-    }
-    found
-}
-
-fn read_patterns(section: &Section<'_>, key: &'static str, texts: Vec<Text>) -> NamePatterns {
-    let mut patterns = NamePatterns::default();
-    for text in texts {
-        if let Err(reason) = patterns.push(&text.text) {
-            let message = format!(
-                "found {:?} ({reason}), allowed: a regular expression for whole names",
-                text.text
-            );
-            section.report(key, text.at, &message);
-        }
-    }
-    patterns
 }
 
 fn read_fetch(section: &Section<'_>, request_timeout: Duration) -> Fetch {

@@ -12,6 +12,7 @@ mod filter;
 mod fingerprint;
 mod full;
 mod jaas;
+mod kerberos;
 mod keys;
 mod lists;
 mod location;
@@ -22,6 +23,7 @@ mod servers;
 mod sites;
 mod takeover;
 mod text;
+mod topics;
 mod variables;
 
 use std::fmt;
@@ -47,6 +49,7 @@ use self::document::{Document, Section};
 pub use self::filter::{NameFilter, NamePatterns};
 pub use self::fingerprint::are_known_to_differ;
 pub use self::full::{AddedMirrorKeys, FullConfig, tables_of};
+pub use self::kerberos::Keytab;
 pub use self::keys::{HTTP_BIND, LISTENER_BIND, is_topic_name};
 pub use self::lists::split_list;
 pub use self::location::Location;
@@ -477,7 +480,7 @@ impl Security {
             _ if as_toml.is_ok() => as_toml,
             Ok(all) if client_properties::is_of_kafka(&all) => {
                 refuse_pipe(path).map_err(|why| unreadable(&file, &why))?;
-                client_properties::read(path, &all, "")
+                client_properties::read(path, &all, "", None)
             }
             Err(why) if file.ends_with(".properties") => Err(unreadable(&file, &why)),
             _ => as_toml,

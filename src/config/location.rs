@@ -13,6 +13,7 @@ use zeroize::Zeroizing;
 use super::jaas::Jaas;
 use super::placeholders::resolve;
 use super::properties::Properties;
+use crate::Keytab;
 
 /// The place of a certificate, a key or a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +22,7 @@ pub enum Location {
     /// An environment variable.
     Env(String),
     Property(Property),
+    Keytab(Keytab),
     /// A trust store or a key store that has a password.
     Store {
         file: PathBuf,
@@ -74,7 +76,7 @@ impl Location {
     /// The files whose change can change the content.
     pub fn files(&self) -> Vec<PathBuf> {
         match self {
-            Self::File(path) => vec![path.clone()],
+            Self::File(file) | Self::Keytab(Keytab { file, .. }) => vec![file.clone()],
             Self::Env(_) => Vec::new(),
             Self::Property(one) => [vec![one.file.clone()], one.other_files.clone()].concat(),
             Self::Store { file, password } => [vec![file.clone()], password.files()].concat(),
@@ -85,7 +87,9 @@ impl Location {
 impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::File(file) | Self::Store { file, .. } => write!(f, "{}", file.display()),
+            Self::File(file) | Self::Store { file, .. } | Self::Keytab(Keytab { file, .. }) => {
+                write!(f, "{}", file.display())
+            }
             Self::Env(name) => write!(f, "the environment variable {name}"),
             Self::Property(one) => write!(f, "{} in {}", one.name(), one.file.display()),
         }

@@ -21,6 +21,8 @@ const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 #[derive(Clone, Default)]
 pub struct Properties {
     entries: IndexMap<String, Zeroizing<String>>,
+    /// The line of each key.
+    lines: IndexMap<String, usize>,
 }
 
 /// Hides the keys too: a line that lost its backslash makes a key of a secret.
@@ -51,7 +53,7 @@ impl Properties {
     }
 
     /// Reads UTF-8, UTF-16 with a byte-order mark, or else ISO 8859-1.
-    pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
+    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let text: Zeroizing<String> = Zeroizing::new(match decode(bytes) {
             Ok(text) => text.into_owned(),
             Err(cause) if bytes.contains(&0) => return Err(cause.to_owned()),
@@ -64,7 +66,7 @@ impl Properties {
         let lines = lines.flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'));
         // Java ends a line at a backslash with a space behind it. Nobody sees that space, so here the line continues.
         let mut lines = lines.map(|line| line.trim_matches(BLANKS)).zip(1_usize..);
-        let mut entries = IndexMap::new();
+        let (mut entries, mut numbers) = (IndexMap::new(), IndexMap::new());
         while let Some((mut part, number)) = lines.next() {
             if part.is_empty() || part.starts_with(['#', '!']) {
                 continue;
@@ -81,14 +83,22 @@ impl Properties {
                     "line {number} has a \\u that is no character; write a backslash as \\\\"
                 ));
             };
+            numbers.insert(key.clone(), number);
             entries.insert(key, Zeroizing::new(value));
         }
-        Ok(Self { entries })
+        Ok(Self {
+            entries,
+            lines: numbers,
+        })
     }
 
     /// The value of `key`, trimmed as Kafka trims it. Placeholders are not resolved.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.entries.get(key).map(|value| value.trim_ascii())
+    }
+
+    pub fn line_of(&self, key: &str) -> Option<usize> {
+        self.lines.get(key).copied()
     }
 
     /// All keys, with their values as [`Self::get`] returns them.

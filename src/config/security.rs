@@ -35,6 +35,12 @@ impl Security {
     pub fn principal(&self) -> String {
         let identity = self.tls.as_ref().and_then(|tls| tls.identity.as_ref());
         let name = match (&self.sasl, identity) {
+            // The default rule of brokers keeps the first part of a Kerberos principal.
+            (Some(Sasl::Plain(login)), _)
+                if matches!(login.password.location(), Location::Keytab(_)) =>
+            {
+                login.username.split(['/', '@']).next().unwrap_or_default()
+            }
             (Some(Sasl::Plain(login) | Sasl::ScramSha256(login) | Sasl::ScramSha512(login)), _) => {
                 &login.username
             }
@@ -166,10 +172,29 @@ pub struct OauthClient {
     pub client_id: String,
     /// The place of the client secret.
     pub client_secret: SecretSource,
-    /// The requested scope.
+    /// The requested scope. An audience follows behind a NUL.
     pub scope: Option<String>,
     /// PEM certificates of authorities that the endpoint's certificate must come from. Default: the authorities of the system.
     pub ca_file: Option<PathBuf>,
+}
+
+impl OauthClient {
+    /// This released type has no field for the audience.
+    pub(crate) fn packed([scope, audience]: [Option<String>; 2]) -> Option<String> {
+        match audience {
+            Some(audience) => Some(format!("{}\0{audience}", scope.unwrap_or_default())),
+            None => scope,
+        }
+    }
+
+    /// The scope and the audience, as fields of a request.
+    #[doc(hidden)]
+    pub fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        ["scope", "audience"]
+            .into_iter()
+            .zip(self.scope.as_deref().unwrap_or_default().split('\0'))
+            .filter(|(_, value)| !value.is_empty())
+    }
 }
 
 /// `[listener.tls]` and `[http.tls]`
@@ -192,16 +217,27 @@ pub(super) fn read_security(section: &Section<'_>) -> Security {
     let Some(file) = file else {
         return read_keys(section);
     };
+    let login = (section.has("username")
+        && (section.has("password_file") || section.has("password_env")))
+    .then(|| {
+        Some(Login {
+            username: section.optional_text("username")?.text,
+            password: secret(section, "password_file", "password_env")?,
+        })
+    });
     section.refuse_others(
         "properties_file is also set, allowed: all settings in that file, or all in this table",
     );
     let alias = prefix.flatten().map(|prefix| prefix.text);
     let prefix = alias.map(|alias| format!("{}.", alias.trim_end_matches('.')));
     let faults: Vec<String> = match Properties::read(&file) {
-        Ok(all) => match client_properties::read(&file, &all, &prefix.unwrap_or_default()) {
-            Ok(security) => return security,
-            Err(errors) => errors.faults.iter().map(ToString::to_string).collect(),
-        },
+        Ok(all) => {
+            match client_properties::read(&file, &all, &prefix.unwrap_or_default(), login.flatten())
+            {
+                Ok(security) => return security,
+                Err(errors) => errors.faults.iter().map(ToString::to_string).collect(),
+            }
+        }
         Err(error) => vec![error.to_string()],
     };
     for fault in faults {
@@ -238,16 +274,26 @@ fn read_keys(section: &Section<'_>) -> Security {
 
 /// Reads the login, if the protocol has one. Reads all keys in any case, because unread keys count as unknown.
 fn read_sasl(section: &Section<'_>, requested: bool) -> Option<Sasl> {
-    /// `None` for a mechanism without a password.
-    type WithPassword = Option<fn(Login) -> Sasl>;
-    const MECHANISMS: [(&str, WithPassword); 4] = [
-        ("\"SCRAM-SHA-512\"", Some(Sasl::ScramSha512)),
-        ("\"SCRAM-SHA-256\"", Some(Sasl::ScramSha256)),
-        ("\"PLAIN\"", Some(Sasl::Plain)),
-        ("\"OAUTHBEARER\"", None),
+    #[derive(Clone, Copy)]
+    enum Secret {
+        Password(fn(Login) -> Sasl),
+        Token,
+        Keytab,
+    }
+    const MECHANISMS: [(&str, Secret); 5] = [
+        ("\"SCRAM-SHA-512\"", Secret::Password(Sasl::ScramSha512)),
+        ("\"SCRAM-SHA-256\"", Secret::Password(Sasl::ScramSha256)),
+        ("\"PLAIN\"", Secret::Password(Sasl::Plain)),
+        ("\"OAUTHBEARER\"", Secret::Token),
+        ("\"GSSAPI\"", Secret::Keytab),
     ];
-    let mechanism =
-        section.choice::<WithPassword>("sasl_mechanism", Some(Sasl::ScramSha512), &MECHANISMS);
+    let mechanism = section.choice(
+        "sasl_mechanism",
+        Secret::Password(Sasl::ScramSha512),
+        &MECHANISMS,
+    );
+    let has_keytab = matches!(mechanism, Secret::Keytab);
+    let kerberos = crate::kerberos::from_table(section, has_keytab);
     let username = section.optional_text("username").map(|text| text.text);
     let password = secret(section, "password_file", "password_env");
     let token_url = section.optional_text("oauth_token_url");
@@ -257,14 +303,20 @@ fn read_sasl(section: &Section<'_>, requested: bool) -> Option<Sasl> {
         "oauth_client_secret_file",
         "oauth_client_secret_env",
     );
-    let scope = section.optional_text("oauth_scope").map(|text| text.text);
+    let scope = OauthClient::packed(
+        ["oauth_scope", "oauth_audience"]
+            .map(|key| section.optional_text(key).map(|text| text.text)),
+    );
     let ca_file = path(section, "oauth_ca_file");
     let fetched = read_fetched_token(section);
     let extensions = read_extensions(section);
     if !requested {
         return None;
     }
-    let Some(mechanism) = mechanism else {
+    if has_keytab {
+        return kerberos;
+    }
+    let Secret::Password(mechanism) = mechanism else {
         if let Some(token) = fetched {
             return Some(Sasl::OauthBearer(Oauth { token, extensions }));
         }

@@ -189,6 +189,17 @@ decisions! {
         draft.note(&note.of(mirror, &topic)).cloned()
     }
 
+    /// Writes a note unless it exists. True if it is new.
+    #[doc(hidden)]
+    fn add_note(draft, mirror: &Arc<str>, note: Note, topic: Arc<str>, ends: Ends) -> bool {
+        let key = note.of(mirror, &topic);
+        let is_new = draft.note(&key).is_none();
+        if is_new {
+            draft.set_note(key, Some(ends));
+        }
+        is_new
+    }
+
     /// Ends each topic whose record is still at its state epoch.
     #[doc(hidden)]
     fn end_topics(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32)>) -> () {

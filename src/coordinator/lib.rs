@@ -24,6 +24,7 @@
 //!   their logs, operators must repeat their commands, and the mirror records the source cluster id again.
 
 mod actor;
+pub mod copies;
 mod decisions;
 mod earlier;
 mod forgetting;
@@ -115,7 +116,7 @@ pub fn read_elsewhere(
     request_timeout: Duration,
     stop: CancellationToken,
 ) -> (ReadModel, impl Future<Output = ()> + Send + 'static) {
-    let model = ReadModel::default();
+    let model = ReadModel::with_prefix(cluster.view().prefix());
     model.begin(partitions);
     let tail = Tail {
         cluster,

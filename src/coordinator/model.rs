@@ -12,6 +12,7 @@ use truemirror_domain::fill::FillStage;
 use truemirror_domain::shard::Shard;
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords};
+use truemirror_domain::state_topic::late_start;
 use truemirror_domain::state_topic::notes::AnyRecord;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::notes::NoteKey;
@@ -22,7 +23,9 @@ use truemirror_domain::state_topic::values::{
     StateKey, StateRecord, StateValue, StoppedTopicValue, TopicValue,
 };
 use truemirror_domain::topics::cleaning::{is_recorded, topic_stage};
+use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::TopicId;
+use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::Cluster;
 
 /// One state partition as it was read.
@@ -78,6 +81,8 @@ struct Inner {
 #[derive(Clone, Debug, Default)]
 pub struct ReadModel {
     inner: Arc<Inner>,
+    /// For the state topic of a source: its records have the names of the originals.
+    pub(crate) prefix: TopicPrefix,
 }
 
 impl ReadModel {
@@ -93,6 +98,36 @@ impl ReadModel {
             .shards
             .write()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn with_prefix(prefix: &TopicPrefix) -> Self {
+        Self {
+            prefix: prefix.clone(),
+            ..Self::default()
+        }
+    }
+
+    fn recorded_name(&self, topic: &Arc<str>) -> Arc<str> {
+        if self.prefix.is_empty() {
+            Arc::clone(topic)
+        } else {
+            self.prefix.at_source(topic).into()
+        }
+    }
+
+    /// The first offset of a copy with a late start, by the note of any mirror; else 0. `ids` has the original first.
+    #[doc(hidden)]
+    pub fn first_offset(&self, name: &TopicPartition, ids: [TopicId; 2]) -> i64 {
+        let shards = self.read();
+        let first = Note::LateStart.of(&Arc::default(), &Arc::default());
+        let notes = shards
+            .iter()
+            .flat_map(|followed| followed.shown().notes().range(&first..));
+        let notes = notes.filter(|(key, _)| key.note == Note::LateStart && key.topic == name.topic);
+        notes
+            .map(|(_, note)| late_start::first_offset(note, name.partition, ids))
+            .max()
+            .unwrap_or(0)
     }
 
     /// Starts to read a topic with this many partitions. Shows the states of an earlier topic, partition by partition, until a coordinator
@@ -256,6 +291,11 @@ impl ReadModel {
         key: &MirrorPartition,
         kind: fn(MirrorPartition) -> StateKey,
     ) -> Option<StateValue> {
+        let key = MirrorPartition::new(
+            &key.mirror,
+            &self.recorded_name(&key.partition.topic),
+            key.partition.partition,
+        );
         let shard_index = |count| route::of_partition(&key.mirror, &key.partition, count);
         self.value(shard_index, &kind(key.clone()))
     }
@@ -288,7 +328,7 @@ impl ReadModel {
     pub(crate) fn stopped_topics(&self, topic: &Arc<str>) -> Vec<StoppedTopicValue> {
         let shards = self.read();
         let shards = shards.iter().map(Followed::shown);
-        let left = shards.filter_map(|shard| shard.stopped_topic(topic));
+        let left = shards.filter_map(|shard| shard.stopped_topic(&self.recorded_name(topic)));
         left.cloned().collect()
     }
 
@@ -312,7 +352,7 @@ impl ReadModel {
     pub fn topic(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         let key = StateKey::Topic {
             mirror: Arc::clone(mirror),
-            topic: Arc::clone(topic),
+            topic: self.recorded_name(topic),
         };
         match self.value(|count| route::of_mirror(mirror, count), &key)? {
             StateValue::Topic(value) => Some(value),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use truemirror_domain::access::paired::PairedAcls;
+use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::failback::turns::Listed;
 use truemirror_domain::failback::turns::{Link, Records, Turn, copies_cluster_settings};

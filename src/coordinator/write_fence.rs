@@ -17,7 +17,10 @@ impl ReadModel {
     #[doc(hidden)]
     pub fn topics_of_all(&self) -> Vec<(Arc<str>, TopicValue)> {
         let mirrors = self.mirrors().into_keys();
-        mirrors.flat_map(|mirror| self.topics(&mirror)).collect()
+        mirrors
+            .flat_map(|mirror| self.topics(&mirror))
+            .map(|(name, record)| (self.prefix.copy(&name), record))
+            .collect()
     }
 
     /// The ACLs at a source that belong to write fences. `self` is the destination's state topic, and `there` is the source's.

@@ -97,6 +97,8 @@ codes! {
     SyncFailed = "sync-failed":,
     SwitchRuns = "switch-runs":,
     SlowTransactions = "slow-transactions":,
+    PrefixChanged = "prefix-changed":,
+    LateStart = "late-start":,
 }
 
 impl Code {

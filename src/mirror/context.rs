@@ -79,7 +79,7 @@ pub(crate) struct Context {
     pub(crate) members: Members,
     /// The state topic of the source.
     pub(crate) upstream: Upstream,
-    added: AddedMirrorKeys,
+    pub(crate) added: AddedMirrorKeys,
     pub(crate) shared_topics: SharedTopics,
     /// How long the destination remembers producers. No partition starts before it is known.
     pub(crate) producer_expiration: Option<Duration>,

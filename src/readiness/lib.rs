@@ -6,6 +6,8 @@
 
 mod clusters;
 mod direction;
+mod late_start;
+mod mirror;
 mod processes;
 mod rights;
 mod tasks;
@@ -20,6 +22,7 @@ use std::time::Duration;
 use truemirror_config::{FullConfig, Mirror, NamePatterns};
 use truemirror_coordinator::Pairing;
 use truemirror_coordinator::ReadModel;
+use truemirror_coordinator::Upstream;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
@@ -73,16 +76,17 @@ pub struct Inspector {
     names: [String; 2],
     clusters: [Cluster; 2],
     states: ReadModel,
+    upstream: Upstream,
     pairing: Option<Arc<Pairing>>,
 }
 
 impl Inspector {
-    /// `states` is the state topic of the destination.
+    /// `states` is the state topic of the destination, and `upstream` that of the source.
     pub fn new(
         config: &FullConfig,
         mirror: &Mirror,
         clusters: [&Cluster; 2],
-        states: &ReadModel,
+        (states, upstream): (&ReadModel, &Upstream),
         pairing: Option<Arc<Pairing>>,
     ) -> Self {
         Self {
@@ -93,6 +97,7 @@ impl Inspector {
             names: config.cluster_names(mirror),
             clusters: clusters.map(Cluster::clone),
             states: states.clone(),
+            upstream: upstream.clone(),
             pairing,
         }
     }

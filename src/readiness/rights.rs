@@ -1,5 +1,5 @@
 //! The findings about applications that could not work at the destination: their ACLs and SCRAM users. Must not compare ACLs:
-//! `domain::access::rights` does.
+//! `domain::failover::rights` does.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use truemirror_coordinator::ReadModel;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::acls::{Operation, PatternType, ResourceType};
-use truemirror_domain::access::rights::{Client, Rights};
+use truemirror_domain::failover::rights::{Client, Rights};
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::topics::read_only::rule;

@@ -88,7 +88,12 @@ impl Direction<'_> {
             }
             (Some((source, _)), None) if self.leads() => {
                 let selected = source.topics.iter().filter(|(name, found)| {
-                    filter.matches(name) && may_be_mirrored(name, found.is_internal)
+                    filter.matches(name)
+                        && may_be_mirrored(name, found.is_internal)
+                        && !self
+                            .inspector
+                            .upstream
+                            .is_copy_from(self.destination.cluster, name)
                 });
                 let is_new = |name: &Arc<str>| {
                     self.states

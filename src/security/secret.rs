@@ -81,6 +81,10 @@ pub(super) fn read_secret_at(location: &Location) -> Result<Secret, SecretError>
             };
             property.read().map(Secret).map_err(unreadable)
         }
+        Location::Keytab(keytab) => Err(SecretError::NotASecret {
+            path: keytab.file.clone(),
+            what: "it is a keytab",
+        }),
         Location::Env(name) => match std::env::var(name) {
             Ok(text) if !text.is_empty() => Ok(text.into()),
             _ => Err(SecretError::Env { name: name.clone() }),

@@ -21,6 +21,7 @@ use super::store::Chain;
 use super::subject::subject;
 use super::trusted::{SelfSigned, Trusted};
 use super::watched::{FileError, Watched};
+use crate::trusted::{Outdated, is_version_1};
 
 /// A callback that receives the name and the expiry date of our own certificate, each time it is read.
 pub type CertificateCallback = Arc<dyn Fn(&CertificateFacts) + Send + Sync>;
@@ -124,7 +125,7 @@ fn certificate_message(verdict: &Verdict) -> String {
             }
         ),
         Verdict::Revoked => "has been revoked".to_owned(),
-        Verdict::Other(other) if other.0.is::<SelfSigned>() => other.to_string(),
+        Verdict::Other(other) if other.0.is::<SelfSigned>() || other.0.is::<Outdated>() => other.to_string(),
         other => format!("is not valid: {other}"),
     }
 }
@@ -354,6 +355,13 @@ fn server_config(
 
 fn read_identity(identity: &Identity, on_read: &CertificateCallback) -> Result<Chain, FileError> {
     let (chain, key) = read_chain(identity)?;
+    if chain.first().is_some_and(is_version_1) {
+        return Err(FileError::of(format!(
+            "the certificate in {} {}",
+            Location::of(&identity.cert_file),
+            Outdated::Version1
+        )));
+    }
     if let Some(facts) = chain.first().and_then(CertificateFacts::of) {
         on_read(&facts);
     }

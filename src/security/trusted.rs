@@ -46,6 +46,40 @@ impl SelfSigned {
     }
 }
 
+/// A certificate that Java accepts, and rustls does not.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Outdated {
+    #[error(
+        "has X.509 version 1, which truemirror cannot use: issue it again with an extension, such as subjectAltName"
+    )]
+    Version1,
+    #[error(
+        "has its host only in the common name: issue it again with a subjectAltName, or add the certificate itself to ca_file"
+    )]
+    CommonName,
+}
+
+impl From<Outdated> for Error {
+    fn from(why: Outdated) -> Self {
+        Verdict::Other(OtherError(Arc::new(why))).into()
+    }
+}
+
+pub(crate) fn is_version_1(certificate: &CertificateDer<'_>) -> bool {
+    X509Certificate::from_der(certificate).is_ok_and(|(_, parsed)| parsed.version().0 == 0)
+}
+
+fn has_only_common_name(certificate: &X509Certificate<'_>, host: &ServerName<'_>) -> bool {
+    let (Ok(None), ServerName::DnsName(host)) = (certificate.subject_alternative_name(), host)
+    else {
+        return false;
+    };
+    certificate.subject().iter_common_name().any(|name| {
+        name.as_str()
+            .is_ok_and(|name| name.eq_ignore_ascii_case(host.as_ref()))
+    })
+}
+
 /// Accepts a listed certificate for the host names in it, while it is valid.
 fn check_listed(
     certificate: &CertificateDer<'_>,
@@ -63,12 +97,8 @@ fn check_listed(
     }
     // Without a list of host names, the common name is the host name. Java and OpenSSL do the same, and `keytool -genkeypair` makes
     // no list.
-    if let (Ok(None), ServerName::DnsName(host)) = (parsed.subject_alternative_name(), host) {
-        let mut names = parsed.subject().iter_common_name();
-        let is_host = |name: &str| name.eq_ignore_ascii_case(host.as_ref());
-        if names.any(|name| name.as_str().is_ok_and(is_host)) {
-            return Ok(());
-        }
+    if has_only_common_name(&parsed, host) {
+        return Ok(());
     }
     verify_server_name(&ParsedCertificate::try_from(certificate)?, host)
 }
@@ -82,6 +112,9 @@ impl ServerCertVerifier for Trusted {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if is_version_1(end_entity) {
+            return Err(Outdated::Version1.into());
+        }
         let verdict = if self.listed.contains(end_entity) {
             check_listed(end_entity, server_name, now).map(|()| ServerCertVerified::assertion())
         } else {
@@ -93,6 +126,7 @@ impl ServerCertVerifier for Trusted {
                 now,
             )
         };
+
         match verdict {
             // A certificate that is marked as an authority's is refused with `Other`.
             Err(Error::InvalidCertificate(why @ (Verdict::UnknownIssuer | Verdict::Other(_)))) => {
@@ -105,6 +139,13 @@ impl ServerCertVerifier for Trusted {
             Err(Error::InvalidCertificate(
                 Verdict::NotValidForName | Verdict::NotValidForNameContext { .. },
             )) if self.any_host => Ok(ServerCertVerified::assertion()),
+            Err(Error::InvalidCertificate(
+                Verdict::NotValidForName | Verdict::NotValidForNameContext { .. },
+            )) if X509Certificate::from_der(end_entity)
+                .is_ok_and(|(_, parsed)| has_only_common_name(&parsed, server_name)) =>
+            {
+                Err(Outdated::CommonName.into())
+            }
             verdict => verdict,
         }
     }
@@ -201,6 +242,38 @@ mod tests {
             let now = UnixTime::since_unix_epoch(Duration::from_secs(now));
             let verdict = trusted.verify_server_cert(certificate, &[], &name, &[], now);
             assert_eq!(verdict.is_ok(), taken, "{host} at {now:?}: {verdict:?}");
+        }
+    }
+
+    #[test]
+    fn certificates_that_only_java_accepts_get_their_cause() {
+        let key = KeyPair::generate().unwrap();
+        let mut authority = CertificateParams::default();
+        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let verifier = trusted(&[authority.self_signed(&key).unwrap().der()], false);
+        let mut broker = CertificateParams::default();
+        broker
+            .distinguished_name
+            .push(DnType::CommonName, "kafka-1");
+        let unnamed = broker
+            .signed_by(&key, &rcgen::Issuer::new(authority, &key))
+            .unwrap();
+        let old = CertificateDer::from_slice(include_bytes!("../../tests/data/version-1.der"));
+        for (certificate, host, wanted) in [
+            (unnamed.der(), "kafka-1", "CommonName"),
+            (unnamed.der(), "kafka-2", "NotValidForName"),
+            (&old, "kafka-1", "Version1"),
+        ] {
+            let error = verifier
+                .verify_server_cert(
+                    certificate,
+                    &[],
+                    &host.try_into().unwrap(),
+                    &[],
+                    UnixTime::now(),
+                )
+                .unwrap_err();
+            assert!(format!("{error:?}").contains(wanted), "{error:?}");
         }
     }
 }

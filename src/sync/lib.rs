@@ -4,4 +4,5 @@ pub mod access;
 pub mod configs;
 pub mod groups;
 pub mod jobs;
+pub mod late_starts;
 pub mod topics;

@@ -25,4 +25,5 @@ pub mod sasl;
 pub mod schema;
 pub mod state_record;
 pub mod switch_record;
+pub mod topic_names;
 pub(crate) mod watch_record;

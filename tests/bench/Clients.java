@@ -7,6 +7,9 @@ import java.util.Arrays;
 import java.util.Map;
 import java.util.SplittableRandom;
 import java.util.TreeMap;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.locks.LockSupport;
+import java.util.stream.IntStream;
 import java.util.zip.CRC32C;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -20,6 +23,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  *
  * `digest SERVERS PATTERN` prints a checksum of offsets, timestamps, keys, values and headers for each partition.
  * `produce SERVERS TOPIC RECORDS RECORD-BYTES BATCH-BYTES CODEC SEED` appends records of text.
+ * `transact SERVERS TOPIC PRODUCERS SECONDS` commits five records every 100 ms in each producer, and prints the number of commits.
  */
 public class Clients {
     public static void main(String[] args) {
@@ -29,12 +33,31 @@ public class Clients {
         new BufferedReader(new InputStreamReader(System.in)).lines().map(line -> line.split("\t")).forEach(words -> {
             if (words[0].equals("digest")) {
                 digest(words[1], words[2], out);
+            } else if (words[0].equals("transact")) {
+                out.println(transact(words[1], words[2], Integer.parseInt(words[3]), Integer.parseInt(words[4])));
             } else {
                 produce(words[1], words[2], Long.parseLong(words[3]), Integer.parseInt(words[4]), Integer.parseInt(words[5]), words[6],
                     new Text(Long.parseLong(words[7])));
             }
             out.println();
         });
+    }
+
+    private static int transact(String servers, String topic, int producers, int seconds) {
+        return IntStream.range(0, producers).mapToObj(number -> CompletableFuture.supplyAsync(() -> {
+            Map<String, Object> config = Map.of("bootstrap.servers", servers, "transactional.id", topic + number, "linger.ms", 0);
+            try (var producer = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer())) {
+                producer.initTransactions();
+                int commits = 0;
+                for (long end = System.nanoTime() + seconds * 1_000_000_000L; System.nanoTime() < end; commits++) {
+                    LockSupport.parkNanos(Math.floorMod(number * 100_000_000L / producers - System.nanoTime(), 100_000_000L));
+                    producer.beginTransaction();
+                    IntStream.range(0, 5).forEach(n -> producer.send(new ProducerRecord<>(topic, new byte[200])));
+                    producer.commitTransaction();
+                }
+                return commits;
+            }
+        }, task -> new Thread(task).start())).toList().stream().mapToInt(CompletableFuture::join).sum();
     }
 
     private static void digest(String servers, String pattern, PrintStream out) {

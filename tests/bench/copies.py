@@ -55,7 +55,7 @@ class Result:
 class Pair:
     """A source and a destination."""
 
-    def __init__(self, options, directory, link=None, source_brokers=1, fills=1, source_lines=""):
+    def __init__(self, options, directory, link=None, source_brokers=1, fills=1, source_lines="", destination_link=None):
         self.options, self.directory, self.started, self.checked = options, directory, 0, set()
         kafka = Path(checked([REPOSITORY / "tests/kafka/fetch", options.kafka_version]).strip())
         self.programs = build(options)
@@ -69,7 +69,8 @@ class Pair:
         self.memory = memory.keep(fills * options.size * (1 + options.brokers) + java_bytes)
         certificate = make_certificate(directory) if {"tls", "mm2-tls"} & set(options.only) else None
         self.source = Cluster("source", source_brokers, kafka, directory, source_lines, certificate=certificate, link=link, heap=heap)
-        self.destination = Cluster("destination", options.brokers, kafka, directory, certificate=certificate, heap=heap)
+        self.destination = Cluster("destination", options.brokers, kafka, directory, certificate=certificate, link=destination_link, heap=heap)
+        self.destination_servers = f"127.0.0.1:{destination_link.port}" if destination_link else self.destination.servers
         self.source_servers = f"127.0.0.1:{link.port}" if link else self.source.servers
         self.listener_port, self.http_port, self.takeover_port = free_ports(3)
         self.source.wait()
@@ -174,7 +175,7 @@ class Pair:
 
     def servers(self, tls):
         """The bootstrap servers of the source and of the destination."""
-        return (self.source.tls_servers, self.destination.tls_servers) if tls else (self.source_servers, self.destination.servers)
+        return (self.source.tls_servers, self.destination.tls_servers) if tls else (self.source_servers, self.destination_servers)
 
     def configure_truemirror(self, name, topics):
         """`topics` is a pattern or a list of patterns."""
@@ -194,6 +195,8 @@ bootstrap_servers = {json.dumps(destination.split(","))}
 [destination.security]
 {security}
 {takeover if name == "takeover" else ""}
+[log]
+level = "info,bench=debug"  # with any level debug, each partition keeps its line
 [state]
 topic = "__mirror_state_{self.mirror}"
 partitions = 1

@@ -213,7 +213,9 @@ fn unknown(program: &Command, words: &[String]) -> Option<String> {
         },
     };
     let known = |flag: &String| {
-        let mut all = command.get_arguments();
+        let mut all = command
+            .get_arguments()
+            .chain(program.get_arguments().filter(|one| one.is_global_set()));
         let short = flag.strip_prefix('-').filter(|rest| rest.len() == 1);
         all.any(|one| {
             let long = one.get_long().map(|long| format!("--{long}"));

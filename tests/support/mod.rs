@@ -23,6 +23,7 @@ pub mod ends;
 pub mod fake_broker;
 pub mod groups;
 pub mod kafka;
+pub mod namespace;
 pub mod nodes;
 pub mod operate;
 pub mod pairs;

@@ -90,7 +90,7 @@ impl Rows<'_> {
                 self.text(table, &format!("{stem}_file"), &file.to_string_lossy());
                 self.location(table, &format!("{stem}_password"), &password);
             }
-            Some(Location::Env(_) | Location::Property(_)) | None => {}
+            Some(Location::Env(_) | Location::Property(_) | Location::Keytab(_)) | None => {}
         }
     }
 
@@ -104,6 +104,9 @@ impl Rows<'_> {
                 self.text(table, &format!("{stem}_file"), &file.to_string_lossy())
             }
             Location::Env(name) => self.text(table, &format!("{stem}_env"), name),
+            Location::Keytab(keytab) => {
+                self.path(table, "kerberos_keytab_file", Some(&keytab.file))
+            }
             Location::Property(_) | Location::Store { .. } => {}
         }
     }

@@ -8,6 +8,7 @@ mod fill;
 mod grants;
 mod group;
 mod groups;
+mod late_start;
 mod literals;
 mod memory;
 mod ports;
@@ -184,6 +185,12 @@ async fn check_mirror(
             destination,
             states,
         };
+        Box::pin(late_start::check(
+            &pair,
+            config.added_keys(&mirror.name).start,
+            report,
+        ))
+        .await;
         let planned = plan_topics(&pair, taken).await;
         topics::check(&pair, &planned, report).await;
         for row in plan::unselected::rows(&pair) {

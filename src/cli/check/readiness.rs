@@ -7,6 +7,7 @@ use futures::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use truemirror_config::FullConfig;
+use truemirror_coordinator::Upstream;
 use truemirror_domain::failback::turns::Link;
 use truemirror_domain::reasons::Code;
 use truemirror_readiness::{Depth, Inspector, Process, Severity};
@@ -19,10 +20,11 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) async fn check(config: &FullConfig, pair: &Pair<'_>, report: &mut CheckReport) {
     let (mirror, is_one_file) = (pair.mirror, config.other_site.is_some());
-    let pairing = match mirror.pair {
-        Some(_) => source_states(pair).await.1,
-        None => None,
-    };
+    let (upstream, pairing) =
+        match mirror.pair.is_some() || !mirror.topics.filter.prefix().is_empty() {
+            true => source_states(pair).await,
+            false => (Upstream::default(), None),
+        };
     let pairing = pairing.map(|pairing| Arc::new(pairing.with_names(config.cluster_names(mirror))));
     let is_new = pair.states.mirror(&mirror.name.as_str().into()).is_none();
     if let Some(pairing) = &pairing {
@@ -39,7 +41,7 @@ pub(super) async fn check(config: &FullConfig, pair: &Pair<'_>, report: &mut Che
         config,
         mirror,
         [&pair.source.cluster, &pair.destination.cluster],
-        pair.states,
+        (pair.states, &upstream),
         pairing,
     );
     // With one file, the other direction gets its own rows.
@@ -59,7 +61,7 @@ pub(super) async fn check(config: &FullConfig, pair: &Pair<'_>, report: &mut Che
                 {
                     continue;
                 }
-                _ if is(&[Code::OtherSourceCluster]) => CheckReport::fail,
+                _ if is(&[Code::OtherSourceCluster, Code::PrefixChanged]) => CheckReport::fail,
                 Severity::Obstacle
                     if mirror.pair.is_some()
                         && is(&[Code::Undecided, Code::RightsMissing, Code::PathBroken]) =>

@@ -23,7 +23,8 @@ use crate::survey::{Connected, Pair, SurveyError};
 pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
     let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
     let label = mirror.name.as_str();
-    let matched = matching(mirror, &source.metadata, &source.tools, report);
+    let mut matched = matching(mirror, &source.metadata, &source.tools, report);
+    matched.retain(|name, _| planned.contains_key(name));
     let names: Vec<Arc<str>> = matched.keys().cloned().collect();
     report.ok(
         "topics",
@@ -39,9 +40,11 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         return;
     }
     permissions(pair, &matched, planned, report).await;
-    let planned = planned
-        .iter()
-        .filter(|(name, _)| matched.contains_key(*name));
+    let planned = planned.iter().filter(|(name, topic)| {
+        matched.contains_key(*name)
+            && !(lacks_brokers(mirror, destination)
+                && matches!(topic.plan, TopicPlan::Uncreatable(_)))
+    });
     planned_topics(planned, label, report);
 }
 
@@ -118,7 +121,7 @@ fn planned_topics<'t>(
 fn pattern_remedy(tools: &Tools, pattern: &str) -> String {
     let mut rights = Rights::default();
     rights.add(Kind::Topic, &Scope::of(pattern), ORIGINAL);
-    let commands = rights.commands(tools);
+    let commands = rights.commands(&tools.clone().without_prefix());
     if commands.is_empty() {
         return "correct the pattern: the name of a topic has only letters, digits, dots, underscores and hyphens".to_owned();
     }
@@ -152,6 +155,33 @@ fn matching(
             );
         }
     }
+    for text in filter
+        .exclude
+        .texts()
+        .filter(|text| !Scope::of(text).iter().any(Scope::can_have_topics))
+    {
+        report.warn(
+            "topics",
+            label,
+            format!("exclude {text:?} can match no topic"),
+            pattern_remedy(tools, text),
+        );
+    }
+    let in_ring = source.topics.keys().filter(|name| {
+        filter.closes_ring(name) && filter.include.matches(name) && !filter.exclude.matches(name)
+    });
+    for name in in_ring {
+        let found = format!(
+            "{} is not copied, because its name looks like that of a copy in a ring",
+            tools.topic(name)
+        );
+        report.warn(
+            "topics",
+            label,
+            found,
+            "add its name to mirror.topics.include or to mirror.topics.exclude",
+        );
+    }
     let named = source
         .topics
         .iter()
@@ -175,6 +205,12 @@ fn matching(
     matched
 }
 
+/// The destination then refuses each topic for this one cause.
+fn lacks_brokers(mirror: &Mirror, destination: &Connected) -> bool {
+    usize::try_from(mirror.topics.replication_factor)
+        .is_ok_and(|wanted| wanted > destination.metadata.brokers.len())
+}
+
 fn replication(mirror: &Mirror, destination: &Connected, report: &mut CheckReport) {
     const CHECK: &str = "replication factor";
     let label = mirror.name.as_str();
@@ -187,7 +223,7 @@ fn replication(mirror: &Mirror, destination: &Connected, report: &mut CheckRepor
             format!("the destination's default, {brokers} brokers"),
         );
     }
-    if usize::try_from(wanted).is_ok_and(|wanted| wanted > brokers) {
+    if lacks_brokers(mirror, destination) {
         return report.fail(
             CHECK,
             label,

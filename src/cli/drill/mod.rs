@@ -366,6 +366,9 @@ fn configured(tables: &Table, mirror: &str, name: &str, listener: &Address) -> S
     let mut mirror = mirror_table(tables, mirror);
     mirror.retain(|key, _| !["acls", "quotas"].contains(&key));
     mirror.insert("name".to_owned(), name.into());
+    if let Some(topics) = mirror.get_mut("topics").and_then(Value::as_table_mut) {
+        topics.retain(|key, _| !["prefix", "start"].contains(&key));
+    }
     let nothing = || Value::Array(Vec::new());
     let only = [("include", exactly(name)), ("exclude", nothing())];
     change(&mut mirror, "topics", &only);

@@ -44,6 +44,7 @@ pub struct InitFlags {
     /// The names of the source and the destination of a pair.
     pub(super) pair: Option<[String; 2]>,
     pub(super) copy_acls: bool,
+    pub(super) keep_prefix: bool,
 }
 
 /// All arguments of `init`.
@@ -51,7 +52,8 @@ pub struct InitFlags {
 struct Line {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Take clusters, security, topics and groups from this mm2.properties of MirrorMaker 2. Other arguments win over the file
+    /// Take clusters, security, topics and groups from MirrorMaker 2: an mm2.properties, the JSON of its connectors, or Strimzi's
+    /// KafkaMirrorMaker2. Other arguments win over the file
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
     /// With --from: the alias of the cluster to copy to, if the file copies to several
@@ -85,6 +87,9 @@ struct Line {
     /// Copy the ACLs of the source, so that applications can work at the destination
     #[arg(long)]
     copy_acls: bool,
+    /// With --from: give the copies the names that MirrorMaker 2 gives them, such as eu.orders
+    #[arg(long, requires = "from", conflicts_with = "pair")]
+    keep_prefix: bool,
 }
 
 impl Line {
@@ -105,6 +110,7 @@ impl Line {
             target: self.target,
             pair: self.pair,
             copy_acls: self.copy_acls,
+            keep_prefix: self.keep_prefix,
             source_schemes: source.schemes,
             destination_schemes: destination.schemes,
         };

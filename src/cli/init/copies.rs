@@ -1,5 +1,7 @@
 //! Says which copies of MirrorMaker 2 at the destination a mirror can continue. Must not compare records: `plan` does.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -23,10 +25,27 @@ pub(super) async fn report(
     draft: &Draft,
     destination: &Detected,
 ) -> Result<(), InitError> {
-    let selected = usual(&draft.source.metadata).into_keys();
-    let selected: Vec<&str> = selected
-        .filter(|name| mirror.topics.filter.matches(name))
+    let copies = copies(mirror, draft);
+    let selected: Vec<&str> = copies.iter().map(|name| &**name).collect();
+    let is_dropped = |name: &&str| {
+        draft.settings.copied_today.matches(name)
+            && !copies.contains(&mirror.topics.filter.prefix().copy(name))
+    };
+    let dropped: Vec<_> = draft
+        .source
+        .metadata
+        .topics
+        .keys()
+        .map(|name| &**name)
+        .filter(is_dropped)
         .collect();
+    if !dropped.is_empty() {
+        print(&format!(
+            "MirrorMaker 2 copies these topics, and mirror {} does not: {}\n",
+            mirror.name,
+            dropped.join(", ")
+        ))?;
+    }
     let exists = |name: &str| destination.metadata.topics.contains_key(name);
     let renamed = draft
         .prefix
@@ -113,6 +132,38 @@ fn verdicts(topics: &[&str], rows: &[Row]) -> Vec<String> {
         lines.push(format!("truemirror plan shows {more} more"));
     }
     lines
+}
+
+/// The names that the topics of a mirror have at the destination.
+fn copies(mirror: &Mirror, draft: &Draft) -> BTreeSet<Arc<str>> {
+    let filter = &mirror.topics.filter;
+    usual(&draft.source.metadata)
+        .into_keys()
+        .map(|name| filter.prefix().copy(name))
+        .filter(|name| filter.matches(name))
+        .collect()
+}
+
+/// Warns of topics that several mirrors would copy to one name.
+pub(super) fn report_rivals(config: &Config, drafts: &[Draft]) -> Result<(), InitError> {
+    let all: Vec<_> = config
+        .mirrors
+        .iter()
+        .zip(drafts)
+        .map(|(mirror, draft)| (&mirror.name, copies(mirror, draft)))
+        .collect();
+    for (one, topics) in &all {
+        for (other, theirs) in all.iter().filter(|(other, _)| one < other) {
+            let both = Vec::from_iter(topics.intersection(theirs));
+            if !both.is_empty() {
+                print(&format!(
+                    "WARNING: mirrors {one} and {other} both select {}: give each a mirror.topics.prefix\n",
+                    shortened(&both)
+                ))?;
+            }
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -115,7 +115,7 @@ impl InitError {
 /// # Errors
 /// See [`InitError`].
 pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, InitError> {
-    let request = request(args, flags)?;
+    let mut request = request(args, flags)?;
     if flags.pair.is_some() && request.mirrors.len() > 1 {
         return Err(InitError::Usage(
             "--pair is for two clusters, but the file has several sources".to_owned(),
@@ -134,6 +134,13 @@ pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, 
     }
     let mut files = Files::beside(path).map_err(refused)?;
 
+    if let Some((place, text)) = &request.logins {
+        if files.is_foreign(place) && !args.force {
+            may_replace(place, prompt)?;
+        }
+        files.write_password(place, text).map_err(refused)?;
+    }
+    choose_names(&mut request, flags, prompt)?;
     // Before the first connection, because a key that is not taken can be the reason why it fails.
     if let Some(from) = flags.from.as_ref().filter(|_| !request.notes.is_empty()) {
         let (from, notes) = (from.display(), request.notes.join("\n  "));
@@ -149,7 +156,12 @@ pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, 
     let shown = path.display();
     for (mirror, draft) in config.mirrors.iter().zip(&drafts) {
         let names = usual(&draft.source.metadata).into_keys();
-        let included = names.filter(|name| mirror.topics.filter.matches(name));
+        let included = names.filter(|name| {
+            mirror
+                .topics
+                .filter
+                .matches(&mirror.topics.filter.prefix().copy(name))
+        });
         let topics = counted(included.count(), "topic");
         print(&format!(
             "wrote {shown}: mirror {}, {topics}\n",
@@ -161,7 +173,12 @@ pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, 
         Box::pin(distance::report(&config, mirror)).await?;
     }
     if let Some(from) = &flags.from {
-        let from = from.display();
+        let from = request
+            .logins
+            .as_ref()
+            .map_or(from, |(file, _)| file)
+            .display();
+        copies::report_rivals(&config, &drafts)?;
         for (mirror, draft) in config.mirrors.iter().zip(&drafts) {
             copies::report(&config, mirror, draft, &destination).await?;
         }
@@ -196,6 +213,33 @@ pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, 
         None => false,
     };
     Ok(wants_check.then_some(config))
+}
+
+/// Decides whether copies get the prefix that MirrorMaker 2 gives them.
+fn choose_names(
+    request: &mut Request,
+    flags: &InitFlags,
+    prompt: Option<&Prompt>,
+) -> Result<(), InitError> {
+    let Some(prefix) = request
+        .mirrors
+        .iter()
+        .find_map(|mirror| mirror.prefix.clone())
+    else {
+        return Ok(());
+    };
+    let keeps = match prompt.filter(|_| !flags.keep_prefix && flags.pair.is_none()) {
+        Some(prompt) => prompt.confirm(
+            &format!("MirrorMaker 2 calls the copy of orders {prefix}orders. Keep such names?"),
+            "yes",
+        )?,
+        None => flags.keep_prefix,
+    };
+    for mirror in request.mirrors.iter_mut().filter(|_| keeps) {
+        mirror.settings.prefix = mirror.prefix.take();
+    }
+    request.notes.extend((!keeps).then(|| format!("replication.policy.class: topics keep their names; the copy of orders is orders, not {prefix}orders. See --keep-prefix")));
+    Ok(())
 }
 
 /// Looks at the clusters, and prompts for all that the request lacks.

@@ -41,7 +41,7 @@ impl Keys {
                 "truststore_",
                 "verify_",
             ]);
-            keys.login |= begins(&["sasl_", "oauth_", "username", "password_"]);
+            keys.login |= begins(&["sasl_", "oauth_", "kerberos_", "username", "password_"]);
             if name == "protocol" {
                 keys.given = Some(text.clone());
             } else {
@@ -52,6 +52,15 @@ impl Keys {
             (keys.tls, keys.login) = (protocol.ends_with("SSL"), protocol.starts_with("SASL_"));
         }
         keys
+    }
+
+    pub(super) fn with_defaults(&self, defaults: &[(String, String)]) -> Self {
+        let protocol = Vec::from_iter(
+            self.given
+                .clone()
+                .map(|protocol| ("protocol".to_owned(), protocol)),
+        );
+        Self::new(&[defaults, &self.entries, &protocol].concat())
     }
 
     /// Sets a key. A file gets its whole path, because another program reads the configuration elsewhere.

@@ -83,6 +83,9 @@ pub(super) struct Settings {
     /// The names of the source and the destination of a pair.
     pub(super) pair: Option<[String; 2]>,
     pub(super) copies_acls: bool,
+    pub(super) prefix: Option<String>,
+    /// The topics that MirrorMaker 2 copies.
+    pub(super) copied_today: NameFilter,
 }
 
 /// The topics of the source that a mirror can have. Names with two underscores in front belong to programs, such as truemirror.
@@ -138,6 +141,7 @@ fn mirror(draft: &Draft) -> String {
     let seconds = |number: u32| format!("\"{number}s\"");
     let patterns = |texts: &[String]| (!texts.is_empty()).then(|| list(texts));
     let topic_keys = lines([
+        ("prefix", settings.prefix.as_deref().map(value)),
         ("exclude", patterns(&settings.exclude)),
         ("config_exclude", patterns(&settings.config_exclude)),
         (
@@ -267,7 +271,7 @@ fn list(entries: &[impl ToString]) -> String {
 }
 
 /// An invalid pattern matches nothing. Parsing the configuration reports it later.
-fn filter(include: &[String], exclude: &[String]) -> NameFilter {
+pub(super) fn filter(include: &[String], exclude: &[String]) -> NameFilter {
     let [include, exclude] = [include, exclude].map(|texts| {
         let mut patterns = NamePatterns::default();
         for text in texts {

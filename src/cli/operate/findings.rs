@@ -93,6 +93,7 @@ pub(super) async fn of_stop(
         Ok(report) => {
             let is_loss = |finding: &Finding| {
                 finding.is(Code::IncompleteCopy)
+                    || finding.is(Code::LateStart)
                     || (finding.severity <= Severity::Wait && !finding.is(Code::ClusterSilent))
             };
             selected(report, mirror, selection)

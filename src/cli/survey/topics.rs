@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
+use truemirror_coordinator::copies::KEEP_PREFIX;
 use truemirror_coordinator::{Earlier, Pairing, Upstream};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::pair_words::mirror_loop;
@@ -125,6 +126,14 @@ pub(crate) async fn plan_topics(
         configs(pair.destination, &copied)
     );
     let (upstream, pairing) = source_states(pair).await;
+    pair.states
+        .show_late_starts(&pair.source.cluster, &pair.destination.cluster);
+    wanted.retain(|name, _| !upstream.is_copy_from(&pair.destination.cluster, name));
+    let other_prefix = pair.states.other_prefix(
+        &pair.mirror.name.as_str().into(),
+        pair.mirror.topics.filter.prefix(),
+        &pair.source.metadata,
+    );
     let outlasts = pairing.as_ref().is_some_and(Pairing::outlasts_failover);
     let source = source.into_iter().map(|(name, configs)| {
         let restored = upstream.restored(&name, pair.source.metadata.topic_id(&name));
@@ -167,7 +176,9 @@ pub(crate) async fn plan_topics(
         let standby = pairing
             .as_ref()
             .filter(|_| !matches!(turn, Turn::Ours | Turn::Take));
-        let plan = if let Some(pairing) = standby {
+        let plan = if let Some(text) = &other_prefix {
+            Err(TopicPlan::Taken(format!("{text}; {KEEP_PREFIX}")))
+        } else if let Some(pairing) = standby {
             Err(TopicPlan::StandsBy(pairing.names.reason(turn, &name)))
         } else if known.desired != DesiredState::Mirroring {
             Ok(Some(TopicPlan::Leave(known.desired)))
@@ -244,7 +255,7 @@ pub(crate) fn count(topic: &TopicMetadata) -> i32 {
 /// Configs of topics, or the reason why they are unknown.
 pub(super) type Described<C = Configs> = BTreeMap<Arc<str>, Result<C, SurveyError>>;
 
-pub(super) async fn configs(connected: &Connected, names: &[Arc<str>]) -> Described {
+pub(crate) async fn configs(connected: &Connected, names: &[Arc<str>]) -> Described {
     let mut found = Described::new();
     for some in names.chunks(DESCRIBED_AT_ONCE) {
         let responses = async {
@@ -378,6 +389,9 @@ fn creation_remedy(error: &AdminError, destination: &Connected, topic: &str) -> 
             "start more brokers, or set mirror.topics.replication_factor".to_owned()
         }
         Some(ErrorCode::POLICY_VIOLATION) => POLICY.to_owned(),
+        Some(ErrorCode::INVALID_TOPIC_EXCEPTION) => {
+            "choose another mirror.topics.prefix, or exclude the topic".to_owned()
+        }
         _ => "look at the destination broker's log".to_owned(),
     }
 }

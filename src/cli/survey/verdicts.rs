@@ -56,7 +56,7 @@ async fn of_mirror(
     };
     let (there, here) = tokio::join!(
         async {
-            mirror.pair.as_ref()?;
+            (mirror.pair.is_some() || !mirror.topics.filter.prefix().is_empty()).then_some(())?;
             read(&source).await
         },
         read(&destination)
@@ -75,17 +75,19 @@ async fn of_mirror(
         )
         .with_names(config.cluster_names(mirror))
     });
-    if let Some((pairing, (states, listing))) = pairing.as_ref().zip(there) {
+    if let Some((states, listing)) = there {
         if let Some(states) = states.filter(ReadModel::is_loaded) {
             upstream.set(topic, &states);
         }
-        pairing.look(&listing).await;
+        if let Some(pairing) = &pairing {
+            pairing.look(&listing).await;
+        }
     }
     let mut verdicts = Inspector::new(
         config,
         mirror,
         [&source, &destination],
-        &states,
+        (&states, &upstream),
         pairing.map(Arc::new),
     )
     .inspect(depth, patience)

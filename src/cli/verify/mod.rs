@@ -141,9 +141,7 @@ async fn verify_mirror(
     check_clusters(mirror, &source, destination).await?;
     let selection = Selection::new(&args.topics, args.topics.is_empty());
     let filter = &mirror.topics.filter;
-    let wanted = move |name: &str| {
-        may_be_mirrored(name, false) && filter.matches(name) && selection.means(name)
-    };
+
     let options = VerifyOptions {
         last: args.last,
         request_timeout: connection.request_timeout,
@@ -152,6 +150,18 @@ async fn verify_mirror(
     let (here, there) = tokio::try_join!(states(config, destination), states(config, &source))?;
     let is_unread = here.is_none() || there.is_none();
     let (here, cluster_id) = (here.unwrap_or_default(), destination.cluster_id());
+    here.show_late_starts(&source, destination);
+    let is_returning = |name: &str| {
+        there
+            .as_ref()
+            .is_some_and(|there| there.is_copy_from(destination, &name.into()))
+    };
+    let wanted = |name: &str| {
+        may_be_mirrored(name, false)
+            && filter.matches(name)
+            && selection.means(name)
+            && !is_returning(name)
+    };
     let earlier = Earlier {
         mirror: &mirror.name.as_str().into(),
         here: &here,

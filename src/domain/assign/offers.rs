@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::paths::{Duty, Paths};
 use super::{Assignment, Member, Work, assign, assign_within};
 use crate::state_topic::route;
 use crate::types::{BrokerId, TopicPartition};
@@ -226,6 +225,57 @@ fn state_partitions(
         ids.retain(coordinates);
     }
     allowed
+}
+
+/// The far end of a path.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Target {
+    /// The whole source of this mirror.
+    Source(Arc<str>),
+    SourceBroker(Arc<str>, BrokerId),
+    DestinationBroker(BrokerId),
+    /// The listener of this member.
+    Listener(Arc<str>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Duty {
+    /// To coordinate state partitions.
+    States,
+    Mirror(Arc<str>),
+}
+
+/// The report of a member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Paths {
+    pub broken: BTreeSet<Target>,
+    pub withdrawn: BTreeSet<Duty>,
+}
+
+impl Offer {
+    pub fn takes(&self, duty: &Duty) -> bool {
+        match duty {
+            Duty::States => self
+                .paths
+                .as_ref()
+                .is_none_or(|paths| !paths.withdrawn.contains(duty)),
+            Duty::Mirror(name) => self.mirrors.contains_key(name),
+        }
+    }
+
+    pub fn broken(&self) -> impl Iterator<Item = &Target> {
+        self.paths.iter().flat_map(|paths| &paths.broken)
+    }
+
+    /// This offer with a report, and without the mirrors that it withdraws.
+    pub fn with(mut self, paths: Paths) -> Self {
+        self.mirrors
+            .retain(|name, _| !paths.withdrawn.contains(&Duty::Mirror(Arc::clone(name))));
+        Self {
+            paths: Some(paths),
+            ..self
+        }
+    }
 }
 
 #[cfg(test)]

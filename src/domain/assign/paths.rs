@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::offers::{Offer, Offers};
-use crate::types::BrokerId;
+use super::offers::{Duty, Offer, Offers, Paths, Target};
 
 /// So many equal probes in a row change the state of a path.
 const PROBES: u8 = 3;
@@ -17,57 +16,6 @@ const PROBES: u8 = 3;
 const FIRST_REST: Duration = Duration::from_secs(30);
 const LONGEST_REST: Duration = Duration::from_secs(960);
 const MEMORY: Duration = Duration::from_secs(3_600);
-
-/// The far end of a path.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Target {
-    /// The whole source of this mirror.
-    Source(Arc<str>),
-    SourceBroker(Arc<str>, BrokerId),
-    DestinationBroker(BrokerId),
-    /// The listener of this member.
-    Listener(Arc<str>),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Duty {
-    /// To coordinate state partitions.
-    States,
-    Mirror(Arc<str>),
-}
-
-/// The report of a member.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Paths {
-    pub broken: BTreeSet<Target>,
-    pub withdrawn: BTreeSet<Duty>,
-}
-
-impl Offer {
-    pub fn takes(&self, duty: &Duty) -> bool {
-        match duty {
-            Duty::States => self
-                .paths
-                .as_ref()
-                .is_none_or(|paths| !paths.withdrawn.contains(duty)),
-            Duty::Mirror(name) => self.mirrors.contains_key(name),
-        }
-    }
-
-    pub fn broken(&self) -> impl Iterator<Item = &Target> {
-        self.paths.iter().flat_map(|paths| &paths.broken)
-    }
-
-    /// This offer with a report, and without the mirrors that it withdraws.
-    pub fn with(mut self, paths: Paths) -> Self {
-        self.mirrors
-            .retain(|name, _| !paths.withdrawn.contains(&Duty::Mirror(Arc::clone(name))));
-        Self {
-            paths: Some(paths),
-            ..self
-        }
-    }
-}
 
 /// The broken paths to listeners on which a stop of the mirror depends: the ids of both members.
 pub fn blocked_listeners<'g>(
@@ -228,6 +176,7 @@ impl PathWatch {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::BrokerId;
 
     /// Runs three members for an hour. Returns their last withdrawals, and the number of changed offers.
     fn run(is_cut: impl Fn(u64, &str, &Target) -> bool) -> (Vec<String>, usize) {

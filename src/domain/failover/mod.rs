@@ -1,5 +1,6 @@
 //! The decisions of `stop`: new partitions, a dead source, and the forecast of the loss. Must not send requests.
 
+pub mod rights;
 pub mod additions;
 pub mod epochs;
 pub mod forecast;

@@ -1,6 +1,7 @@
 //! One state partition: its values, and the new records of a request. Must not wait, append or answer: the caller appends the records of a
 //! [`Draft`], applies them when they are in the log, and only then answers.
 
+mod acknowledgements;
 mod acls;
 mod draft;
 mod epochs;

@@ -9,9 +9,7 @@ use crate::state_topic::group_records::Ends;
 use crate::state_topic::notes::AnyRecord;
 use crate::state_topic::notes::Note;
 use crate::state_topic::notes::NoteKey;
-use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{GroupKey, StateKey};
-use crate::topics::rescue::is_rescue_topic;
 
 /// True for a key that ends with the topic of the note.
 fn ends_with(key: &StateKey, note: &NoteKey) -> bool {
@@ -98,33 +96,6 @@ impl Draft<'_> {
         };
         for note in notes {
             self.set_note(note.of(mirror, topic), None);
-        }
-    }
-
-    /// Ends the tasks of a topic or of a rescue topic.
-    #[doc(hidden)]
-    pub fn acknowledge(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
-        self.acknowledge_late_writes(mirror, topic);
-        self.set_note(Note::FenceRemoved.of(mirror, topic), None);
-        let is_stopped = self
-            .topic(mirror, topic)
-            .is_some_and(|one| one.desired == DesiredState::Stopped);
-        if is_rescue_topic(topic)
-            || (is_stopped && self.note(&Note::FirstEnds.of(mirror, topic)).is_some())
-        {
-            self.set_note(Note::Acknowledged.of(mirror, topic), Some(Ends::new()));
-        }
-    }
-
-    /// Ends the stopped topics of a mirror whose source was built anew. Their write fences went with the old cluster.
-    #[doc(hidden)]
-    pub fn end_stopped_topics(&mut self, mirror: &Arc<str>) {
-        for (topic, _) in self
-            .all_topics(mirror)
-            .iter()
-            .filter(|(_, one)| !one.is_unfinished())
-        {
-            self.set_note(Note::Ended.of(mirror, topic), Some(Ends::new()));
         }
     }
 

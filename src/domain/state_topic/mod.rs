@@ -1,6 +1,7 @@
 //! The content of the state topic. Must not know its encoding.
 
 pub mod group_records;
+pub mod late_start;
 pub mod leader_epochs;
 pub mod notes;
 pub mod round;

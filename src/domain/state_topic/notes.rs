@@ -20,16 +20,19 @@ pub enum Note {
     FenceRemoved,
     /// An operator knows of this rescue topic, or of this incomplete copy.
     Acknowledged,
+    /// The first offsets of a [late start](crate::state_topic::late_start). The note outlives its mirror, because a way back needs it.
+    LateStart,
 }
 
 impl Note {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Ended,
         Self::FirstEnds,
         Self::Repaired,
         Self::RepairAllowed,
         Self::FenceRemoved,
         Self::Acknowledged,
+        Self::LateStart,
     ];
 
     /// The type of its record.
@@ -41,6 +44,7 @@ impl Note {
             Self::RepairAllowed => 33,
             Self::FenceRemoved => 34,
             Self::Acknowledged => 35,
+            Self::LateStart => 36,
         }
     }
 

@@ -5,6 +5,7 @@ pub mod configs;
 pub mod desired;
 pub mod drill;
 pub mod ending;
+pub mod prefix;
 pub mod read_only;
 pub mod rescue;
 pub mod write_fence;

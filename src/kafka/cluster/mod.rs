@@ -33,6 +33,7 @@ use crate::network::connection::{Connection, ConnectionOptions, LostReason, Requ
 use crate::network::dial::Secured;
 use crate::network::pool::{Key, Pool, PoolOptions};
 pub use crate::network::pool::{Lane, cluster_id_of};
+use crate::network::view::View;
 
 /// The shortest time between two refreshes that callers asked for.
 const REFRESH_SPACING: Duration = Duration::from_millis(100);
@@ -281,6 +282,11 @@ impl Cluster {
     #[doc(hidden)]
     pub fn options(&self) -> &ClusterOptions {
         &self.inner.options
+    }
+
+    #[doc(hidden)]
+    pub fn view(&self) -> &View {
+        &self.inner.options.secured.view
     }
 
     /// The role of the cluster.

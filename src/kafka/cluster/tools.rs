@@ -1,5 +1,7 @@
 //! Commands of Kafka's own tools that an operator can paste into a shell. Must not run them, nor decide which rights are needed.
 
+use truemirror_domain::topics::prefix::TopicPrefix;
+
 use crate::cluster::{Cluster, ClusterOptions, Side};
 use crate::network::dial::Secured;
 
@@ -88,6 +90,19 @@ impl Tools {
         self.login.has_iam()
     }
 
+    /// The name that this cluster has for a topic of the mirror.
+    pub fn topic<'n>(&self, name: &'n str) -> &'n str {
+        self.login.view.prefix().at_source(name)
+    }
+
+    /// The same for callers that have the cluster's own names.
+    pub fn without_prefix(self) -> Self {
+        Self {
+            login: self.login.with_prefix(&TopicPrefix::default()),
+            ..self
+        }
+    }
+
     /// The start of a command: the tool and its connection to the cluster.
     pub fn command(&self, tool: &str) -> String {
         let start = format!("{tool} --bootstrap-server {}", quoted(&self.server));
@@ -100,6 +115,18 @@ impl Tools {
     /// The command that grants operations; `resources` are its arguments, `--cluster`, or `--topic` or `--group` and a name. With IAM no
     /// command does that, so the result is an instruction in words.
     pub fn grant(&self, operations: &[&str], resources: &[&str]) -> String {
+        let flags = [""].iter().chain(resources);
+        let resources: &[&str] = &resources
+            .iter()
+            .zip(flags)
+            .map(|(word, flag)| {
+                if *flag == "--topic" {
+                    self.topic(word)
+                } else {
+                    word
+                }
+            })
+            .collect::<Vec<_>>();
         if self.has_iam() {
             let (operations, resources) = (operations.join(", "), in_words(resources));
             return format!("allow {operations} on {resources} in the IAM policy");
@@ -127,14 +154,14 @@ impl Tools {
 
     /// The command about the configs of a topic. `action` is `--describe` or `--alter`.
     pub fn topic_configs(&self, action: &str, topic: &str) -> String {
-        let (command, topic) = (self.command("kafka-configs.sh"), quoted(topic));
+        let (command, topic) = (self.command("kafka-configs.sh"), quoted(self.topic(topic)));
         format!("{command} {action} --entity-type topics --entity-name {topic}")
     }
 
     /// The command that shows the partitions of a topic.
     pub fn describe_topic(&self, topic: &str) -> String {
         let command = self.command("kafka-topics.sh");
-        format!("{command} --describe --topic {}", quoted(topic))
+        format!("{command} --describe --topic {}", quoted(self.topic(topic)))
     }
 
     /// The command that removes the ACL of `read_only = "acl"` from a topic.
@@ -144,7 +171,10 @@ impl Tools {
 
     /// The command that removes the ACL that denies Write to all users from each topic.
     pub fn allow_writes_to_each(&self, topics: &[impl AsRef<str>]) -> String {
-        let topics: Vec<String> = topics.iter().map(|name| quoted(name.as_ref())).collect();
+        let topics: Vec<String> = topics
+            .iter()
+            .map(|name| quoted(self.topic(name.as_ref())))
+            .collect();
         format!(
             "{} --remove --force --deny-principal 'User:*' --operation Write --topic {}",
             self.command("kafka-acls.sh"),

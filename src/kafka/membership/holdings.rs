@@ -9,7 +9,7 @@ use tokio::sync::{Notify, watch};
 use truemirror_domain::assign::STATE_TOPIC;
 use truemirror_domain::assign::offers::Offer;
 use truemirror_domain::assign::offers::Offers;
-use truemirror_domain::assign::paths::Paths;
+use truemirror_domain::assign::offers::Paths;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_wire::consumer_protocol::MemberData;
 

@@ -30,6 +30,7 @@ use truemirror_wire::schema::{Message, Request};
 pub use crate::network::driver::Throttling;
 use crate::network::driver::{Held, Shared, Waiter, run};
 pub use crate::network::errors::{LostReason, RequestError, UnsupportedVersion};
+use crate::network::view::{Change, View};
 
 /// The settings of a connection.
 #[derive(Clone, Debug)]
@@ -67,6 +68,7 @@ const LOGIN_FRAME_BYTES: usize = 256 * 1024;
 /// The response to a queued request, as a future. Dropping it does not take the request back.
 #[must_use = "the answer says whether the request succeeded"]
 pub struct Pending<R: Request> {
+    change: Option<Change>,
     outcome: Outcome<R::Response>,
     /// Keeps the connection open until the response arrives.
     _connection: Arc<Handle>,
@@ -93,12 +95,16 @@ impl<R: Request> Future for Pending<R> {
                 reason: Arc::new(LostReason::Stopped),
             })
         };
-        match &mut self.outcome {
+        let mut polled = match &mut self.outcome {
             Ok(receiver) => Pin::new(receiver)
                 .poll(cx)
                 .map(|sent| sent.unwrap_or_else(stopped)),
             Err(error) => Poll::Ready(Err(error.clone())),
+        };
+        if let (Poll::Ready(Ok(response)), Some(change)) = (&mut polled, &self.change) {
+            change.apply(response);
         }
+        polled
     }
 }
 
@@ -117,6 +123,7 @@ struct Handle {
 pub struct Connection {
     handle: Arc<Handle>,
     versions: Arc<Versions>,
+    view: Arc<View>,
     round_trip: Duration,
 }
 
@@ -162,6 +169,7 @@ impl Connection {
         Ok(Self {
             handle,
             versions: Arc::new(versions),
+            view: Arc::default(),
             round_trip: sent_at.elapsed(),
         })
     }
@@ -238,6 +246,11 @@ impl Connection {
         timeout: Duration,
         expected_bytes: usize,
     ) -> Pending<R> {
+        let renamed = self.view.request(request);
+        let request: &R = renamed
+            .as_ref()
+            .and_then(|renamed| renamed.downcast_ref())
+            .unwrap_or(request);
         let outcome = self
             .version_of::<R>()
             .map_err(RequestError::from)
@@ -246,7 +259,10 @@ impl Connection {
                 self.handle
                     .enqueue(purpose, request, version, timeout, expected_bytes, decode)
             });
-        self.handle.pending(outcome)
+        Pending {
+            change: self.view.change(request),
+            ..self.handle.pending(outcome)
+        }
     }
 
     /// Sends a request of a login and waits for its response. [`Self::hold`] does not hold it back.
@@ -270,6 +286,13 @@ impl Connection {
         HoldGuard(self.clone())
     }
 
+    pub(crate) fn with_view(self, view: &Arc<View>) -> Self {
+        Self {
+            view: Arc::clone(view),
+            ..self
+        }
+    }
+
     /// Ends the connection for this reason.
     pub(crate) fn poison(&self, reason: LostReason) {
         self.handle.shared.poison(reason);
@@ -281,6 +304,7 @@ impl Connection {
         WeakConnection {
             handle: Arc::downgrade(&self.handle),
             versions: Arc::clone(&self.versions),
+            view: Arc::clone(&self.view),
             round_trip: self.round_trip,
             ended: self.handle.shared.ended.clone(),
         }
@@ -379,6 +403,7 @@ impl Connection {
 pub(crate) struct WeakConnection {
     handle: Weak<Handle>,
     versions: Arc<Versions>,
+    view: Arc<View>,
     round_trip: Duration,
     ended: CancellationToken,
 }
@@ -389,6 +414,7 @@ impl WeakConnection {
         Some(Connection {
             handle: self.handle.upgrade()?,
             versions: Arc::clone(&self.versions),
+            view: Arc::clone(&self.view),
             round_trip: self.round_trip,
         })
     }
@@ -427,6 +453,7 @@ enum Purpose {
 impl Handle {
     fn pending<R: Request>(self: &Arc<Self>, outcome: Outcome<R::Response>) -> Pending<R> {
         Pending {
+            change: None,
             outcome,
             _connection: Arc::clone(self),
         }

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 use truemirror_config::{CloudProvider, Oauth, Sasl, Security, TokenOrigin};
+use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_security::{CertificateCallback, TlsClient};
 
 use crate::network::connect::{
@@ -16,6 +17,7 @@ use crate::network::connect::{
 use crate::network::connection::{Connection, ConnectionOptions, LostReason, RequestError};
 use crate::network::login::{Login, log_in};
 use crate::network::read_ahead::ReadAhead;
+use crate::network::view::View;
 
 /// The most bytes that rustls encrypts for one write to the socket. Its default is 64 KiB. It frees them when they are written.
 const TLS_WRITE_BYTES: usize = 256 * 1024;
@@ -29,6 +31,8 @@ pub struct Secured {
     /// [`Security::principal`]; `None` for the default.
     principal: Option<Arc<str>>,
     has_iam: bool,
+    /// The options of a cluster are released, and have no field for this.
+    pub(crate) view: Arc<View>,
 }
 
 impl Secured {
@@ -44,6 +48,7 @@ impl Secured {
         let sasl = security.sasl.as_ref();
         Self {
             principal: Some(security.principal().into()),
+            view: Arc::default(),
             has_iam: matches!(
                 sasl,
                 Some(Sasl::OauthBearer(Oauth {
@@ -59,6 +64,15 @@ impl Secured {
     /// Like `new`, for a command. A command has no metrics, so nothing receives the facts of the certificate.
     pub fn for_command(security: &Security, whose: &str, limit: Duration) -> Self {
         Self::new(security, whose, limit, Arc::new(|_| {}))
+    }
+
+    /// The same for the source of one mirror.
+    #[doc(hidden)]
+    pub fn with_prefix(self, prefix: &TopicPrefix) -> Self {
+        Self {
+            view: Arc::new(View::new(prefix.clone())),
+            ..self
+        }
     }
 
     /// True if connections have neither TLS nor a login.
@@ -123,7 +137,7 @@ impl Secured {
                     }
                 })?;
         }
-        Ok(connection)
+        Ok(connection.with_view(&self.view))
     }
 
     fn setup(&self, address: &Address, source: RequestError) -> ConnectError {

@@ -362,7 +362,7 @@ fn mechanism_remedy(offered: &str) -> &'static str {
     if offered.contains("AWS_MSK_IAM") {
         "set sasl_mechanism = \"OAUTHBEARER\" and oauth_provider = \"aws\""
     } else if offered == "GSSAPI" {
-        "truemirror does not support Kerberos; use a listener with another mechanism or with client certificates"
+        "set sasl_mechanism to GSSAPI, with kerberos_principal and kerberos_keytab_file"
     } else {
         "set sasl_mechanism to one of these"
     }
@@ -492,7 +492,7 @@ mod tests {
                 "GSSAPI, SCRAM-SHA-512",
                 "set sasl_mechanism to one of these",
             ),
-            ("GSSAPI", "does not support Kerberos"),
+            ("GSSAPI", "kerberos_keytab_file"),
             ("OAUTHBEARER, AWS_MSK_IAM", "oauth_provider = \"aws\""),
         ] {
             let error = LoginError::Mechanism {

@@ -10,3 +10,4 @@ pub mod login;
 pub mod peer;
 pub(crate) mod pool;
 mod read_ahead;
+pub mod view;

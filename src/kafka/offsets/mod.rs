@@ -2,6 +2,7 @@
 //! connection must lead to it.
 
 pub mod epoch_ends;
+pub mod late_start;
 pub mod log_ends;
 pub mod times;
 pub mod transactions;
@@ -21,6 +22,7 @@ use truemirror_wire::api::producers::{DescribeProducersRequest, ProducerState, T
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::network::connection::{Connection, RequestError};
+use crate::network::view::EARLIEST;
 
 /// The offset of a log to request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -49,7 +51,7 @@ impl OffsetKind {
 
     fn timestamp(self) -> i64 {
         match self {
-            Self::LogStart => -2,
+            Self::LogStart => EARLIEST,
             Self::HighWatermark | Self::LastStable | Self::LogEnd => -1,
         }
     }

@@ -10,6 +10,8 @@ use tracing::debug;
 use truemirror_domain::append::{Comparison, producer_id};
 use truemirror_domain::partition::{Event, Incomparable};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::state_topic::late_start::Start;
+use truemirror_domain::state_topic::notes::Note;
 use truemirror_verify::BothTopics;
 use truemirror_verify::alignment::{Alignment, Request, align};
 use truemirror_verify::bounds::read_bounds;
@@ -132,6 +134,16 @@ impl Aligner {
 fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
     if cx.topics.outdated.contains(&partition.name().topic) {
         return Some(NOT_LISTED.to_owned());
+    }
+    if cx.added.start != Start::Earliest
+        && cx
+            .parts
+            .states
+            .model()
+            .note(&Note::LateStart.of(&cx.name, &partition.name().topic))
+            .is_none()
+    {
+        return Some("the offsets of mirror.topics.start are not recorded yet".to_owned());
     }
     // A comparison would take fillers for records, and a first copy would not see its prefix and its holes.
     let mirror = cx

@@ -54,7 +54,8 @@ pub(super) fn take(
         last_stable_offset: fetched.last_stable_offset,
         high_watermark: fetched.high_watermark,
     };
-    partition.logs_mut().fetched(fetched.log_start_offset, ends);
+    let start = partition.start_for(fetched.log_start_offset);
+    partition.logs_mut().fetched(start, ends);
     if !reads_at(partition, offset) || transactions::isolation(partition) != fetcher.isolation {
         return false;
     }

@@ -47,10 +47,28 @@ impl Partition {
         stopped_ends(&shared, cx.parts.config.policy.on_divergence)
     }
 
+    /// The offset at which the destination's log is to start, if the source's log starts at `source_start`.
+    pub(crate) fn start_for(&self, source_start: i64) -> i64 {
+        if source_start <= self.kept_below {
+            self.first_offset
+        } else {
+            source_start.max(self.first_offset)
+        }
+    }
+
     /// Takes the result of a comparison that found no difference.
     pub(crate) fn agreed(&mut self, agreed: Agreed, cx: &Context) {
+        self.first_offset = cx
+            .parts
+            .states
+            .model()
+            .first_offset(&self.name, self.ids().into());
+        self.kept_below = cx
+            .upstream
+            .only_original_below(&self.name, self.ids())
+            .min(agreed.destination_log_end_offset);
         self.logs.compared(
-            agreed.source_log_start_offset,
+            self.start_for(agreed.source_log_start_offset),
             agreed.destination_log_start_offset,
         );
         self.source_end_listed(agreed.source_log_end_offset);

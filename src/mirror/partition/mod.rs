@@ -80,6 +80,10 @@ pub(crate) struct Partition {
     source_ends_at: Option<i64>,
     /// The end of the source's log at the last comparison or gap. No fetch has named it at these moments.
     listed_source_end: i64,
+    /// The first offset of a late start.
+    first_offset: i64,
+    /// On the way back of a late start, the destination keeps its records below this offset.
+    kept_below: i64,
     up_to_date: UpToDate<Instant>,
     progress: Progress<Instant>,
     left_behind: Option<LeftBehind>,
@@ -132,6 +136,8 @@ impl Partition {
             warned_at: None,
             source_ends_at: None,
             listed_source_end: 0,
+            first_offset: 0,
+            kept_below: 0,
             up_to_date: UpToDate::new(Instant::now()),
             progress: Progress::new(Instant::now()),
             left_behind: None,

@@ -140,7 +140,8 @@ impl Deployment {
             {pair}
             metadata_refresh_interval = "{refresh_interval}"
             source.bootstrap_servers = {source:?}
-            topics = {{ include = ["{include}"], on_unselected = "keep" }}
+            topics.include = ["{include}"]
+            topics.on_unselected = "keep"
             groups.interval = "2s"
             {fill}
             {keys}

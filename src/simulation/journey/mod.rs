@@ -9,6 +9,7 @@
 //! | `runbook/switches` | the same for a pair: switches, and a forgotten producer |
 //! | `runbook/old_sources` | the same for logs with prefixes, holes and gaps, under each `method` |
 //! | `runbook/cut_paths` | the same for three hosts with a faulty network |
+//! | `runbook/one_way` | a mirror with a prefix or a late start |
 //! | `runbook/life` | a pair whose topics, groups, rights and clusters change |
 //! | `runbook/remedies` | the operator who knows only `status` |
 //! | `world` | the events that happen at any moment |
@@ -57,6 +58,8 @@ enum Kind {
     CutPaths,
     /// Administrators and deployment tools change both clusters of a pair.
     Life,
+    /// The mirror has a prefix or a late start.
+    OneWay,
 }
 
 /// `mirror.fill.method` and the destination's cleaner. The seeds of old sources take them in turn.
@@ -87,6 +90,20 @@ async fn copy_old_sources(story: Story, seed: u64) -> Ways {
     }
 }
 
+async fn copy_one_way(story: Story) -> Ways {
+    let world = World::with_fills(
+        story,
+        crate::chance::one_of(&["takeover", "control-records"]),
+        Cleaner::Off,
+    );
+    tokio::select! {
+        () = world.go_on() => {}
+        () = broker_faults::cause(&world) => {}
+        () = Box::pin(Operator::copy_one_way(&world)) => {}
+    }
+    Ways::new()
+}
+
 /// Runs a journey. Returns its story, and the ways of its fills or the broken promise.
 fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
     let story = Story::default();
@@ -96,6 +113,9 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
         // One more branch below would change the order of the polls, and with it the story of each seed.
         if kind == Kind::OldSources {
             return Box::pin(copy_old_sources(story.clone(), seed)).await;
+        }
+        if kind == Kind::OneWay {
+            return Box::pin(copy_one_way(story.clone())).await;
         }
         let world = World::new(story.clone(), kind != Kind::WaysBack);
         tokio::select! {
@@ -148,6 +168,11 @@ fn failovers_and_ways_back_lose_nothing() {
 #[test]
 fn switches_of_a_pair_lose_nothing() {
     assert_all_pass(Kind::Switches, 40, &[]);
+}
+
+#[test]
+fn a_prefix_and_a_late_start_keep_the_offsets() {
+    assert_all_pass(Kind::OneWay, 24, &[]);
 }
 
 #[test]

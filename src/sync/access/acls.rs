@@ -138,7 +138,8 @@ impl AclCopy {
         let mut owned = self.context.states.copied_acls_here(mirror).await?;
         // The ACLs that test for a super user are not copies: `sync::access::super_user` removes them.
         owned.retain(|rule| !is_probe(rule));
-        let is_meant = |rule: &AclRule| self.filter.matches(rule);
+        let returning = self.returning().await?;
+        let is_meant = |rule: &AclRule| self.filter.matches(rule) && !returning.contains(rule);
         let pairing = self.context.states.pairing(&self.context.mirror);
         let mut changes = match pairing.as_ref().and_then(|pairing| pairing.acls()) {
             Some(paired) => paired.changes(&source, &destination, &owned, is_meant),
@@ -186,15 +187,37 @@ impl AclCopy {
         }
     }
 
-    /// The ACLs of the source that deny Write and belong to no write fence. A copy of a fence would keep clients out after the next switch.
-    async fn denials_of_administrators(&self) -> Result<BTreeSet<AclRule>, AclError> {
+    fn awaits_source_states(&self) -> bool {
         // The first listing of the topics finds the source's state topic.
         let is_listed = !self.context.topics.borrow().topics.is_empty();
         let is_loading = self
             .upstream
             .model()
             .is_some_and(|there| !there.is_loaded());
-        if (!is_listed || is_loading) && self.begun.elapsed() < LOAD_TIMEOUT {
+        (!is_listed || is_loading) && self.begun.elapsed() < LOAD_TIMEOUT
+    }
+
+    /// The ACLs that the source has from the destination. Their copies would bring a revoked right back.
+    async fn returning(&self) -> Result<BTreeSet<AclRule>, AclError> {
+        if self.context.source.view().prefix().is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        if self.awaits_source_states() {
+            return Err(AclError::Round(RoundError::Unreached(
+                "the state topic of the source".to_owned(),
+            )));
+        }
+        self.upstream.catch_up(&self.context.source).await;
+        Ok(self
+            .upstream
+            .model()
+            .map(|there| there.acls_from(&self.context.destination))
+            .unwrap_or_default())
+    }
+
+    /// The ACLs of the source that deny Write and belong to no write fence. A copy of a fence would keep clients out after the next switch.
+    async fn denials_of_administrators(&self) -> Result<BTreeSet<AclRule>, AclError> {
+        if self.awaits_source_states() {
             return Ok(BTreeSet::new());
         }
         self.upstream.catch_up(&self.context.source).await;

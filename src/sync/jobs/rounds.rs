@@ -68,6 +68,7 @@ impl Jobs {
     /// Copies the last changes of ACLs, quotas and the configs of groups. Returns the jobs that have failed.
     #[doc(hidden)]
     #[truemirror_host::boxed]
+    #[doc(hidden)]
     pub async fn last_rounds(&self) -> BTreeMap<JobName, RoundError> {
         let mut failed = BTreeMap::new();
         // Only the second round removes an ACL.

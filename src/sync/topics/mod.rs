@@ -14,6 +14,7 @@ mod events;
 mod failed_over;
 mod hand_over;
 mod hold;
+mod listing;
 mod others;
 mod own_configs;
 mod reasons;
@@ -43,20 +44,19 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 use truemirror_config::{NameFilter, NamePatterns, OnUnselected};
 use truemirror_coordinator::{Deletion, Upstream};
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::turns::{Link, Listed};
-use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::topics::desired::{TopicGate, TopicSet, may_be_mirrored};
 use truemirror_domain::topics::drill::is_own_canary;
 use truemirror_domain::types::{BrokerId, TopicPartition};
-use truemirror_kafka::cluster::{Metadata, TopicMetadata, Topics};
+use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 use truemirror_removal::Settings;
 use truemirror_takeover::Takeover;
 
@@ -64,7 +64,7 @@ use self::additions::Additions;
 use self::context::Context;
 use self::describe::count;
 use self::endings::Endings;
-use self::events::{Effect, Effects, Event, Listing, ListingError, StepResult, Work};
+use self::events::{Effect, Effects, Event, Listing, StepResult, Work};
 use self::failed_over::FailedOver;
 use self::schedule::{Publication, RETRIES, Schedule, source_timeout};
 use self::selection::Selection;
@@ -323,31 +323,8 @@ impl TopicReconciler {
         self.additions.listing_started();
         let limit = source_timeout(self.known, &self.mirror.source_contact.view());
         let (context, filter) = (Arc::clone(&self.context), self.selection.filter().clone());
-        self.effects.push(Effect::run(async move {
-            let source = timeout(limit, context.source.refresh(Topics::All)).await;
-            if let (Ok(Ok(listing)), Some(pairing)) = (&source, &context.pairing) {
-                pairing.look(listing).await;
-            }
-            // The destination comes last. A source that returns after a failover responds late, and clients create topics meanwhile.
-            let destination = context.destination.refresh(Topics::All).await;
-            let source: Listing = match source {
-                Ok(listed) => listed.map_err(Into::into),
-                Err(_) => Err(ListingError::Silent),
-            };
-            let paired = match (&context.pairing, &source, &destination) {
-                (Some(pairing), Ok(source), Ok(destination))
-                    if context.states.model().is_loaded() && pairing.link() != Link::Unreadable =>
-                {
-                    Some(
-                        pairing
-                            .list(source, destination, &|name| filter.matches(name))
-                            .await,
-                    )
-                }
-                _ => None,
-            };
-            Event::Listed(source, destination.map_err(Into::into), paired)
-        }));
+        self.effects
+            .push(Effect::run(listing::list(context, filter, limit)));
     }
 
     fn handle(&mut self, event: Event) -> Result<(), TopicsError> {
@@ -480,14 +457,14 @@ impl TopicReconciler {
         let checked = source
             .cluster_id
             .as_ref()
-            .map(|id| self.source_id.check(context, id));
+            .map(|id| self.source_id.check(context, id, source));
         match checked.unwrap_or(Ok(None)) {
             Ok(effect) => self.effects.extend(effect),
             Err(reason) => {
                 // Known topics are shown, and can be stopped, as without a source.
                 self.take_destination(None, destination);
                 for (_, topic) in self.topics.iter_mut() {
-                    topic.halt(context, &Code::OtherSourceCluster.with(&reason));
+                    topic.halt(context, &reason);
                 }
                 return;
             }
@@ -509,6 +486,7 @@ impl TopicReconciler {
             if (may_be_mirrored(name, found.is_internal) || is_own_canary(&context.mirror, name))
                 && self.selection.includes(context, name)
                 && !self.endings.has(context, name)
+                && !context.upstream.is_copy_from(&context.destination, name)
                 && found.error.is_none()
                 && !found.partitions.is_empty()
             {

@@ -10,6 +10,7 @@ use tracing::info;
 use truemirror_coordinator::Pairing;
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::recreate::divergence;
 use truemirror_domain::failback::restraint::{Difference, Restraint};
 use truemirror_domain::failback::turns::Link;
@@ -107,6 +108,24 @@ pub(super) async fn restraint(
     );
     let pair = context.upstream.model().zip(context.pair());
     let never_copied = pair.map_or(0, |(there, pair)| there.never_copied(pair, topic));
+    let ids = (
+        context.source.leaders().topic_id(topic),
+        context.destination.leaders().topic_id(topic),
+    );
+    // A truncation keeps the start of a log.
+    let deleted = states
+        .iter()
+        .filter(|_| context.settings.on_divergence == OnDivergence::Recreate);
+    let older = deleted
+        .map(|(index, _)| {
+            context
+                .upstream
+                .only_original_below(&TopicPartition::of(topic, *index), ids)
+        })
+        .fold(0, i64::saturating_add);
+    if older > 0 && !is_allowed {
+        return Ok(Some(Restraint::Original(older)));
+    }
     let is_at_active_cluster = context
         .pairing
         .as_ref()

@@ -54,7 +54,10 @@ impl Selection {
     fn is_excluded(&self, name: &str) -> bool {
         self.on_unselected == OnUnselected::Stop
             && !self.filter.matches(name)
-            && self.earlier.iter().any(|filter| filter.matches(name))
+            && self
+                .earlier
+                .iter()
+                .any(|filter| filter.matches(name) && filter.prefix() == self.filter.prefix())
     }
 
     /// Stops topics that the configuration does not include any more, as an operator would.

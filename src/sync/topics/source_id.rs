@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use tracing::{error, warn};
 use truemirror_config::are_known_to_differ;
+use truemirror_coordinator::copies::KEEP_PREFIX;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::topics::desired::another_source;
+use truemirror_kafka::cluster::Metadata;
 
 use super::context::Context;
 use super::events::{Effect, Event};
@@ -15,7 +18,7 @@ pub(super) struct SourceId {
     /// The cluster id in the configuration.
     configured: Option<Arc<str>>,
     fingerprint: i64,
-    /// Why the mirror is halted: the source is another cluster than before.
+    /// Why the mirror is halted: the source is another cluster than before, or the prefix has changed.
     halted: Option<String>,
     /// The log says already that the mirror's coordinator has other settings.
     logged_settings: bool,
@@ -43,6 +46,7 @@ impl SourceId {
         &mut self,
         context: &Context,
         found: &Arc<str>,
+        source: &Metadata,
     ) -> Result<Option<Effect>, String> {
         let record = context
             .states
@@ -50,7 +54,14 @@ impl SourceId {
             .mirror(&context.mirror)
             .unwrap_or_default();
         let pinned = Some(&*record.source_cluster_id).filter(|id| !id.is_empty());
-        if let Some(reason) = another_source(found, self.configured.as_deref(), pinned) {
+        let other_source = another_source(found, self.configured.as_deref(), pinned)
+            .map(|text| Code::OtherSourceCluster.with(text));
+        let other_prefix = context
+            .states
+            .model()
+            .other_prefix(&context.mirror, context.source.view().prefix(), source)
+            .map(|text| Code::PrefixChanged.with(format!("{text}; {KEEP_PREFIX}")));
+        if let Some(reason) = other_source.or(other_prefix) {
             if self.halted.as_ref() != Some(&reason) {
                 error!(mirror = %context.mirror, %reason, "mirror halted");
                 self.halted = Some(reason.clone());

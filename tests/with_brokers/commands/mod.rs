@@ -1,5 +1,6 @@
 //! The commands that prepare a mirror.
 
 mod from_mirrormaker;
+mod imports;
 pub(crate) mod init;
 mod plan;

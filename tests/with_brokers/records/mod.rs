@@ -9,4 +9,5 @@ mod divergence;
 mod generated_sources;
 mod kills_in_holes;
 mod old_topics;
+mod renamed_and_late;
 mod transactions_and_gaps;

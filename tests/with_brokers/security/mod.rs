@@ -2,7 +2,8 @@
 
 pub(crate) mod acls;
 pub(crate) mod connections;
+mod kerberos;
 mod permissions;
 mod properties_file;
-mod read_only;
+pub(crate) mod read_only;
 mod write_fence;

@@ -28,7 +28,7 @@ use crate::support::steps::{arrives, produce, reconfigure, wait_config, wait_in}
 use crate::support::{HANG, poll_until};
 
 /// The ACL that denies all users writes to a topic.
-pub(super) fn deny(topic: &str) -> Rule {
+pub(crate) fn deny(topic: &str) -> Rule {
     rule((TOPIC, topic, LITERAL), "*", "*", WRITE, DENY)
 }
 

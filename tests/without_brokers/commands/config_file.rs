@@ -863,8 +863,8 @@ fn security_keys_must_belong_together() {
             &["oauth_token_command: has no program, allowed: a program and its arguments"],
         ),
         (
-            security("protocol = \"SASL_SSL\"\nsasl_mechanism = \"GSSAPI\""),
-            &["sasl_mechanism: found \"GSSAPI\" (string), allowed: \"SCRAM-SHA-512\""],
+            security("protocol = \"SASL_SSL\"\nsasl_mechanism = \"NTLM\""),
+            &["sasl_mechanism: found \"NTLM\" (string), allowed: \"SCRAM-SHA-512\""],
         ),
         (
             port("[listener]\nbind = \"0.0.0.0:1\"\n[listener.sasl]\nusers_file = \"x\""),

@@ -63,10 +63,10 @@ fn faults_of_the_arguments_and_of_mm2_properties_are_named_before_any_connection
         ),
         ("topics = (?!x).*", from, 1, "name the topics with --topics"),
         (
-            "a.security.protocol = SASL_SSL\na.sasl.mechanism = GSSAPI",
+            "a.security.protocol = SASL_SSL\na.sasl.mechanism = NTLM",
             from,
             1,
-            "GSSAPI",
+            "NTLM",
         ),
         (
             "",
@@ -116,6 +116,33 @@ fn a_self_signed_certificate_is_explained() {
             "ca_file=FILE",
         ] {
             assert!(said.contains(wanted), "{wanted}: {said}");
+        }
+    }
+}
+
+#[test]
+fn the_secrets_of_strimzi_are_listed_with_their_keys() {
+    let resource = "apiVersion: kafka.strimzi.io/v1\nkind: KafkaMirrorMaker2\nspec:
+  target: {alias: us, bootstrapServers: 'localhost:1', tls: {trustedCertificates: [{secretName: us-ca, pattern: '*.crt'}]}}
+  mirrors:
+    - sourceConnector: {}
+      source:
+        alias: eu
+        bootstrapServers: 'localhost:2'
+        authentication: {type: scram-sha-512, username: u, passwordSecret: {secretName: eu-user, password: word}}\n";
+    for text in [
+        resource.to_owned(),
+        format!("\u{feff}{}", resource.replace('\n', "\r\n")),
+    ] {
+        let (code, errors) = refused(&text, &["--from", "mm2.properties"]);
+        assert_eq!(code, Some(1), "{errors}");
+        for wanted in [
+            "eu: word of Secret eu-user",
+            "--source-security password_file=",
+            "us: *.crt of Secret us-ca",
+            "--destination-security ca_file=",
+        ] {
+            assert!(errors.contains(wanted), "{errors}");
         }
     }
 }

@@ -66,7 +66,7 @@ pub(super) struct Account<'c> {
 
 impl Account<'_> {
     pub(super) fn tools(&self) -> Tools {
-        Tools::new(&self.endpoint.options())
+        Tools::new(&self.endpoint.options()).without_prefix()
     }
 
     /// The name of the cluster in notes.
@@ -180,7 +180,11 @@ impl Direction<'_> {
 
     fn as_destination(&self, rights: &mut Rights) {
         let mirror = self.mirror;
-        let topics = Scope::of_all(&mirror.topics.filter.include);
+        let filter = &mirror.topics.filter;
+        let topics: Vec<_> = Scope::of_all(&filter.include)
+            .into_iter()
+            .map(|scope| scope.behind(filter.prefix().text()))
+            .collect();
         rights.add(Kind::Topic, &topics, COPY);
         let state = [CREATE, WRITE, READ, DESCRIBE, DESCRIBE_CONFIGS];
         rights.add(Kind::Topic, &[self.state_topic()], &state);

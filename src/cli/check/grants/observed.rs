@@ -62,7 +62,10 @@ async fn lacks_on_topics(connected: &Connected, needed: &Needed<'_>) -> bool {
     let Ok(connection) = connected.any().await else {
         return false;
     };
-    let names = examples(needed);
+    let names: Vec<_> = examples(needed)
+        .iter()
+        .map(|name| connected.cluster.view().prefix().copy(name))
+        .collect();
     let found = allowed(&connection, &names, connected.timeout).await;
     let mut found = found.unwrap_or_default();
     // A write fence hides Write, and no grant helps against it.

@@ -43,6 +43,16 @@ impl Scope {
         }
     }
 
+    /// The scope of the same names with `prefix` in front.
+    pub(in crate::check) fn behind(self, prefix: &str) -> Self {
+        match self {
+            _ if prefix.is_empty() => self,
+            Self::Name(name) => Self::Name(format!("{prefix}{name}")),
+            Self::Prefix(name) => Self::Prefix(format!("{prefix}{name}")),
+            Self::All => Self::Prefix(prefix.to_owned()),
+        }
+    }
+
     /// The resource name of the ACL.
     pub(super) fn name(&self) -> &str {
         match self {
@@ -52,7 +62,7 @@ impl Scope {
     }
 
     /// False if the scope has a character that no topic can have.
-    pub(super) fn can_have_topics(&self) -> bool {
+    pub(in crate::check) fn can_have_topics(&self) -> bool {
         let is_legal = |c: char| c == '.' || is_of_name(c);
         *self == Self::All || self.name().chars().all(is_legal)
     }

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::output::counted;
-
 /// Keys of a flow that the import takes, or has a note of its own for.
 const HANDLED: [&str; 19] = [
     "enabled",
@@ -49,7 +47,7 @@ const REASONS: [(&[&str], &str); 8] = [
     ),
     (
         &["auto.offset.reset"],
-        "a copy always begins at the start of the source's log",
+        "for latest, set mirror.topics.start",
     ),
     (
         &["exactly.once", "isolation.level", "idempotence"],
@@ -88,9 +86,10 @@ pub(super) fn notes<'k>(
     aliases: &[&str],
     sources: &[&str],
     target: &str,
+    line_of: &dyn Fn(&str) -> Option<usize>,
 ) -> Vec<String> {
     let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    let mut damaged = 0_usize;
+    let mut damaged = Vec::new();
     for key in keys {
         let Some((scope, name)) = scoped(key, aliases, sources, target) else {
             continue;
@@ -104,7 +103,7 @@ pub(super) fn notes<'k>(
                 && name.chars().all(is_plain)
                 && name.split('.').all(|word| word.len() <= LONGEST_WORD));
         if !is_key {
-            damaged = damaged.saturating_add(1);
+            damaged.push(line_of(key).unwrap_or(0));
         } else if let Some(reason) = reason(scope, name) {
             by_reason.entry(reason).or_default().push(key);
         }
@@ -113,12 +112,12 @@ pub(super) fn notes<'k>(
     let mut lines: Vec<String> = lines
         .map(|(reason, keys)| format!("{}: {reason}", keys.join(", ")))
         .collect();
-    if damaged > 0 {
-        let count = counted(damaged, "line");
-        lines.push(format!(
-            "{count} without a key of Kafka: the line before may lack a backslash at its end"
-        ));
-    }
+    damaged.sort_unstable();
+    lines.extend(damaged.iter().map(|line| {
+        format!(
+            "line {line} has no key of Kafka: correct it, or end the line before with a backslash"
+        )
+    }));
     lines
 }
 
@@ -215,9 +214,16 @@ mod tests {
             ("source.cluster.security.protocol", "only from keys"),
             ("us.producer.override.sasl.mechanism", "only from keys"),
             ("eu->usa.enabled", "eu->usa.enabled: no equivalent"),
-            ("MIIEvQIBADANBgkq", "1 line without a key of Kafka"),
+            ("MIIEvQIBADANBgkq", "line 1 has no key of Kafka"),
         ] {
-            let found = notes([key].into_iter(), &["eu", "eu.west", "us"], &["eu"], "us").concat();
+            let found = notes(
+                [key].into_iter(),
+                &["eu", "eu.west", "us"],
+                &["eu"],
+                "us",
+                &|_| Some(1),
+            )
+            .concat();
             assert_eq!(found.is_empty(), wanted.is_empty(), "{key}: {found}");
             assert!(
                 found.contains(wanted) && !found.contains("MIIE"),

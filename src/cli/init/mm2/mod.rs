@@ -1,7 +1,10 @@
 //! Translates the configuration of MirrorMaker 2 (dedicated mode) into mirrors. Must not read files, nor look at the values of security
 //! keys: the configuration points at the file for them.
 
+pub(super) mod converted;
+pub(super) mod documents;
 mod left_out;
+mod strimzi;
 
 use std::collections::BTreeMap;
 
@@ -65,7 +68,11 @@ pub(super) struct Flow {
 pub(super) type File<'f> = BTreeMap<&'f str, &'f str>;
 
 /// Translates the enabled flows to `target`, or to the only target. The error says what to change.
-pub(super) fn import(file: &File<'_>, target: Option<&str>) -> Result<Import, String> {
+pub(super) fn import(
+    file: &File<'_>,
+    target: Option<&str>,
+    line_of: &dyn Fn(&str) -> Option<usize>,
+) -> Result<Import, String> {
     let mut aliases = entries(file.get("clusters").copied().unwrap_or_default());
     aliases.sort_unstable();
     aliases.dedup();
@@ -86,6 +93,22 @@ pub(super) fn import(file: &File<'_>, target: Option<&str>) -> Result<Import, St
         });
         enabled.extend(flows.filter(|flow| flow.flag("enabled") == Some(true)));
     }
+    let is_flow = |key: &str| {
+        key.contains("->")
+            && key
+                .strip_suffix(".enabled")
+                .is_some_and(|flow| !flow.contains('.'))
+    };
+    if enabled.is_empty()
+        && let Some((key, _)) = file
+            .iter()
+            .find(|(key, value)| is_flow(key) && value.eq_ignore_ascii_case("true"))
+    {
+        let (line, found) = (line_of(key).unwrap_or(0), aliases.join(" and "));
+        return Err(format!(
+            "line {line} has {key}, but the aliases in clusters are {found}"
+        ));
+    }
     let target = chosen_target(&enabled, target)?;
     let (taken, others): (Vec<_>, Vec<_>) =
         enabled.into_iter().partition(|flow| flow.target == target);
@@ -99,7 +122,7 @@ pub(super) fn import(file: &File<'_>, target: Option<&str>) -> Result<Import, St
         let is_way_back =
             other.source == target && taken.iter().any(|keys| keys.source == other.target);
         let warning = if is_way_back {
-            ". truemirror mirrors a topic in one direction at a time: exclude each topic that applications write at both clusters"
+            ". Without --keep-prefix, truemirror mirrors a topic in one direction at a time: use one file with --pair"
         } else {
             ""
         };
@@ -114,6 +137,7 @@ pub(super) fn import(file: &File<'_>, target: Option<&str>) -> Result<Import, St
         &aliases,
         &sources,
         target,
+        line_of,
     ));
     Ok(Import {
         target: cluster(file, target),
@@ -228,6 +252,11 @@ impl<'f> FlowKeys<'f> {
         self.get("replication.policy.separator").unwrap_or(".")
     }
 
+    fn has_default_policy(&self) -> bool {
+        self.get("replication.policy.class")
+            .is_none_or(|class| class.ends_with("DefaultReplicationPolicy"))
+    }
+
     fn keeps_names(&self) -> bool {
         let policy = self.get("replication.policy.class").unwrap_or_default();
         // Before Kafka 3.0 an empty alias with an empty separator was the way to keep names.
@@ -255,6 +284,12 @@ impl<'f> FlowKeys<'f> {
         let groups = self.patterns(&["groups"], ".*")?;
         let refresh = self.positive("refresh.topics.interval.seconds");
         let name = format!("{}-to-{}", self.source, self.target);
+        let not_copied = [
+            self.patterns(&["topics.exclude"], TOPICS_EXCLUDE)?,
+            self.never_mirrored(aliases),
+        ]
+        .concat();
+        let copied_today = super::text::filter(topics.as_deref().unwrap_or_default(), &not_copied);
         Ok(Flow {
             name: name.replace(
                 |c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c),
@@ -264,6 +299,8 @@ impl<'f> FlowKeys<'f> {
             topics,
             settings: Settings {
                 pair: None,
+                prefix: None,
+                copied_today,
                 copies_acls: false,
                 refresh_seconds: refresh.filter(|seconds| *seconds < REFRESH_SECONDS),
                 exclude,
@@ -276,7 +313,8 @@ impl<'f> FlowKeys<'f> {
                     .patterns(&["groups.exclude", "groups.blacklist"], GROUPS_EXCLUDE)?,
                 groups_seconds: self.positive("sync.group.offsets.interval.seconds"),
             },
-            prefix: (!self.keeps_names()).then(|| format!("{}{}", self.source, self.separator())),
+            prefix: (self.has_default_policy() && !self.keeps_names())
+                .then(|| format!("{}{}", self.source, self.separator())),
         })
     }
 
@@ -307,16 +345,13 @@ impl<'f> FlowKeys<'f> {
             }
         };
         let is_off = |key: &str| self.flag(key) == Some(false);
-        let policy = self.get("replication.policy.class");
-        let is_default = policy.is_none_or(|class| class.ends_with("DefaultReplicationPolicy"));
-        let renamed = format!(
-            "replication.policy.class: topics keep their names; the copy of orders is orders, not {}{}orders",
-            self.source,
-            self.separator()
-        );
-        note(is_default && !self.keeps_names(), &renamed);
+
         note(
-            !is_default && !self.keeps_names(),
+            self.get("topics.exclude").is_none() && self.get("topics.blacklist").is_some(),
+            "topics.blacklist: truemirror applies this key, but MirrorMaker 4 ignores it and copies these topics",
+        );
+        note(
+            !self.has_default_policy() && !self.keeps_names(),
             "replication.policy.class: truemirror runs no Java class; topics keep their names",
         );
         note(
@@ -366,7 +401,7 @@ mod tests {
     fn imported(more: &str, target: Option<&str>) -> Result<Import, String> {
         let lines = TWO.split(';').chain(more.split(';'));
         let file: File<'_> = lines.filter_map(|line| line.split_once('=')).collect();
-        import(&file, target)
+        import(&file, target, &|_| None)
     }
 
     fn flow(more: &str) -> Flow {
@@ -467,7 +502,6 @@ mod tests {
         for wanted in [
             "us->eu: a configuration has one destination",
             "one direction at a time",
-            "not eu.orders",
         ] {
             assert!(notes.contains(wanted), "{wanted}: {notes}");
         }

@@ -6,6 +6,7 @@
 mod cloud;
 pub mod endpoint_guard;
 mod http;
+mod kerberos;
 mod oauth;
 mod refusals;
 mod token_command;
@@ -20,6 +21,7 @@ use base64::prelude::BASE64_STANDARD_NO_PAD;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
+use truemirror_config::Location;
 use truemirror_config::{self as config, Oauth, Sasl, SecretSource, TokenOrigin};
 use truemirror_domain::error_chain::chain;
 use truemirror_security::{Secret, read_secret};
@@ -29,6 +31,7 @@ use truemirror_wire::api::sasl::{
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::sasl::{Mechanism, ScramClient, ScramHash, oauthbearer, plain};
 
+use self::kerberos::Kerberos;
 use self::oauth::TokenSource;
 use self::refusals::Refusals;
 use crate::network::connection::{Connection, LostReason, RequestError, WeakConnection};
@@ -68,6 +71,7 @@ enum Secrets {
     /// A password or a token in a file or an environment variable, which another program may change. Read anew at each login.
     Stored(SecretSource),
     Token(Box<TokenSource>),
+    Keytab(Box<Kerberos>),
 }
 
 impl fmt::Debug for Login {
@@ -83,7 +87,12 @@ impl Login {
     /// a token.
     pub fn new(sasl: &Sasl, whose: &str, timeout: Duration) -> Self {
         let password = |mechanism, login: &config::Login| {
-            let secrets = Secrets::Stored(login.password.clone());
+            let secrets = match login.password.location() {
+                Location::Keytab(keytab) => {
+                    Secrets::Keytab(Box::new(Kerberos::new(&login.username, keytab, timeout)))
+                }
+                _ => Secrets::Stored(login.password.clone()),
+            };
             (mechanism, login.username.clone(), secrets)
         };
         let (mechanism, user, secrets) = match sasl {
@@ -173,7 +182,7 @@ impl Login {
     fn remembered(&self, secret: &Secret) -> Secret {
         match self.secrets {
             Secrets::Stored(_) => secret.clone(),
-            Secrets::Token(_) => String::new().into(),
+            Secrets::Token(_) | Secrets::Keytab(_) => String::new().into(),
         }
     }
 
@@ -185,6 +194,12 @@ impl Login {
     async fn secret(&self, broker: &str) -> Result<Secret, LoginError> {
         let source = match &self.secrets {
             Secrets::Stored(source) => source.clone(),
+            Secrets::Keytab(kerberos) => {
+                return kerberos
+                    .prepare(broker)
+                    .await
+                    .map(|()| String::new().into());
+            }
             Secrets::Token(tokens) => {
                 let token = tokens.token(broker).await;
                 return token.map_err(LoginError::Token);
@@ -204,7 +219,10 @@ impl Login {
     ) -> Result<Option<Duration>, LoginError> {
         let mechanism = self.mechanism;
         let request = SaslHandshakeRequest {
-            mechanism: mechanism.name().into(),
+            mechanism: self
+                .kerberos()
+                .map_or_else(|| mechanism.name(), |_| kerberos::MECHANISM)
+                .into(),
         };
         let response = match connection.call_for_login(&request, timeout).await {
             Ok(response) => response,
@@ -215,9 +233,10 @@ impl Login {
         match response.error_code {
             ErrorCode::NONE => {}
             ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
-                return Err(LoginError::Mechanism {
-                    mechanism,
-                    offered: printable(&response.mechanisms.join(", "), SHOWN_CHARS),
+                let offered = printable(&response.mechanisms.join(", "), SHOWN_CHARS);
+                return Err(match self.kerberos() {
+                    Some(kerberos) => kerberos.failed(&format!("the broker offers only {offered}")),
+                    None => LoginError::Mechanism { mechanism, offered },
                 });
             }
             ErrorCode::ILLEGAL_SASL_STATE => return Err(LoginError::NotAsked),
@@ -229,6 +248,7 @@ impl Login {
             timeout,
         };
         let last = match mechanism {
+            _ if let Some(kerberos) = self.kerberos() => kerberos.exchange(&exchange).await?,
             Mechanism::Plain => {
                 let first = plain::encode(&self.user, secret.expose());
                 exchange.send(&first.map_err(message)?).await?
@@ -250,7 +270,18 @@ impl Login {
         Ok((millis > 0).then(|| Duration::from_millis(millis)))
     }
 
+    /// [`Mechanism`] is released, and has no variant for Kerberos.
+    fn kerberos(&self) -> Option<&Kerberos> {
+        match &self.secrets {
+            Secrets::Keytab(kerberos) => Some(kerberos),
+            Secrets::Stored(_) | Secrets::Token(_) => None,
+        }
+    }
+
     fn refused(&self, words: &str) -> LoginError {
+        if let Some(kerberos) = self.kerberos() {
+            return kerberos.failed(&format!("the broker refuses the ticket{words}: check its clock, its keytab and its rules for names"));
+        }
         LoginError::Refused {
             mechanism: self.mechanism,
             user: self.user.clone(),

@@ -3,12 +3,14 @@
 //! accept a token.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hyper::Method;
 use tokio::time::{Instant, timeout};
+use truemirror_config::Location;
 use truemirror_config::{CloudProvider, OauthClient};
 use truemirror_host::random::random;
 use truemirror_host::wall_clock;
@@ -44,6 +46,8 @@ enum Origin {
 struct Endpoint {
     client: OauthClient,
     http: HttpClient,
+    /// The first request has id and secret without URL encoding.
+    sends_raw: AtomicBool,
 }
 
 /// The result of the last request for a token.
@@ -70,6 +74,7 @@ impl TokenSource {
     pub(super) fn endpoint(client: &OauthClient, whose: &str, timeout: Duration) -> Self {
         let endpoint = Endpoint {
             client: client.clone(),
+            sends_raw: matches!(client.client_secret.location(), Location::Property(_)).into(),
             http: HttpClient::new(client.ca_file.clone(), whose, timeout),
         };
         Self {
@@ -199,17 +204,35 @@ impl Endpoint {
         Ok(read?)
     }
 
+    /// RFC 6749 wants id and secret URL-encoded, and Java sends them as they are. Endpoints follow either.
     async fn obtain(&self, secret: &Secret) -> Result<(Secret, Duration), TokenError> {
-        let (id, secret) = (encoded(&self.client.client_id), encoded(secret.expose()));
-        let basic = Zeroizing::new(format!("{}:{}", *id, *secret));
+        let (id, secret) = (&self.client.client_id, secret.expose());
+        let mut forms = [
+            format!("{}:{}", *encoded(id), *encoded(secret)),
+            format!("{id}:{secret}"),
+        ]
+        .map(Zeroizing::new);
+        if self.sends_raw.load(Ordering::Relaxed) {
+            forms.reverse();
+        }
+        let [first, second] = &forms;
+        match self.request(first).await {
+            Err(error) if error.is_refusal() && first != second => {
+                let token = self.request(second).await.map_err(|_| error)?;
+                self.sends_raw.fetch_not(Ordering::Relaxed);
+                Ok(token)
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn request(&self, basic: &str) -> Result<(Secret, Duration), TokenError> {
         let basic = Zeroizing::new(format!(
             "Basic {}",
             BASE64_STANDARD.encode(basic.as_bytes())
         ));
         let mut fields = vec![("grant_type", "client_credentials")];
-        if let Some(scope) = &self.client.scope {
-            fields.push(("scope", scope.as_str()));
-        }
+        fields.extend(self.client.fields());
         let headers = [
             ("accept", "application/json"),
             FORM,
@@ -217,5 +240,34 @@ impl Endpoint {
         ];
         let (url, body) = (&self.client.token_url, form(&fields));
         read_token(&self.http.send(Method::POST, url, &headers, &body).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_refused_secret_is_tried_in_the_other_encoding_which_then_stays() {
+        use crate::network::login::cloud::mock::{Mock, http};
+        let token = (200, r#"{"access_token":"a.b.c","expires_in":60}"#);
+        let mock = Mock::start(&[(401, r#"{"error":"invalid_client"}"#), token, token]).await;
+        let client = OauthClient {
+            token_url: mock.url.clone(),
+            client_id: "i".into(),
+            client_secret: truemirror_config::SecretSource::Env("S".into()),
+            scope: None,
+            ca_file: None,
+        };
+        let endpoint = Endpoint {
+            client,
+            http: http(),
+            sends_raw: false.into(),
+        };
+        for _ in 0..2 {
+            endpoint.obtain(&"a+b".to_owned().into()).await.unwrap();
+        }
+        let [encoded, raw] = ["i:a%2Bb", "i:a+b"].map(|text| BASE64_STANDARD.encode(text));
+        mock.assert_requests(&[&[&encoded], &[&raw], &[&raw]]);
     }
 }

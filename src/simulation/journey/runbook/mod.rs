@@ -3,6 +3,7 @@
 mod cut_paths;
 pub(super) mod life;
 pub(super) mod old_sources;
+mod one_way;
 mod remedies;
 mod switches;
 

@@ -3,7 +3,9 @@
 
 mod applications;
 mod epochs;
+mod hosts;
 mod kills;
+mod one_file;
 pub(crate) mod pair;
 mod switches;
 

@@ -20,7 +20,7 @@ pub(super) fn now() -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(1_767_323_045)
 }
 
-pub(super) fn http() -> HttpClient {
+pub(in crate::network::login) fn http() -> HttpClient {
     HttpClient::new(None, "tests", Duration::from_secs(300))
 }
 
@@ -44,15 +44,15 @@ pub(super) fn environment(url: &str, variables: &[(&str, &str)]) -> Environment 
 }
 
 /// Dropping it closes the port.
-pub(super) struct Mock {
-    pub(super) url: String,
+pub(in crate::network::login) struct Mock {
+    pub(in crate::network::login) url: String,
     requests: Arc<Mutex<Vec<String>>>,
     _server: JoinSet<()>,
 }
 
 impl Mock {
     /// Sends these statuses and bodies, one for each request, and then closes the port.
-    pub(super) async fn start(responses: &[(u16, &str)]) -> Self {
+    pub(in crate::network::login) async fn start(responses: &[(u16, &str)]) -> Self {
         let responses: Vec<String> = responses
             .iter()
             .map(|(status, body)| {
@@ -84,7 +84,7 @@ impl Mock {
     }
 
     /// Checks the number of requests, and texts in each of them.
-    pub(super) fn assert_requests(&self, wanted: &[&[&str]]) {
+    pub(in crate::network::login) fn assert_requests(&self, wanted: &[&[&str]]) {
         let requests = self.requests();
         assert_eq!(requests.len(), wanted.len(), "{requests:#?}");
         for (request, texts) in requests.iter().zip(wanted) {

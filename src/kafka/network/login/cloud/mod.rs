@@ -4,7 +4,7 @@
 mod aws;
 mod environment;
 mod google;
-mod mock;
+pub(super) mod mock;
 
 use std::time::{Duration, SystemTime};
 

@@ -94,7 +94,10 @@ pub(super) fn choose(
         None => first_configured(environment, profiles)?,
     };
     if let Some(arn) = &login.role_arn {
-        chain.roles.push(Role::new(arn, None));
+        chain.roles.push(Role {
+            external_id: login.role_external_id.clone(),
+            ..Role::new(arn, login.role_session_name.as_deref())
+        });
     }
     Ok(chain)
 }

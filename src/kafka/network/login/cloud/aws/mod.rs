@@ -41,11 +41,17 @@ pub(super) async fn token(
     .await?;
     let profiles = Profiles::parse(config.expose(), keys.expose());
     let chain = chain::choose(login, environment, &profiles).map_err(TokenError::Cloud)?;
-    let sts = sts_url(region, environment);
+    let sts_region = login.sts_region.as_deref().unwrap_or(region);
+    if !AwsLogin::is_region(sts_region) {
+        return Err(TokenError::Cloud(
+            "awsStsRegion is no region, such as eu-west-1".to_owned(),
+        ));
+    }
+    let sts = sts_url(sts_region, environment);
     let fetcher = Fetcher {
         http,
         sts: &sts,
-        region,
+        region: sts_region,
         now,
     };
     let first = fetcher.credentials(&chain.origin).await;
@@ -349,5 +355,31 @@ mod tests {
             assert!(error.ends_with(end) && !error.contains("hush"), "{error}");
             assert_eq!(mock.requests().len(), 1, "{error}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_role_has_its_session_name_external_id_and_region() {
+        let (mock, mut login) = (Mock::start(&[(200, XML)]).await, AwsLogin::default());
+        [
+            login.role_arn,
+            login.role_session_name,
+            login.role_external_id,
+            login.sts_region,
+        ] = ["r", "s", "7", "us-east-2"].map(|text| Some(text.to_owned()));
+        let environment = environment(
+            &mock.url,
+            &[
+                ("AWS_ACCESS_KEY_ID", "K"),
+                ("AWS_SECRET_ACCESS_KEY", "hush"),
+            ],
+        );
+        token(&login, BROKER, &environment, &http(), now())
+            .await
+            .unwrap();
+        mock.assert_requests(&[&[
+            "/sts/us-east-2/",
+            "RoleSessionName=s&ExternalId=7&",
+            "us-east-2%2Fsts",
+        ]]);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use crate::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
 use crate::topics::write_fence::EVERYBODY;
 
 /// ACLs by principal and literal name. Prefixes and `*` are under the empty name.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::acls::{AclChanges, AclRule, PatternType, ResourceType};
+use crate::access::acls::{AclChanges, AclRule, PatternType, ResourceType};
 use crate::topics::write_fence::is_denial;
 
 pub struct PairedAcls {

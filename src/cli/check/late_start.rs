@@ -1,0 +1,80 @@
+//! Says what `mirror.topics.start` would leave out of new copies. Must not record a start.
+
+use std::sync::Arc;
+
+use truemirror_domain::state_topic::late_start::Start;
+use truemirror_domain::topics::desired::may_be_mirrored;
+use truemirror_domain::topics::desired::tombstones_kept;
+use truemirror_kafka::admin::effective;
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::late_start::first_offsets;
+use truemirror_kafka::offsets::log_ends::topic_ends;
+
+use super::CheckReport;
+use crate::check::report::some;
+use crate::survey::Pair;
+use crate::survey::topics::configs;
+
+/// Comes before all other reads of the source's logs, because it lets them begin at these offsets.
+pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckReport) {
+    let (source, label) = (pair.source, pair.mirror.name.as_str());
+    let (there, here) = (
+        Arc::clone(&source.metadata),
+        Arc::clone(&pair.destination.metadata),
+    );
+    let is_new = |name: &&Arc<str>| {
+        may_be_mirrored(name, false)
+            && pair.mirror.topics.filter.matches(name)
+            && !here.topics.contains_key(*name)
+    };
+    let names: Vec<_> = there.topics.keys().filter(is_new).cloned().collect();
+    if start == Start::Earliest || names.is_empty() {
+        return;
+    }
+    let planned = first_offsets(&source.cluster, &there, &names, start).await;
+    let starts = topic_ends(&source.cluster, &there, &names, OffsetKind::LogStart).await;
+    let both = planned
+        .iter()
+        .filter_map(|(name, offsets)| Some(offsets.values().zip(starts.get(name)?.values())));
+    let left_out = both
+        .flatten()
+        .map(|(first, start)| first.saturating_sub(*start).max(0))
+        .fold(0, i64::saturating_add);
+    report.ok(
+        "start",
+        label,
+        format!(
+            "the copies of {} would leave out the oldest {left_out} offsets",
+            some(&names)
+        ),
+    );
+    let mut compacted = configs(source, &names).await;
+    compacted.retain(|_, found| {
+        found
+            .as_ref()
+            .is_ok_and(|all| tombstones_kept(&effective(all)).is_some())
+    });
+    if !compacted.is_empty() {
+        let found = format!(
+            "the copies of these compacted topics would lack keys: {}",
+            some(&Vec::from_iter(compacted.keys()))
+        );
+        report.warn(
+            "start",
+            label,
+            found,
+            "give these topics a mirror without mirror.topics.start",
+        );
+    }
+    let states = pair.states.clone();
+    source
+        .cluster
+        .view()
+        .set_first_offsets(Box::new(move |name| match planned.get(&name.topic) {
+            Some(offsets) => offsets.get(&name.partition).copied().unwrap_or(0),
+            None => states.first_offset(
+                name,
+                [there.topic_id(&name.topic), here.topic_id(&name.topic)],
+            ),
+        }));
+}

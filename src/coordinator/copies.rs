@@ -1,0 +1,95 @@
+//! Reads in a state topic how copies differ from their originals: by a prefix, or by a late start. Must not write.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::acls::ResourceType;
+use truemirror_domain::topics::prefix::TopicPrefix;
+use truemirror_kafka::cluster::{Cluster, Metadata};
+
+use crate::ReadModel;
+
+impl ReadModel {
+    /// Lets the logs of `source` start where their copies start. This is the state topic of `destination`.
+    #[doc(hidden)]
+    pub fn show_late_starts(&self, source: &Cluster, destination: &Cluster) {
+        let (model, leaders) = (self.clone(), [source, destination].map(Cluster::watch));
+        source.view().set_first_offsets(Box::new(move |name| {
+            model.first_offset(
+                name,
+                leaders
+                    .each_ref()
+                    .map(|one| one.borrow().topic_id(&name.topic)),
+            )
+        }));
+    }
+
+    /// For the state topic of a source with a prefix: its mirrors from `destination`. Their copies must not go back there.
+    fn opposite_mirrors(&self, destination: &Cluster) -> Vec<Arc<str>> {
+        let Some(id) = destination.cluster_id().filter(|_| !self.prefix.is_empty()) else {
+            return Vec::new();
+        };
+        self.mirrors()
+            .into_iter()
+            .filter(|(_, mirror)| mirror.source_cluster_id == id)
+            .map(|(name, _)| name)
+            .collect()
+    }
+
+    /// True if a mirror with a prefix leaves this topic of its source out, because the original is at `destination`.
+    #[doc(hidden)]
+    pub fn is_copy_from(&self, destination: &Cluster, topic: &Arc<str>) -> bool {
+        self.opposite_mirrors(destination)
+            .iter()
+            .any(|mirror| self.topic(mirror, topic).is_some())
+    }
+
+    /// The same for ACLs.
+    #[doc(hidden)]
+    pub fn acls_from(&self, destination: &Cluster) -> BTreeSet<AclRule> {
+        let rules = self
+            .opposite_mirrors(destination)
+            .into_iter()
+            .flat_map(|mirror| self.copied_acls(&mirror));
+        rules
+            .map(|rule| match rule.resource_type {
+                ResourceType::Topic => AclRule {
+                    resource_name: self.prefix.copy(&rule.resource_name),
+                    ..rule
+                },
+                _ => rule,
+            })
+            .collect()
+    }
+
+    /// Why the mirror cannot go on with this prefix: it has copied a topic of `source` under another name.
+    #[doc(hidden)]
+    pub fn other_prefix(
+        &self,
+        mirror: &Arc<str>,
+        prefix: &TopicPrefix,
+        source: &Metadata,
+    ) -> Option<String> {
+        let names: BTreeMap<_, _> = source
+            .topics
+            .iter()
+            .map(|(name, topic)| (topic.topic_id, name))
+            .filter(|(id, _)| !id.is_zero())
+            .collect();
+        let (copy, _) = self.topics(mirror).into_iter().find(|(name, record)| {
+            prefix.original(name).is_none()
+                || names
+                    .get(&record.source_topic_id)
+                    .is_some_and(|now| *now != name)
+        })?;
+        Some(format!(
+            "mirror.topics.prefix is {:?}, but this mirror has made the copy {copy} with another prefix",
+            prefix.text()
+        ))
+    }
+}
+
+/// The remedy for a changed prefix.
+pub const KEEP_PREFIX: &str =
+    "set the earlier prefix again, or give the new prefix a mirror of another name";

@@ -1,0 +1,38 @@
+//! Records that an operator knows of a task, or accepts a cluster that was built anew.
+
+use std::sync::Arc;
+
+use super::Draft;
+use crate::state_topic::group_records::Ends;
+use crate::state_topic::notes::Note;
+use crate::state_topic::state::DesiredState;
+use crate::topics::rescue::is_rescue_topic;
+
+impl Draft<'_> {
+    /// Ends the tasks of a topic or of a rescue topic.
+    #[doc(hidden)]
+    pub fn acknowledge(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+        self.acknowledge_late_writes(mirror, topic);
+        self.set_note(Note::FenceRemoved.of(mirror, topic), None);
+        let is_stopped = self
+            .topic(mirror, topic)
+            .is_some_and(|one| one.desired == DesiredState::Stopped);
+        if is_rescue_topic(topic)
+            || (is_stopped && self.note(&Note::FirstEnds.of(mirror, topic)).is_some())
+        {
+            self.set_note(Note::Acknowledged.of(mirror, topic), Some(Ends::new()));
+        }
+    }
+
+    /// Ends the stopped topics of a mirror whose source was built anew. Their write fences went with the old cluster.
+    #[doc(hidden)]
+    pub fn end_stopped_topics(&mut self, mirror: &Arc<str>) {
+        for (topic, _) in self
+            .all_topics(mirror)
+            .iter()
+            .filter(|(_, one)| !one.is_unfinished())
+        {
+            self.set_note(Note::Ended.of(mirror, topic), Some(Ends::new()));
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The prefix of a mirror: the name of a copy, and the name of its original. Must not know requests.
+
+use std::sync::Arc;
+
+use crate::topics::desired::may_be_mirrored;
+
+/// `mirror.topics.prefix`. The default changes no name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicPrefix {
+    text: Arc<str>,
+    state_topic: Arc<str>,
+    /// A name with one of these parts has passed this mirror, or has its original at the destination.
+    loop_marks: Arc<[String]>,
+}
+
+impl TopicPrefix {
+    /// `destination` is the name of that cluster. The last character of `text` separates the parts of a name.
+    pub fn new(text: &str, state_topic: &str, destination: Option<&str>) -> Self {
+        let Some(separator) = text.chars().last() else {
+            return Self::default();
+        };
+        let own = destination.map(|name| format!("{separator}{name}{separator}"));
+        Self {
+            text: text.into(),
+            state_topic: state_topic.into(),
+            loop_marks: own
+                .into_iter()
+                .chain([format!("{separator}{text}")])
+                .collect(),
+        }
+    }
+
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.text.is_empty()
+    }
+
+    /// Topics that are never copied keep their names, so that truemirror recognises them.
+    fn keeps(&self, name: &str) -> bool {
+        self.is_empty()
+            || name.is_empty()
+            || name == &*self.state_topic
+            || !may_be_mirrored(name, false)
+    }
+
+    /// The name of the copy of `original`.
+    pub fn copy(&self, original: &str) -> Arc<str> {
+        if self.keeps(original) {
+            original.into()
+        } else {
+            [&self.text, original].concat().into()
+        }
+    }
+
+    /// The name of the original of `copy`; `None` if the mirror makes no such copy.
+    pub fn original<'n>(&self, copy: &'n str) -> Option<&'n str> {
+        if self.keeps(copy) {
+            Some(copy)
+        } else {
+            copy.strip_prefix(&*self.text)
+        }
+    }
+
+    /// The name at the source, for a request or a command.
+    pub fn at_source<'n>(&self, copy: &'n str) -> &'n str {
+        self.original(copy).unwrap_or(copy)
+    }
+
+    /// True if the original of `copy` has the name of a topic that went round a ring of mirrors.
+    pub fn closes_ring(&self, copy: &str) -> bool {
+        self.loop_marks
+            .iter()
+            .any(|mark| self.at_source(copy).contains(mark))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_goes_there_and_back() {
+        let prefix = TopicPrefix::new("eu.", "states", None);
+        for (original, copy) in [
+            ("orders", "eu.orders"),
+            ("eu.sales", "eu.eu.sales"),
+            ("states", "states"),
+            ("__consumer_offsets", "__consumer_offsets"),
+            (
+                "eu.t.diverged.20260101T000000Z",
+                "eu.t.diverged.20260101T000000Z",
+            ),
+        ] {
+            assert_eq!(
+                (&*prefix.copy(original), prefix.original(copy)),
+                (copy, Some(original))
+            );
+        }
+        assert_eq!(prefix.original("orders"), None);
+    }
+
+    #[test]
+    fn a_ring_of_three_ends() {
+        for (has_names, last) in [(true, "us.eu.orders"), (false, "ap.us.eu.orders")] {
+            let mut name: Arc<str> = "orders".into();
+            for (text, destination) in [("eu.", "us"), ("us.", "ap"), ("ap.", "eu")].repeat(3) {
+                let prefix = TopicPrefix::new(text, "states", has_names.then_some(destination));
+                if prefix.closes_ring(&prefix.copy(&name)) {
+                    break;
+                }
+                name = prefix.copy(&name);
+            }
+            assert_eq!(&*name, last);
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Lists the topics of both clusters for a round. Must not judge them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use truemirror_config::NameFilter;
+use truemirror_domain::failback::turns::Link;
+use truemirror_kafka::cluster::Topics;
+
+use super::context::Context;
+use super::events::{Event, Listing, ListingError};
+
+/// `limit` is the time limit for the source.
+pub(super) async fn list(context: Arc<Context>, filter: NameFilter, limit: Duration) -> Event {
+    let source = timeout(limit, context.source.refresh(Topics::All)).await;
+    if let (Ok(Ok(listing)), Some(pairing)) = (&source, &context.pairing) {
+        pairing.look(listing).await;
+    }
+    // A mirror records a copy before it creates it. So these records tell each listed copy from an original.
+    if matches!(source, Ok(Ok(_))) && !filter.prefix().is_empty() {
+        context.upstream.catch_up(&context.source).await;
+    }
+    // The destination comes last. A source that returns after a failover responds late, and clients create topics meanwhile.
+    let destination = context.destination.refresh(Topics::All).await;
+    let source: Listing = match source {
+        Ok(listed) => listed.map_err(Into::into),
+        Err(_) => Err(ListingError::Silent),
+    };
+    let paired = match (&context.pairing, &source, &destination) {
+        (Some(pairing), Ok(source), Ok(destination))
+            if context.states.model().is_loaded() && pairing.link() != Link::Unreadable =>
+        {
+            Some(
+                pairing
+                    .list(source, destination, &|name| filter.matches(name))
+                    .await,
+            )
+        }
+        _ => None,
+    };
+    Event::Listed(source, destination.map_err(Into::into), paired)
+}

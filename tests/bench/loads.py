@@ -1,0 +1,106 @@
+"""Two loads with few bytes: exactly-once applications, and thousands of topics with their groups."""
+
+import struct
+import time
+from argparse import Namespace
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from clusters import TOPIC
+from copies import Pair
+from link import Link
+from processes import DEADLINE, checked, cpu_seconds, memory_mib, say, wait_until
+from profiles import seconds_until
+from protocol import Client, small_batch, text
+
+PRODUCERS = 30
+# The partitions of a topic, and the topics of a group.
+WIDTH = 3
+TOPICS_AT_ONCE = 200
+HELD = {"cleanup.policy": "delete", "compression.type": "producer", "max.message.bytes": "1048588",
+        "message.timestamp.after.max.ms": str(2**63 - 1), "message.timestamp.before.max.ms": str(2**63 - 1),
+        "message.timestamp.type": "CreateTime", "retention.bytes": "-1", "retention.ms": "-1"}
+
+
+def transactions(options: Namespace, directory: Path) -> None:
+    link = Link()
+    link.round_trip = options.round_trip / 1000
+    pair = Pair(options, directory, destination_link=link,
+                source_lines="transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n")
+    for name in options.only:
+        topic = f"{TOPIC}-{name}"
+        pair.source.create_topic(topic, 1, 1)
+        process, log = pair.start(name, topic)
+        seconds_until(process, log, "mirroring", 1)
+        source, destination = Client(pair.source.ports[0]), Client(pair.destination.ports[0])
+        waiting: list[tuple[float, int]] = []
+        copied, lag = 0, 0.0
+        with ThreadPoolExecutor() as pool:
+            load = pool.submit(pair.source.clients().call, "transact", pair.source.servers, topic, PRODUCERS, options.seconds)
+            while not load.done():
+                time.sleep(0.2)
+                waiting.append((time.monotonic(), source.high_watermarks(topic, [0])[0]))
+                copied = max(copied, destination.high_watermarks(topic, [0])[0])
+                waiting = [(at, end) for at, end in waiting if end > copied]
+                lag = max([lag] + [time.monotonic() - at for at, _ in waiting])
+        rate, share = int(load.result()) / options.seconds, copied / source.high_watermarks(topic, [0])[0]
+        say(f"{name}: {rate:.0f} transactions a second, {share:.2f} of them copied, largest lag {lag:.1f} s")
+        pair.command(name, "stop", "--all", "--yes", "--wait")
+        pair.expect_equal(topic)
+        pair.stop(name, process)
+
+
+def array(items: list[bytes]) -> bytes:
+    return struct.pack(">i", len(items)) + b"".join(items)
+
+
+def broker_alone(client: Client, topics: list[str]) -> tuple[float, float]:
+    """The seconds to create and write these topics, and to remove their held configs."""
+    def call(api: int, version: int, items: list[bytes], end: bytes) -> None:
+        for at in range(0, len(items), TOPICS_AT_ONCE):
+            client.call(api, version, array(items[at:at + TOPICS_AT_ONCE]) + end)
+
+    def is_restored() -> bool:
+        return b"604800000" in client.call(32, 1, array([b"\2" + text(topics[-1]) + array([text("retention.ms")])]) + b"\0").data
+
+    begin, batch = time.monotonic(), small_batch()
+    configs = array([text(key) + text(value) for key, value in HELD.items()])
+    call(19, 2, [text(name) + struct.pack(">ihi", WIDTH, 1, 0) + configs for name in topics], struct.pack(">ib", 60_000, 0))
+    records = array([struct.pack(">ii", index, len(batch)) + batch for index in range(WIDTH)])
+    for topic in topics:
+        wait_until(topic, DEADLINE, lambda name=topic: min(client.high_watermarks(name, range(WIDTH)).values()) == 0, 0.01)
+        client.call(0, 3, struct.pack(">hhi", -1, 1, 60_000) + array([text(topic) + records]))
+    created = time.monotonic()
+    changes = [text(key) + b"\1\xff\xff" for key in HELD if key != "retention.ms"] + [text("retention.ms") + b"\0" + text("604800000")]
+    call(44, 0, [b"\2" + text(name) + array(changes) for name in topics], b"\0")
+    wait_until("the last configs", DEADLINE, is_restored, 0.02)
+    return created - begin, time.monotonic() - created
+
+
+def commit(client: Client, topics: list[str], offset: int) -> None:
+    """Five groups for every two topics."""
+    partitions = array([struct.pack(">iq", index, offset) + text("") for index in range(WIDTH)])
+    client.call(10, 0, text("g"))
+    for group in range(len(topics) * 5 // 2):
+        own = array([text(topics[(group * WIDTH + step) % len(topics)]) + partitions for step in range(WIDTH)])
+        request = text(f"g{group}") + struct.pack(">ihq", -1, 0, -1) + own
+        wait_until("a commit", DEADLINE, lambda body=request: client.call(8, 2, body).data.endswith(b"\0\0"), 0.1)
+
+
+def many_topics(options: Namespace, directory: Path) -> None:
+    pair, name = Pair(options, directory), options.only[0]
+    client, topics = Client(pair.source.ports[0]), [f"team-{number}" for number in range(options.partitions // WIDTH)]
+    created, restored = broker_alone(client, topics)
+    say(f"a broker alone creates {len(topics)} topics in {created:.1f} s, and changes their configs in {restored:.1f} s")
+    commit(client, topics, 0)
+    process, log = pair.start(name, "team-.*")
+    ours = seconds_until(process, log, "mirroring", len(topics) * WIDTH)
+    say(f"first start: {ours:.1f} s, {ours / created:.2f} times the broker alone")
+    time.sleep(options.seconds)
+    before = cpu_seconds(process.pid)
+    time.sleep(options.seconds)
+    say(f"idle: {(cpu_seconds(process.pid) - before) / options.seconds:.1%} of a core")
+    commit(client, topics, 1)
+    say(checked([pair.programs[name], "switch", "--all", "--yes", "--mirror", pair.mirror, "--server", f"127.0.0.1:{pair.listener_port}"]))
+    say(f"peak memory: {memory_mib(process.pid):.0f} MiB")
+    pair.expect_equal("team-.*")

@@ -1,0 +1,205 @@
+//! The files in `tests/data/imports`, each with its right result.
+
+mod long {
+    use std::path::{Path, PathBuf};
+
+    use kafka_protocol::messages::MetadataRequest;
+
+    use crate::security::connections::cluster;
+    use crate::support::checker::read_all;
+    use crate::support::daemon::Daemon;
+    use crate::support::ends::look;
+    use crate::support::kafka::{ClusterOptions, KafkaCluster};
+    use crate::support::operate::offline;
+    use crate::support::poll_until;
+    use crate::support::producer::records;
+    use crate::support::security::{add_scram_user, secret_file, with_sasl};
+    use crate::support::steps::produce;
+
+    /// A copy of the file with the addresses of these clusters. `eu` also stands for `ap`.
+    fn placed(name: &str, [eu, us]: [&KafkaCluster; 2]) -> PathBuf {
+        let mut text = std::fs::read_to_string(
+            Path::new(env!("CARGO_MANIFEST_DIR"))
+                .join("tests/data/imports")
+                .join(name),
+        )
+        .unwrap();
+        for (alias, cluster) in [("eu", eu), ("ap", eu), ("us", us)] {
+            text = text.replace(
+                &format!("{alias}.example.org:9092"),
+                &cluster.direct_bootstrap(),
+            );
+        }
+        let place = eu.directory().join(name);
+        std::fs::write(
+            &place,
+            text.replace("eu.example.org:9095", &eu.bootstrap())
+                .replace("https://login.example.org", "http://127.0.0.1:0"),
+        )
+        .unwrap();
+        place
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn each_file_gets_its_result_and_two_active_clusters_survive_kills() {
+        let (eu, us) = tokio::join!(
+            cluster("imports-eu", "SASL_PLAINTEXT", with_sasl),
+            KafkaCluster::start(ClusterOptions::new("imports-us"))
+        );
+        for topic in ["orders", "payments", "app-internal"] {
+            eu.create_topic(topic, 1, 1, &[]).await;
+        }
+        add_scram_user(&eu, "dummy", "dummy-secret").await;
+        let (source, password) = (
+            format!("--source {}", eu.bootstrap()),
+            secret_file(eu.directory(), "dummy-secret"),
+        );
+        let login = format!(
+            "{source} --source-security username=dummy --source-security password_file={}",
+            password.display()
+        );
+        let cases: [(&str, &str, &[&str]); 13] = [
+            (
+                "two-sources.properties",
+                "",
+                &[
+                    "ap-to-us and eu-to-us both select orders",
+                    "FAIL  topics (eu-to-us): orders: mirror ap-to-us",
+                ],
+            ),
+            ("two-sources.properties", "--keep-prefix", &[" 0 FAIL"]),
+            (
+                "old-exclude-key.properties",
+                "",
+                &["MirrorMaker 4 ignores it", "does not: app-internal\n"],
+            ),
+            (
+                "comment-after-exclude.properties",
+                "",
+                &["must stay in eu\" can match no topic"],
+            ),
+            (
+                "connector.json",
+                "",
+                &["mirror eu-to-us, 1 topic\n", " 0 FAIL"],
+            ),
+            (
+                "strimzi.yaml",
+                "",
+                &["mirror eu-to-us, 1 topic\n", " 0 FAIL"],
+            ),
+            (
+                "quoted-aliases.properties",
+                "",
+                &["line 4 has eu->us.enabled", "\"eu and us\""],
+            ),
+            ("stray-line.properties", "", &["line 5 has no key"]),
+            ("three-replicas.properties", "", &[" 1 FAIL"]),
+            ("client-jaas-file.properties", &login, &[" 0 FAIL"]),
+            (
+                "client-refresh-token.properties",
+                &source,
+                &["oauth.refresh.token): is not supported; use oauth_token_command"],
+            ),
+            ("client-with-address.properties", "", &[" 0 FAIL"]),
+            (
+                "client-jaas-file.properties",
+                &source,
+                &["reads no JAAS file"],
+            ),
+        ];
+        for (number, (name, more, wanted)) in cases.into_iter().enumerate() {
+            let (from, file) = (
+                placed(name, [&eu, &us]).display().to_string(),
+                eu.directory().join(format!("{number}.toml")),
+            );
+            let arguments = match name.starts_with("client") {
+                true => format!(
+                    "--source-security properties_file={from} --destination {} {more}",
+                    us.bootstrap()
+                ),
+                false => format!("--from {from} {more}"),
+            };
+            let printed = offline("init", &file, &Vec::from_iter(arguments.split_whitespace()))
+                .await
+                .1
+                + &offline("check", &file, &[]).await.1;
+            assert!(
+                wanted.iter().all(|words| printed.contains(words)),
+                "{name}: {printed}"
+            );
+        }
+        Box::pin(write_at_both([&eu, &us])).await;
+    }
+
+    async fn write_at_both([eu, us]: [&KafkaCluster; 2]) {
+        let (from, mut daemons) = (placed("both-directions.properties", [eu, us]), Vec::new());
+        us.create_topic("orders", 1, 1, &[]).await;
+        for target in ["eu", "us"] {
+            let file = eu.directory().join(target);
+            let (code, printed) = offline(
+                "init",
+                &file,
+                &[
+                    "--from",
+                    from.to_str().unwrap(),
+                    "--target",
+                    target,
+                    "--keep-prefix",
+                    "--topics",
+                    ".*orders",
+                ],
+            )
+            .await;
+            assert_eq!(code, Some(0), "{printed}");
+            // The state topics alone must prevent the loop.
+            let text = std::fs::read_to_string(file)
+                .unwrap()
+                .replace("\nexclude =", "\n#");
+            daemons.push(Daemon::start(&format!(
+                "listener.bind = '127.0.0.1:0'\nhttp.bind = '127.0.0.1:0'\n{text}"
+            )));
+        }
+        let directions = [(eu, us, "eu.orders"), (us, eu, "us.orders")];
+        for round in 0..10 {
+            for cluster in [eu, us] {
+                produce(cluster, "orders", 0, &records(round as u64, 500)).await;
+            }
+            daemons[round % 2].kill();
+            daemons[round % 2].start_again();
+            for (source, destination, copy) in directions {
+                poll_until("the copy is complete", async || {
+                    let ends = [
+                        look(&source.direct_bootstrap(), "orders", "read_committed").await?,
+                        look(&destination.direct_bootstrap(), copy, "read_committed").await?,
+                    ];
+                    (ends[0] == ends[1])
+                        .then_some(())
+                        .ok_or_else(|| format!("{ends:?}"))
+                })
+                .await;
+            }
+        }
+        for (source, destination, copy) in directions {
+            assert_eq!(
+                read_all(&source.direct_bootstrap(), "orders", "read_committed").await,
+                read_all(&destination.direct_bootstrap(), copy, "read_committed").await
+            );
+            let topics = destination
+                .admin(12, &MetadataRequest::default().with_topics(None))
+                .await
+                .topics;
+            assert_eq!(
+                topics
+                    .iter()
+                    .filter(|one| one.name.as_ref().unwrap().ends_with("orders"))
+                    .count(),
+                2
+            );
+        }
+        for command in ["check", "status", "verify", "drill"] {
+            let (code, printed) = offline(command, &daemons[0].config_file(), &[]).await;
+            assert_eq!(code, Some(0), "{printed}");
+        }
+    }
+}

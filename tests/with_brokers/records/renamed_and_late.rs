@@ -1,0 +1,127 @@
+//! Copies with a prefix, and copies that begin late.
+
+use crate::security::acls::{all, create, guarded_pair, read};
+use crate::support::checker::read_all;
+use crate::support::daemon::{Daemon, config};
+use crate::support::groups::{commit, wait_offset};
+use crate::support::kafka::{KafkaCluster, shared_pair, unique};
+use crate::support::operate::{check, done, offline, operate, text};
+use crate::support::poll_until;
+use crate::support::producer::records;
+use crate::support::status::wait_mirrored;
+use crate::support::steps::{produce, reconfigure};
+
+fn start_with(
+    source: &KafkaCluster,
+    destination: &KafkaCluster,
+    topic: &str,
+    key: &str,
+    tables: &str,
+) -> Daemon {
+    let file = config(
+        &source.direct_bootstrap(),
+        &destination.direct_bootstrap(),
+        &[topic],
+        tables,
+    );
+    Daemon::start(&file.replace("[mirror.topics]", &format!("[mirror.topics]\n{key}")))
+}
+
+async fn lines(cluster: &KafkaCluster, topic: &str) -> Vec<String> {
+    read_all(&cluster.direct_bootstrap(), topic, "read_committed").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_groups_and_acls_follow_a_prefix_that_cannot_change() {
+    let turn = guarded_pair().await;
+    let (source, destination, topic) = (turn.source, turn.destination, unique("renamed"));
+    let copy = format!("eu.{topic}");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 20)).await;
+    commit(source, &topic, &[(&topic, 0, 7)], "").await;
+    create(source, &[read(&topic, "u")]).await;
+    let mut daemon = start_with(
+        source,
+        destination,
+        &topic,
+        "prefix = 'eu.'",
+        "[mirror.acls]\ninclude = ['TOPIC;renamed.*']",
+    );
+    wait_mirrored(&mut daemon, &copy, 0).await;
+    for (side, name) in [("source", &topic), ("destination", &copy)] {
+        let (_, script) = check(&daemon.config_file(), &["--grants", "--side", side]).await;
+        assert!(script.contains(&format!("--topic {name}")), "{script}");
+    }
+    reconfigure(&daemon, "'eu.'", "'ap.'");
+    daemon
+        .wait_logged(&["mirror halted", &copy, "another prefix"])
+        .await;
+    reconfigure(&daemon, "'ap.'", "'eu.'");
+    produce(source, &topic, 0, &records(2, 5)).await;
+    poll_until("the copy goes on", async || {
+        (lines(source, &topic).await == lines(destination, &copy).await)
+            .then_some(())
+            .ok_or_else(String::new)
+    })
+    .await;
+    assert!(
+        destination
+            .partitions(&format!("ap.{topic}"))
+            .await
+            .is_err()
+    );
+    for command in ["check", "plan", "verify"] {
+        let (code, printed) = offline(command, &daemon.config_file(), &[]).await;
+        assert_eq!(code, Some(0), "{printed}");
+    }
+    done(&mut daemon, &["switch", "--all", "--yes", "--fence"]).await;
+    wait_offset(destination, &topic, &copy, 7).await;
+    assert_eq!(all(destination).await, [read(&copy, "u")].into());
+    assert!(
+        all(source)
+            .await
+            .contains(&crate::security::read_only::deny(&topic))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_start_names_its_groups_and_the_way_back_keeps_older_records() {
+    let ((source, destination), topic) = (shared_pair().await, unique("late"));
+    source.create_topic(&topic, 1, 1, &[]).await;
+    let mut written = records(1, 20);
+    for (second, record) in (0..).zip(&mut written) {
+        record.timestamp = Some(1_700_000_000_000 + second * 1_000);
+    }
+    produce(source, &topic, 0, &written).await;
+    commit(source, &topic, &[(&topic, 0, 3)], "").await;
+    let mut daemon = start_with(
+        source,
+        destination,
+        &topic,
+        "start = '2023-11-14T22:13:32Z'",
+        "",
+    );
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    let stopped = operate(&mut daemon, &["stop", "--all", "--yes", "--wait"]).await;
+    let printed = text(&stopped.stdout) + &text(&stopped.stderr);
+    assert!(
+        stopped.status.success() && printed.contains("these groups can skip records"),
+        "{printed}"
+    );
+    let (original, copy) = (
+        lines(source, &topic).await,
+        lines(destination, &topic).await,
+    );
+    assert!(
+        copy.len() == 8 && copy.iter().all(|line| original.contains(line)),
+        "{copy:#?}"
+    );
+    let (code, printed) = offline("verify", &daemon.config_file(), &[]).await;
+    assert_eq!(code, Some(0), "{printed}");
+
+    produce(destination, &topic, 0, &records(2, 5)).await;
+    let mut back = Daemon::start(&offline("reverse", &daemon.config_file(), &[]).await.1);
+    wait_mirrored(&mut back, &topic, 0).await;
+    done(&mut back, &["stop", "--all", "--yes", "--wait"]).await;
+    assert_eq!(lines(source, &topic).await.len(), 25);
+}
