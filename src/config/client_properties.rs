@@ -768,6 +768,7 @@ mod tests {
             region: None,
             profile: Some("eu".to_owned()),
             role_arn: Some("arn:aws:iam::1:role/r".to_owned()),
+            ..AwsLogin::default()
         });
         for (text, wanted) in [
             (

@@ -124,6 +124,7 @@ mod tests {
             region: Some("eu-west-1".to_owned()),
             profile: Some("eu".to_owned()),
             role_arn: Some("arn:aws:iam::1:role/r".to_owned()),
+            ..AwsLogin::default()
         };
         assert_eq!(read(keys), Ok(CloudProvider::Aws(login)));
     }

@@ -8,6 +8,7 @@ use truemirror_domain::failback::history::{Author, Fact, History};
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::types::LeaderEpoch;
 use truemirror_domain::types::{TopicId, TopicPartition};
 
 use super::ReadModel;
@@ -67,6 +68,18 @@ impl Earlier<'_> {
             facts.extend(found.of_topic);
         }
         let key = MirrorPartition::new(self.mirror, topic, index);
+        for Fact { history, .. } in facts
+            .iter_mut()
+            .filter(|fact| fact.author == Author::Reverse)
+        {
+            let first = self.there.map_or(0, |(there, _)| {
+                there.first_offset(&key.partition, history.ids().into())
+            });
+            // A late start that has copied no record depends on no epoch of the original.
+            if first > 0 && history.copied_end <= first {
+                history.source_epoch = LeaderEpoch(i32::MAX);
+            }
+        }
         Shared::of(facts).with_state(&self.here.partition(&key).unwrap_or_default())
     }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::pair_words::Names;
+use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::turns::Listed;
 use truemirror_domain::failback::turns::{Link, Records, Turn, copies_cluster_settings};
 use truemirror_domain::state_topic::group_records::Ends;

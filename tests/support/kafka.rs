@@ -72,6 +72,7 @@ pub struct ClusterOptions {
     pub application_listener: bool,
     /// Heap of a broker.
     pub heap_mib: u32,
+    pub java_options: Vec<String>,
 }
 
 impl ClusterOptions {
@@ -91,6 +92,7 @@ impl ClusterOptions {
             client_protocol: "PLAINTEXT".into(),
             application_listener: false,
             heap_mib: 320,
+            java_options: Vec::new(),
         }
     }
 
@@ -970,7 +972,11 @@ impl KafkaCluster {
         };
         std::fs::write(&properties, text).unwrap();
         let heap_mib = self.options.heap_mib;
-        let args = self.installation.node_args(class, &properties, heap_mib);
+        let args = [
+            self.options.java_options.clone(),
+            self.installation.node_args(class, &properties, heap_mib),
+        ]
+        .concat();
         node.child = Some(process::spawn_logged("java", &args, &node.log));
         node.paused = false;
     }

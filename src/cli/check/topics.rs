@@ -8,7 +8,7 @@ use truemirror_config::Mirror;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::topics::desired::{Step, may_be_mirrored, next_step};
 use truemirror_kafka::cluster::tools::Tools;
-use truemirror_kafka::cluster::{Lane, Metadata, TopicMetadata};
+use truemirror_kafka::cluster::{Lane, TopicMetadata};
 
 use super::grants::{Kind, ORIGINAL, Rights, Scope};
 use super::permissions::{
@@ -21,9 +21,9 @@ use crate::survey::{Connected, Pair, SurveyError};
 
 /// Checks every topic that the mirror's filter matches.
 pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
-    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
+    let (mirror, destination) = (pair.mirror, pair.destination);
     let label = mirror.name.as_str();
-    let mut matched = matching(mirror, &source.metadata, &source.tools, report);
+    let mut matched = matching(pair, report);
     matched.retain(|name, _| planned.contains_key(name));
     let names: Vec<Arc<str>> = matched.keys().cloned().collect();
     report.ok(
@@ -133,15 +133,17 @@ fn pattern_remedy(tools: &Tools, pattern: &str) -> String {
 }
 
 /// The topics to mirror. Adds a row for each pattern without a match.
-fn matching(
-    mirror: &Mirror,
-    source: &Metadata,
-    tools: &Tools,
-    report: &mut CheckReport,
-) -> BTreeMap<Arc<str>, TopicMetadata> {
-    let label = mirror.name.as_str();
-    let filter = &mirror.topics.filter;
-    let names = source.topics.keys();
+fn matching(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, TopicMetadata> {
+    let (mirror, source, tools) = (pair.mirror, &pair.source.metadata, &pair.source.tools);
+    let (label, filter) = (mirror.name.as_str(), &mirror.topics.filter);
+    // Before the first run, only one cluster of a pair has the topics.
+    let names = source.topics.keys().chain(
+        pair.destination
+            .metadata
+            .topics
+            .keys()
+            .filter(|_| mirror.pair.is_some() && pair.states.mirrors().is_empty()),
+    );
     let used: BTreeSet<&str> = names
         .flat_map(|name| filter.include.matching(name))
         .collect();

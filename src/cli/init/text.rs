@@ -458,6 +458,7 @@ mod tests {
             groups: texts("g.*"),
             groups_exclude: texts("gone"),
             groups_seconds: Some(7),
+            ..Settings::default()
         };
         let drafts = [draft("eu", settings), draft("asia", Settings::default())];
         let text = configuration(&found("us", "us", &[]), &drafts);

@@ -345,25 +345,62 @@ fn filling(partition: &Partition, now: Instant) -> Option<String> {
 mod tests {
     use super::*;
 
-use crate::tests::{Harness, response};
+    use crate::tests::{Harness, response};
 
-#[tokio::test(start_paused = true)]
-async fn each_cause_of_a_lag_is_named() {
- let mut harness = Harness::new();
- let key = harness.mirroring(10);
- tokio::time::advance(2 * EXPLAINED_LAG).await;
- harness.fetched(key, response(1_000, 1_000, Vec::new()));
- let assert_names = |harness: &mut Harness, limits: Limits, wanted: &str| {
-  let found = harness.with(key, |partition, cx, _| remark(partition, &limits, Instant::now(), cx)).unwrap_or_default();
-  assert!(found.contains(wanted), "{wanted}: {found}");
- };
- assert_names(&mut harness, Limits::default(), "source broker 1 and the link");
- let round_trips = [(harness.partition(key).source().fetcher().unwrap(), Duration::from_secs(1))].into();
- assert_names(&mut harness, Limits { round_trips, ..Limits::default() }, "limits.memory");
- assert_names(&mut harness, Limits { rate: Some("the limit".into()), ..Limits::default() }, "the limit");
- harness.queue(key, 20);
- assert_names(&mut harness, Limits::default(), "destination broker 1 appends");
- let backing_off = [harness.lane(key)].into();
- assert_names(&mut harness, Limits { backing_off, ..Limits::default() }, "back_off = false");
-}
+    #[tokio::test(start_paused = true)]
+    async fn each_cause_of_a_lag_is_named() {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(10);
+        tokio::time::advance(2 * EXPLAINED_LAG).await;
+        harness.fetched(key, response(1_000, 1_000, Vec::new()));
+        let assert_names = |harness: &mut Harness, limits: Limits, wanted: &str| {
+            let found = harness
+                .with(key, |partition, cx, _| {
+                    remark(partition, &limits, Instant::now(), cx)
+                })
+                .unwrap_or_default();
+            assert!(found.contains(wanted), "{wanted}: {found}");
+        };
+        assert_names(
+            &mut harness,
+            Limits::default(),
+            "source broker 1 and the link",
+        );
+        let round_trips = [(
+            harness.partition(key).source().fetcher().unwrap(),
+            Duration::from_secs(1),
+        )]
+        .into();
+        assert_names(
+            &mut harness,
+            Limits {
+                round_trips,
+                ..Limits::default()
+            },
+            "limits.memory",
+        );
+        assert_names(
+            &mut harness,
+            Limits {
+                rate: Some("the limit".into()),
+                ..Limits::default()
+            },
+            "the limit",
+        );
+        harness.queue(key, 20);
+        assert_names(
+            &mut harness,
+            Limits::default(),
+            "destination broker 1 appends",
+        );
+        let backing_off = [harness.lane(key)].into();
+        assert_names(
+            &mut harness,
+            Limits {
+                backing_off,
+                ..Limits::default()
+            },
+            "back_off = false",
+        );
+    }
 }

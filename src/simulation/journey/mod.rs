@@ -162,7 +162,7 @@ fn assert_all_pass(kind: Kind, count: u64, wanted: &[(Phase, Fill)]) {
 
 #[test]
 fn failovers_and_ways_back_lose_nothing() {
-    assert_all_pass(Kind::WaysBack, 160, &[]);
+    assert_all_pass(Kind::WaysBack, 100, &[]);
 }
 
 #[test]

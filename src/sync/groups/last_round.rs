@@ -27,7 +27,7 @@ impl LastRound {
     /// Makes the sender of requests, and the receiver for the loop that syncs groups.
     pub fn channel() -> (Self, mpsc::Receiver<Wanted>) {
         // Room for all topics that are restored together, so that one round serves them.
-        let (sender, receiver) = mpsc::channel(512);
+        let (sender, receiver) = mpsc::channel(1_024);
         (Self(sender), receiver)
     }
 

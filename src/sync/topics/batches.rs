@@ -10,6 +10,9 @@ use futures::future::{BoxFuture, WeakShared};
 /// A request waits this long for further topics.
 const GATHER: Duration = Duration::from_millis(2);
 
+/// It also waits for the previous request, at most this long. So a busy cluster gets fewer and larger requests.
+const BEHIND_PREVIOUS: Duration = Duration::from_secs(1);
+
 /// A controller refuses a request that makes more than 10,000 records.
 const MOST_RECORDS: usize = 5_000;
 
@@ -51,7 +54,11 @@ impl<T: Send + 'static, R: Send + Sync + 'static> Batches<T, R> {
         }
         let items = Arc::new(Mutex::new(Some(vec![item])));
         let gathered = Arc::clone(&items);
+        let previous = all.get(receiver).and_then(|open| open.response.upgrade());
         let response = async move {
+            if let Some(previous) = previous {
+                tokio::time::timeout(BEHIND_PREVIOUS, previous).await.ok();
+            }
             tokio::time::sleep(GATHER).await;
             let items = gathered
                 .lock()

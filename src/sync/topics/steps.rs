@@ -22,8 +22,8 @@ const AT_ONCE: usize = 100;
 /// A recreation reads logs, so it starts only while fewer steps run.
 const RECREATED_AT_ONCE: usize = 8;
 
-/// Stopped topics that share their requests. Two such sets run at the same time.
-const RESTORED_TOGETHER: usize = 256;
+/// Stopped topics that share their requests. The last round of each set reads all groups, so sets are large.
+const RESTORED_TOGETHER: usize = 640;
 
 /// The steps that wait, and the number of steps that run.
 #[derive(Default)]
@@ -72,7 +72,7 @@ impl Steps {
 
     /// The stopped topics whose restore may start now.
     pub(super) fn pop_restores(&mut self) -> Vec<Arc<str>> {
-        if self.restoring > RESTORED_TOGETHER {
+        if self.restoring > AT_ONCE {
             return Vec::new();
         }
         let count = self.restores.len().min(RESTORED_TOGETHER);

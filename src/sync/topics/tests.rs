@@ -1,5 +1,6 @@
 //! How the reconciler handles listings and records of the state topic. Must not need a cluster: no step is run.
 
+use crate::topics::events::ListingError;
 use truemirror_coordinator::Handle;
 use truemirror_domain::state_topic::values::{
     MirrorValue, StateKey, StateRecord, StateValue, TopicValue,

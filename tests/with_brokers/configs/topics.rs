@@ -695,7 +695,10 @@ async fn check_names_the_topics_that_cannot_be_mirrored_and_a_cluster_mixed_up()
     has("partitions", "FAIL", &format!("{wide}: "));
     has("partitions", "FAIL", "has 5 partitions");
     has("replication factor", "FAIL", "configured is 3");
-    has("topic creation", "FAIL", "INVALID_REPLICATION_FACTOR");
+    assert!(
+        rows.iter().all(|row| row["check"] != "topic creation"),
+        "one cause has one row: {text}"
+    );
 
     let same = from.replace("127.0.0.1", "localhost");
     let (code, text) = check(&from, &same, "include = [\"x\"]", &[]).await;

@@ -49,7 +49,10 @@ mod long {
             )
         };
         let side = async |name| {
-            cluster(name, "SASL_PLAINTEXT", |options| {
+            cluster(name, "SASL_PLAINTEXT", |mut options| {
+                options
+                    .java_options
+                    .push(format!("-Djava.security.krb5.conf={}", path("krb5.conf")));
                 options
                     .with("listener.name.client.sasl.enabled.mechanisms", "GSSAPI")
                     .with(
