@@ -469,7 +469,7 @@ mod tests {
             ("truemirror stop -m m --all --max-loss 5", false),
             ("truemirror pause -m m", false),
             ("truemirror pause -m m --all --topics a", false),
-            ("truemirror pause --topics a", false),
+            ("truemirror pause --topics a", true),
             ("truemirror pause -m m --topics (", false),
             ("truemirror pause -m m --topics a,", false),
             ("truemirror describe --watch --json", false),

@@ -119,6 +119,8 @@ async fn find_process(command: &mut Command, route: &RouteFlags) -> Result<(), O
                 .await;
         }
         Command::Stop(args) => {
+            // With --to, exit code 0 means that clients can start.
+            args.wait |= route.means_all() && !args.change.of.dry_run;
             select(&mut args.change.topics);
             (&mut args.change.of, Choice::Move("failover"))
         }

@@ -326,22 +326,29 @@ fn class_name(class: &str) -> &str {
 
 fn read_sasl(settings: &mut Settings<'_>) -> Option<Sasl> {
     const ALLOWED: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, GSSAPI or AWS_MSK_IAM";
-    let kerberos = |settings: &mut Settings<'_>| {
-        read_jaas(settings, &["Krb5LoginModule"]);
-        crate::kerberos::from_properties(settings)
-    };
+    const KERBEROS: &str = "Krb5LoginModule";
     let Some(mechanism) = settings.take(&["sasl.mechanism", "sasl.mechanisms"]) else {
-        let login = kerberos(settings);
-        if login.is_none() {
+        let jaas = settings.take(&["sasl.jaas.config"]);
+        let login = jaas.as_ref().and_then(|one| Jaas::parse(&one.text).ok());
+        if let Some((setting, login)) = jaas
+            .zip(login)
+            .filter(|(_, login)| class_name(&login.module) == KERBEROS)
+        {
+            settings.add_options(&setting, login.options.into_keys());
+        } else if !settings.has("sasl.kerberos.keytab") {
             settings.report_missing(
                 "sasl.mechanism",
                 &format!("Kafka's default is Kerberos, allowed: {ALLOWED}"),
             );
+            return None;
         }
-        return login;
+        return crate::kerberos::from_properties(settings);
     };
     match mechanism.text.to_ascii_uppercase().as_str() {
-        "GSSAPI" => kerberos(settings),
+        "GSSAPI" => {
+            read_jaas(settings, &[KERBEROS]);
+            crate::kerberos::from_properties(settings)
+        }
         "PLAIN" => read_login(settings).map(Sasl::Plain),
         "SCRAM-SHA-256" => read_login(settings).map(Sasl::ScramSha256),
         "SCRAM-SHA-512" => read_login(settings).map(Sasl::ScramSha512),

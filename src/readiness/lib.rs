@@ -6,6 +6,7 @@
 
 mod clusters;
 mod direction;
+mod foreign_writes;
 mod late_start;
 mod mirror;
 mod processes;

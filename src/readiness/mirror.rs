@@ -49,6 +49,7 @@ impl Direction<'_> {
             findings.extend(self.of_rights(&used).await);
             findings.extend(self.of_tasks().await);
             findings.extend(self.of_late_start(&used).await);
+            verdict.topics = used.iter().map(ToString::to_string).collect();
         }
         findings.sort_by_key(|finding| finding.severity);
         Verdict {
@@ -141,11 +142,12 @@ impl Direction<'_> {
             .filter(|_| self.is_local && self.source.listing.is_some())
         {
             let (link, policy) = (pairing.link(), self.inspector.mirror.policy.on_divergence);
-            // Without the other state topic, the clients can have moved to the source unnoticed.
-            let severity = if link == Link::Unreadable && !self.leads() {
-                Obstacle
-            } else {
-                Task
+            let severity = match link {
+                // Without the other state topic, the clients can have moved to the source unnoticed.
+                Link::Unreadable if !self.leads() => Obstacle,
+                // The records of the pair are about an earlier cluster, so the pair would not continue after the switch.
+                Link::OtherCluster => Obstacle,
+                _ => Task,
             };
             findings.extend(
                 pairing
@@ -181,13 +183,13 @@ impl Direction<'_> {
         findings
     }
 
-    /// Sets the lag, and finds the copies that lack records from before their start.
+    /// Sets the lag, and finds the copies that have foreign records, or lack records from before their start.
     async fn of_lag(
         &self,
         used: &BTreeSet<Arc<str>>,
         depth: Depth,
         verdict: &mut Verdict,
-    ) -> Option<Finding> {
+    ) -> Vec<Finding> {
         let mut first_ends = self.states.notes(Note::FirstEnds, self.mirror);
         let topics: Vec<_> = used
             .iter()
@@ -231,7 +233,8 @@ impl Direction<'_> {
             "the first copy of {} still lacks {missing} offsets, and a stop now can lose their records",
             in_words(&topics)
         );
-        (missing > 0).then(|| {
+        let mut findings = self.of_foreign_writes(&originals, &copies).await;
+        findings.extend((missing > 0).then(|| {
             Finding::new(
                 Wait,
                 Code::FirstCopy,
@@ -239,6 +242,7 @@ impl Direction<'_> {
                 "wait for the copy; truemirror describe shows its progress",
             )
             .about(topics)
-        })
+        }));
+        findings
     }
 }

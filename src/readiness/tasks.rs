@@ -45,7 +45,13 @@ impl Direction<'_> {
         let incomplete = stopped
             .map(|(name, _)| (name, states.never_copied(mirror, name)))
             .filter(|(name, missing)| *missing > 0 && !is_continued(name));
-        let incomplete = incomplete.map(|(name, missing)| (Arc::clone(name), format!("the stop came before the end of the first copy, so {missing} offsets of {name} are missing")));
+        let incomplete = incomplete.map(|(name, missing)| {
+            let cause = "the stop came before the end of the first copy";
+            (
+                Arc::clone(name),
+                format!("{cause}, so {missing} offsets of {name} are missing"),
+            )
+        });
         add(
             Code::IncompleteCopy,
             incomplete.collect(),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use truemirror_domain::failback::turns::Turn;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::reasons::Reason;
+use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
@@ -32,6 +33,7 @@ enum Cause {
     SourceGone,
     OnlyCopy,
     Ended,
+    TooManyPartitions,
     Paused,
     NotCopied,
 }
@@ -46,6 +48,7 @@ impl Direction<'_> {
             self.active.clone(),
             BTreeMap::<Cause, (String, Vec<Arc<str>>)>::new(),
         );
+        let ended = self.ended();
         let mut add = |name: &Arc<str>, (cause, detail)| {
             causes
                 .entry(cause)
@@ -64,7 +67,9 @@ impl Direction<'_> {
                 if self.is_local || self.states.is_loaded() =>
             {
                 for (name, listed) in pairing
-                    .list(source, destination, &|name| filter.matches(name))
+                    .list(source, destination, &|name| {
+                        filter.matches(name) && !ended.contains(name)
+                    })
                     .await
                 {
                     match pairing.records(&name).turn(listed) {
@@ -115,9 +120,14 @@ impl Direction<'_> {
         );
         records.retain(|_, record| record.desired != DesiredState::Stopped);
         for name in used.iter().chain(records.keys()).collect::<BTreeSet<_>>() {
-            if let Some(cause) = self.cause(name, records.get(name), &partitions) {
+            if !ended.contains(name)
+                && let Some(cause) = self.cause(name, records.get(name), &partitions)
+            {
                 add(name, cause);
             }
+        }
+        for name in &ended {
+            add(name, (Cause::Ended, String::new()));
         }
         used.retain(|name| {
             self.source
@@ -131,6 +141,29 @@ impl Direction<'_> {
         (findings.collect(), used)
     }
 
+    /// The names whose old records are in the way.
+    fn ended(&self) -> BTreeSet<Arc<str>> {
+        let (marked, mut records) = (
+            self.states.notes(Note::Ended, self.mirror),
+            self.states.topics(self.mirror),
+        );
+        records.retain(|name, record| {
+            let [source, destination] = [self.source, self.destination]
+                .map(|seen| seen.listing.as_ref().map(|all| all.id_of(name)));
+            let matters = record.desired != DesiredState::Stopped
+                || source.flatten().or(destination.flatten()).is_some();
+            matters
+                && (marked.contains_key(name)
+                    || has_ended(
+                        record,
+                        source,
+                        destination.flatten(),
+                        self.pairing.is_some(),
+                    ))
+        });
+        records.into_keys().collect()
+    }
+
     /// The cause, and its words for the first partition that has it. `record` is absent unless the mirror has the topic.
     fn cause(
         &self,
@@ -139,10 +172,9 @@ impl Direction<'_> {
         partitions: &Partitions,
     ) -> Option<(Cause, String)> {
         let listing = self.source.listing.as_ref();
-        let (source, destination) = (
-            listing.map(|all| all.id_of(name)),
-            self.destination.listing.as_ref()?.id_of(name),
-        );
+        let source = listing.map(|all| all.id_of(name));
+        let [originals, copies] = [self.source, self.destination]
+            .map(|seen| Some(seen.listing.as_ref()?.topics.get(name)?.partitions.len()));
         let key = |index| MirrorPartition::new(self.mirror, name, index);
         let failed = partitions
             .range(key(0)..=key(i32::MAX))
@@ -158,9 +190,6 @@ impl Direction<'_> {
                 && source.is_some_and(|found| is_gone(record.source_topic_id, found))
         };
         let cause = match (record, failed) {
-            (Some(record), _) if has_ended(record, source, destination, self.pairing.is_some()) => {
-                Cause::Ended
-            }
             _ if source == Some(None)
                 || record.is_some_and(is_replaced)
                 || reason.is(Code::SourceTopicRecreated) =>
@@ -168,6 +197,7 @@ impl Direction<'_> {
                 Cause::SourceGone
             }
             (Some(record), _) if record.desired == DesiredState::Paused => Cause::Paused,
+            _ if originals > Some(0) && originals < copies => Cause::TooManyPartitions,
             (_, Some((key, _))) => {
                 let text = with_command(reason.text, self.mirror, name);
                 return Some((
@@ -268,6 +298,15 @@ impl Direction<'_> {
                 format!("both clusters have lost or replaced {words}"),
                 "wait for metadata_refresh_interval: truemirror then forgets the old topic"
                     .to_owned(),
+            ),
+            Cause::TooManyPartitions => (
+                Obstacle,
+                Code::TooManyPartitions,
+                format!("{destination} has more partitions of {words} than {source}"),
+                format!(
+                    "add the partitions at {source}; or, if nobody needs the records at {destination}: {}",
+                    delete_at(self.destination.cluster)
+                ),
             ),
             Cause::Paused => (
                 Obstacle,

@@ -95,6 +95,8 @@ pub struct Verdict {
     pub is_local: bool,
     pub source: ClusterState,
     pub destination: ClusterState,
+    /// The topics that a switch of all topics must move.
+    pub topics: Vec<String>,
     /// The offsets that only the source has. A failover now would lose at most so many records.
     pub lag: Option<i64>,
     /// The sum of the ends of all copies. Its growth is the rate.

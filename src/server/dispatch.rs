@@ -255,7 +255,10 @@ mod tests {
     fn only_mirror_calls_and_api_versions_are_offered() {
         let offered = offered(false);
         let keys: Vec<i16> = offered.iter().map(|range| range.api_key).collect();
-        assert_eq!(keys, [18, 95, 96, 98, 99, 100, 101, 102, 103, 104, 106]);
+        assert_eq!(
+            keys,
+            [18, 95, 96, 98, 99, 100, 101, 102, 103, 104, 106, 10000]
+        );
         for range in offered {
             let wanted = if range.api_key == 18 { 4 } else { 0 };
             assert_eq!((range.min_version, range.max_version), (0, wanted));

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use truemirror_coordinator::messages::{refused, unavailable};
 use truemirror_coordinator::{Pairing, TurnError};
+use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::notes::Note;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::changes::Failure;
@@ -88,6 +90,16 @@ impl MirrorService {
         let (known, mut accepted): (Vec<_>, Vec<_>) = free
             .into_iter()
             .partition(|topic| found.contains(topic) || pairing.records(topic).ours.is_some());
+        let mut chosen = known.clone();
+        chosen.retain(|topic| pairing.records(topic).theirs.is_none());
+        self.states
+            .set_notes(
+                &pairing.names.mirror,
+                Note::Chosen,
+                chosen,
+                Some(Ends::new()),
+            )
+            .await?;
         self.states
             .take_turns(pairing, known.clone(), |_, _| true)
             .await?;

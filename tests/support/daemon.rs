@@ -462,3 +462,6 @@ pub fn get(address: SocketAddr, headers: &str, path: &str) -> std::io::Result<(S
 }
 
 const START_MARK: &str = "---- start";
+
+/// The environment of a daemon that keeps the log line of each partition: any level `debug` ends the counting of bursts.
+pub const ALL_LINES: &[(&str, &str)] = &[("RUST_LOG", "info,tests=debug")];

@@ -238,7 +238,10 @@ fn choose_names(
     for mirror in request.mirrors.iter_mut().filter(|_| keeps) {
         mirror.settings.prefix = mirror.prefix.take();
     }
-    request.notes.extend((!keeps).then(|| format!("replication.policy.class: topics keep their names; the copy of orders is orders, not {prefix}orders. See --keep-prefix")));
+    if !keeps {
+        request.notes.push(format!(
+"replication.policy.class: topics keep their names; the copy of orders is orders, not {prefix}orders. See --keep-prefix"));
+    }
     Ok(())
 }
 

@@ -1,5 +1,7 @@
 //! Requests the verdict on readiness, and prints the findings that concern a `switch` or a `stop`. Must not judge a cluster.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::reasons::Code;
@@ -39,17 +41,23 @@ pub(super) async fn report(
     Ok(serde_json::from_slice(&response.report).unwrap_or_default())
 }
 
-/// The findings about the selected topics of a mirror. Those of its pair are at most tasks.
+/// The findings about the selected topics of a mirror. Those of its pair are at most tasks, unless their topics have no direction.
 fn selected(report: Report, mirror: &str, selection: &Selection) -> Vec<Finding> {
     let mut all = Vec::new();
+    let runs = report
+        .mirrors
+        .iter()
+        .any(|one| one.mirror == mirror && one.has(Code::SwitchRuns));
     for verdict in report.mirrors {
-        let is_own = verdict.mirror == mirror && !verdict.has(Code::SwitchRuns);
         for mut finding in verdict
             .findings
             .into_iter()
             .filter(|finding| !finding.is(Code::SwitchRuns))
         {
-            if !is_own {
+            let is_own = verdict.mirror == mirror
+                || finding.is(Code::Undecided)
+                || finding.is(Code::TopicEnded);
+            if runs || !is_own {
                 finding.severity = finding.severity.max(Severity::Task);
             }
             if finding.topics.is_empty()
@@ -62,21 +70,28 @@ fn selected(report: Report, mirror: &str, selection: &Selection) -> Vec<Finding>
     all
 }
 
+/// The findings of a switch, and the topics that it must move.
 pub(super) async fn of_switch(
     args: &ServerArgs,
     mirror: &str,
     selection: &Selection,
-) -> Result<Vec<Finding>, OperateError> {
-    Ok(selected(
-        report(
-            args,
-            &Depth::Findings.request(Some(mirror), PATIENCE),
-            3 * PATIENCE,
-        )
-        .await?,
-        mirror,
-        selection,
-    ))
+) -> Result<(Vec<Finding>, BTreeSet<Arc<str>>), OperateError> {
+    let report = report(
+        args,
+        &Depth::Lag.request(Some(mirror), PATIENCE),
+        3 * PATIENCE,
+    )
+    .await?;
+    let topics = report
+        .mirrors
+        .iter()
+        .filter(|one| one.mirror == mirror)
+        .flat_map(|one| &one.topics);
+    let due = topics
+        .filter(|topic| selection.means(topic))
+        .map(|topic| topic.as_str().into())
+        .collect();
+    Ok((selected(report, mirror, selection), due))
 }
 
 /// The losses of a stop. The stop has its own words for a dead source.

@@ -267,7 +267,11 @@ pub async fn stop(args: &StopArgs) -> Result<bool, OperateError> {
     write(host::stderr(), &findings::warnings(&losses))?;
     let all_accepted = command.stop(args.yes, args.wait).await?;
     if !command.dry_run && losses.iter().any(|one| !one.topics.is_empty()) {
-        let text = match args.wait { true => findings::warnings(&ask().await), false => "WARNING: truemirror status shows the records and topics that this stop leaves behind\n".to_owned() };
+        let later = "truemirror status shows the records and topics that this stop leaves behind";
+        let text = match args.wait {
+            true => findings::warnings(&ask().await),
+            false => format!("WARNING: {later}\n"),
+        };
         write(host::stderr(), &text)?;
     }
     if all_accepted && command.dry_run {

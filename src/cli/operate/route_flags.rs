@@ -51,7 +51,13 @@ impl RouteFlags {
             .short('c')
             .value_name("FILE")
             .value_parser(value_parser!(PathBuf));
-        command.arg(config.env("TRUEMIRROR_CONFIG").default_value(DEFAULT_CONFIG).help("The configuration, for the address of the listener and for the login of [peers.security]"))
+        let help = "The configuration, for the listener and the login of [peers.security]";
+        command.arg(
+            config
+                .env("TRUEMIRROR_CONFIG")
+                .default_value(DEFAULT_CONFIG)
+                .help(help),
+        )
     }
 
     pub(crate) fn from_matches(matches: &ArgMatches) -> Self {

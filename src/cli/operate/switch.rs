@@ -1,5 +1,6 @@
 //! `truemirror switch`: asks for confirmation, begins the switch, and prints its steps. Must not do a step: the mirror's coordinator does.
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,10 +85,8 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
         return Err(OperateError::NoConsent);
     }
     let selection = Selection::new(&args.topics.topics, args.topics.all);
-    let found = Box::pin(findings::of_switch(&args.server, mirror, &selection))
-        .await?
-        .into_iter();
-    let (obstacles, others): (Vec<_>, Vec<_>) = found.partition(|one| {
+    let (found, due) = Box::pin(findings::of_switch(&args.server, mirror, &selection)).await?;
+    let (obstacles, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|one| {
         one.severity == Severity::Obstacle && !(args.ignore_rights && one.is(Code::RightsMissing))
     });
     write(host::stderr(), &findings::warnings(&others))?;
@@ -129,6 +128,9 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
         result = send(args, false).await?;
     }
     if result.id == 0 {
+        if !has_moved_all(mirror, due, &[])? {
+            return Ok(false);
+        }
         let stopped = counted(result.stopped.len(), "topic");
         let line =
             format!("mirror {mirror}: nothing to do: {stopped} already switched or stopped\n");
@@ -141,7 +143,27 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
         (false, _) => format!("switching {}", counted(result.topics.len(), "topic")),
     };
     write(host::stdout(), &format!("mirror {mirror}: {line}\n"))?;
-    Ok(args.dry_run || follow(args, result.id).await?)
+    Ok(args.dry_run || follow(args, result.id, due).await?)
+}
+
+/// Exit code 0 promises each topic of the verdict. Names the topics that are `due` and not `moved`.
+fn has_moved_all(
+    mirror: &str,
+    mut due: BTreeSet<Arc<str>>,
+    moved: &[Arc<str>],
+) -> Result<bool, OperateError> {
+    for topic in moved {
+        due.remove(topic);
+    }
+    if due.is_empty() {
+        return Ok(true);
+    }
+    let line = format!(
+        "mirror {mirror}: not switched, because the copy has not begun: {}. Keep these clients at the source, and repeat the command \
+         after metadata_refresh_interval.\n",
+        abridged(&Vec::from_iter(due), 20)
+    );
+    write(host::stderr(), &line).map(|()| false)
 }
 
 /// The topics stand only in the field of the switch. A process that does not know switches therefore stops nothing.
@@ -229,7 +251,7 @@ impl Reader {
 }
 
 /// Prints the steps of a switch until its end. True if the destination is writable.
-async fn follow(args: &SwitchArgs, id: i32) -> Result<bool, OperateError> {
+async fn follow(args: &SwitchArgs, id: i32, due: BTreeSet<Arc<str>>) -> Result<bool, OperateError> {
     let mirror = &args.mirror;
     let mut reader = Reader {
         request: DescribeClusterMirrorsRequest {
@@ -265,7 +287,8 @@ async fn follow(args: &SwitchArgs, id: i32) -> Result<bool, OperateError> {
             write(host::stdout(), &steps(&found, &known, &mut printed))?;
             match found.step {
                 SwitchStep::Done => {
-                    return write(host::stdout(), &done(mirror, &found)).map(|()| true);
+                    write(host::stdout(), &done(mirror, &found))?;
+                    return has_moved_all(mirror, due, &found.topics);
                 }
                 SwitchStep::GivenUp => {
                     return write(host::stderr(), &given_up(mirror, &found)).map(|()| false);

@@ -81,6 +81,11 @@ impl Draft<'_> {
         }
     }
 
+    /// True while the coordinators remove the records of the topic. A change of them would be lost.
+    pub(super) fn has_ended(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
+        self.note(&Note::Ended.of(mirror, topic)).is_some()
+    }
+
     pub(super) fn remove_notes(&mut self, fits: impl Fn(&NoteKey) -> bool) {
         let all = self.shard.notes.keys().chain(self.notes.keys());
         for key in all.filter(|key| fits(key)).cloned().collect::<Vec<_>>() {
@@ -90,9 +95,14 @@ impl Draft<'_> {
 
     /// Removes the notes that a stop or a start of the topic outdates.
     pub(super) fn outdate_notes(&mut self, mirror: &Arc<str>, topic: &Arc<str>, stops: bool) {
-        let notes = match stops {
-            true => [Note::FenceRemoved, Note::Repaired, Note::RepairAllowed],
-            false => [Note::FenceRemoved, Note::FirstEnds, Note::Acknowledged],
+        let notes: &[Note] = match stops {
+            true => &[
+                Note::FenceRemoved,
+                Note::Repaired,
+                Note::RepairAllowed,
+                Note::Chosen,
+            ],
+            false => &[Note::FenceRemoved, Note::FirstEnds, Note::Acknowledged],
         };
         for note in notes {
             self.set_note(note.of(mirror, topic), None);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::{Draft, StopOptions};
-use crate::state_topic::notes::Note;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use crate::state_topic::values::TopicValue;
@@ -47,7 +46,7 @@ impl Draft<'_> {
         for (name, _) in self.shard.topics_of(mirror) {
             match self
                 .topic(mirror, name)
-                .filter(|_| is_meant(name) && self.note(&Note::Ended.of(mirror, name)).is_none())
+                .filter(|_| is_meant(name) && !self.has_ended(mirror, name))
             {
                 Some(topic) if topic.desired == DesiredState::Stopped => {
                     selected.stopped.push(Arc::clone(name));

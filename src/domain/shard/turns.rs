@@ -16,10 +16,11 @@ impl Draft<'_> {
         }
     }
 
-    /// Claims a topic, which stays stopped. Returns its record; `None` if the mirror has the topic already, or is deleted.
+    /// Claims a topic, which stays stopped. Returns its record; `None` if the mirror has the topic, forgets it, or is deleted.
     #[doc(hidden)]
     pub fn claim_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
-        self.mirror(mirror).filter(|mirror| !mirror.deleting)?;
+        self.mirror(mirror)
+            .filter(|one| !one.deleting && !self.has_ended(mirror, topic))?;
         match self.topic(mirror, topic).map(TopicValue::is_unfinished) {
             Some(true) => return None,
             Some(false) => self.update_topic(mirror, topic, |new| {

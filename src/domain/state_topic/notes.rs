@@ -22,10 +22,12 @@ pub enum Note {
     Acknowledged,
     /// The first offsets of a [late start](crate::state_topic::late_start). The note outlives its mirror, because a way back needs it.
     LateStart,
+    /// An operator has started a topic that both clusters have. So the records that the destination had then are not the original.
+    Chosen,
 }
 
 impl Note {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Ended,
         Self::FirstEnds,
         Self::Repaired,
@@ -33,6 +35,7 @@ impl Note {
         Self::FenceRemoved,
         Self::Acknowledged,
         Self::LateStart,
+        Self::Chosen,
     ];
 
     /// The type of its record.
@@ -45,6 +48,7 @@ impl Note {
             Self::FenceRemoved => 34,
             Self::Acknowledged => 35,
             Self::LateStart => 36,
+            Self::Chosen => 37,
         }
     }
 

@@ -59,7 +59,7 @@ const findingsOf = (verdicts) =>
       .map(({ text, remedy, severity }) => ({ words: `${text}; ${remedy}`, isBad: severity === "obstacle", about: {} })),
   );
 
-/** One short sentence; empty until the verdicts arrive. @param {Verdict[]} verdicts @param {{state: string}[]} partitions @param {number} tasks */
+/** One short sentence; empty until the verdicts arrive. @param {Verdict[]} verdicts @param {Array<{state: string}>} partitions @param {number} tasks */
 function worstNews(verdicts, partitions, tasks) {
   const copying = verdicts.filter(leads);
   /** @param {Verdict[]} all @param {(cluster: Cluster) => boolean} fits */
@@ -73,5 +73,6 @@ function worstNews(verdicts, partitions, tasks) {
   if (withFinding("wait")) return `${withFinding("wait")} is not ready yet.`;
   if (tasks) return `${plural(tasks, "task")} ${tasks > 1 ? "are" : "is"} open.`;
   if (!active.length) return "";
-  return `Clients use ${listInWords(active, 2)}${copying.length ? ", and the standby is ready" : ""}.`;
+  if (active.length > 1) return `Clients use ${active.length > 2 ? plural(active.length, "cluster") : active.join(" and ")}.`;
+  return `Clients use ${active[0]}${copying.length ? ", and the standby is ready" : ""}.`;
 }

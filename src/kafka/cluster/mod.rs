@@ -477,12 +477,16 @@ impl Inner {
         let mut tries = 0;
         loop {
             tries += 1;
-            let connection = self
-                .any(Lane::Control)
-                .await
-                .map_err(|source| {
-if matches!(&source, ConnectError::Nobody { last: Some(last), .. } if matches!(**last, ConnectError::AnotherCluster { .. })) { self.is_replaced.store(true, Ordering::Relaxed); }
-ClusterError::Connect { side, source } })?;
+            let connection = self.any(Lane::Control).await.map_err(|source| {
+                if let ConnectError::Nobody {
+                    last: Some(last), ..
+                } = &source
+                    && let ConnectError::AnotherCluster { .. } = **last
+                {
+                    self.is_replaced.store(true, Ordering::Relaxed);
+                }
+                ClusterError::Connect { side, source }
+            })?;
             let (connection, response) = self
                 .ask_any(connection, &request, self.options.request_timeout)
                 .await;

@@ -10,6 +10,8 @@ use crate::offsets::READ_TIMEOUT;
 use crate::partition::Partition;
 use crate::response::{PartitionResponse, Response};
 
+const REMEDY: &str = "stop the program that writes to this topic on the destination";
+
 /// Takes the end of the destination's log. Reads the writer of a record that this process has not sent.
 pub(crate) fn end_read(partition: &Partition, end: i64, cx: &Context, effects: &mut Effects) {
     let is_mirroring = partition.recorded().value().state == PartitionState::Mirroring
@@ -29,8 +31,22 @@ pub(crate) fn end_read(partition: &Partition, end: i64, cx: &Context, effects: &
     )
     .with_patience(READ_TIMEOUT);
     effects.send(async move {
-        let producer_id = log.writer_at(offset).await.ok().flatten().filter(|id| !is_of_truemirror(*id));
-        let reason = format!("destination changed by another writer at offset {offset}; stop the program that writes to this topic on the destination");
-        Response::Partitions(Vec::from_iter(producer_id.map(|_| (tag, PartitionResponse::ForeignWriter { offset, reason, producer_id }))))
+        let producer_id = log
+            .writer_at(offset)
+            .await
+            .ok()
+            .flatten()
+            .filter(|id| !is_of_truemirror(*id));
+        let reason = format!("destination changed by another writer at offset {offset}; {REMEDY}");
+        Response::Partitions(Vec::from_iter(producer_id.map(|_| {
+            (
+                tag,
+                PartitionResponse::ForeignWriter {
+                    offset,
+                    reason,
+                    producer_id,
+                },
+            )
+        })))
     });
 }

@@ -58,15 +58,12 @@ impl Partition {
 
     /// Takes the result of a comparison that found no difference.
     pub(crate) fn agreed(&mut self, agreed: Agreed, cx: &Context) {
-        self.first_offset = cx
-            .parts
-            .states
-            .model()
-            .first_offset(&self.name, self.ids().into());
-        self.kept_below = cx
-            .upstream
-            .only_original_below(&self.name, self.ids())
-            .min(agreed.destination_log_end_offset);
+        let (model, (source, destination)) = (cx.parts.states.model(), self.ids());
+        self.first_offset = model.first_offset(&self.name, [source, destination]);
+        let noted = model
+            .first_offset(&self.name, [destination, source])
+            .max(cx.upstream.only_original_below(&self.name, self.ids()));
+        self.kept_below = noted.min(agreed.destination_log_end_offset);
         self.logs.compared(
             self.start_for(agreed.source_log_start_offset),
             agreed.destination_log_start_offset,

@@ -344,7 +344,6 @@ fn filling(partition: &Partition, now: Instant) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
     use crate::tests::{Harness, response};
 
     #[tokio::test(start_paused = true)]

@@ -135,13 +135,6 @@ impl StandbyFence {
         let exists = |rule: &AclRule| acls.on_topic(&rule.resource_name).contains(&rule);
         let (mut changes, mut removed, mut open) = (Vec::new(), Vec::new(), Vec::new());
         for (name, record) in records {
-            if states
-                .note_here(mirror, Note::Ended, Arc::clone(&name))
-                .await?
-                .is_some()
-            {
-                continue;
-            }
             let (mut denied, gone): (Vec<_>, Vec<_>) = record
                 .write_fences
                 .denied
@@ -168,7 +161,8 @@ impl StandbyFence {
             changes.push((name, FenceChange::Deny(denied)));
         }
         if !removed.is_empty() {
-            warn!(%mirror, topics = abridged(&removed, 5), is_set_again = self.is_wanted, "somebody has removed the write fence of the standby. {KEEP_FENCE}");
+            let (topics, is_set_again) = (abridged(&removed, 5), self.is_wanted);
+            warn!(%mirror, topics, is_set_again, "somebody has removed the write fence of the standby. {KEEP_FENCE}");
             states
                 .set_notes(mirror, Note::FenceRemoved, removed, Some(Ends::new()))
                 .await?;

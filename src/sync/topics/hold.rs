@@ -30,6 +30,7 @@ use super::describe::{
 };
 use super::hand_over::{take_over, wait_for_take_over};
 use super::restraint::note_first_ends;
+use super::restraint::note_late_start;
 use super::step_error::{StepError, describe_refused, refused};
 use crate::jobs::source_topics::is_same;
 
@@ -100,6 +101,13 @@ async fn hold(
     }
     if known.first_partitions.is_none() || known.was_with_clients() {
         note_first_ends(context, topic).await?;
+        note_late_start(
+            context,
+            topic,
+            (source_topic_id, destination_topic_id),
+            count(&here),
+        )
+        .await?;
     }
     let known = known.restored_configs;
     let exclude = |key: &str| context.excludes(key);

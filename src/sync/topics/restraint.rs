@@ -16,9 +16,11 @@ use truemirror_domain::failback::restraint::{Difference, Restraint};
 use truemirror_domain::failback::turns::Link;
 use truemirror_domain::shard::TopicChange;
 use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::late_start;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::PartitionValue;
+use truemirror_domain::types::TopicId;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::records::log::Log;
@@ -54,6 +56,34 @@ async fn is_of_client(
             .flatten()
             .is_some_and(|id| !is_of_truemirror(id))),
     }
+}
+
+/// On the way back of a late start, keeps its offsets here too: a later process may not reach the state topic of the source in time.
+pub(super) async fn note_late_start(
+    context: &Context,
+    topic: &Arc<str>,
+    ids: (TopicId, TopicId),
+    partitions: i32,
+) -> Result<(), StepError> {
+    let offsets = (0..partitions).map(|index| {
+        (
+            index,
+            context
+                .upstream
+                .only_original_below(&TopicPartition::of(topic, index), ids),
+        )
+    });
+    let offsets: Ends = offsets.filter(|(_, offset)| *offset > 0).collect();
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    context
+        .set_note(
+            Note::LateStart,
+            topic,
+            Some(late_start::note(offsets, [ids.1, ids.0])),
+        )
+        .await
 }
 
 /// Records the ends that a new copy must reach to be complete.
@@ -184,7 +214,7 @@ pub(super) async fn restraint(
     Ok(Some(Restraint::Written))
 }
 
-/// True if the topic of a pair may be empty at the source, and has no direction from a switch.
+/// True if the topic of a pair may be empty at the source, and has no direction from a switch or an operator.
 pub(super) fn may_follow_clients(
     context: &Context,
     topic: &Arc<str>,
@@ -193,7 +223,15 @@ pub(super) fn may_follow_clients(
     let is_new = |pairing: &Arc<Pairing>| {
         pairing.link() == Link::Mutual && pairing.records(topic).theirs.is_none()
     };
+    let is_chosen = || {
+        context
+            .states
+            .model()
+            .note(&Note::Chosen.of(&context.mirror, topic))
+            .is_some()
+    };
     divergence(value).is_some_and(|found| found.offset == 0)
+        && (value.adopted_below >= 0 || !is_chosen())
         && context.desired(topic) == DesiredState::Mirroring
         && context.pairing.as_ref().is_some_and(is_new)
 }

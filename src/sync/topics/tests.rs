@@ -1,6 +1,5 @@
 //! How the reconciler handles listings and records of the state topic. Must not need a cluster: no step is run.
 
-use crate::topics::events::ListingError;
 use truemirror_coordinator::Handle;
 use truemirror_domain::state_topic::values::{
     MirrorValue, StateKey, StateRecord, StateValue, TopicValue,
@@ -14,6 +13,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::*;
 use crate::jobs::Jobs;
+use crate::topics::events::ListingError;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -215,14 +215,14 @@ async fn a_topic_that_another_process_restores_is_not_held_any_more() {
 fn a_hold_does_not_wait_for_the_creation_of_other_topics() {
     let create = || Work::Prepare(1, truemirror_domain::topics::desired::Step::Create);
     let mut steps = Steps::default();
-    for number in 0..20 {
+    for number in 0..250 {
         steps.push(format!("new-{number}").into(), create());
     }
-    assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 8);
-    for number in 0..9 {
+    assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 100);
+    for number in 0..101 {
         steps.push(format!("created-{number}").into(), Work::Hold);
     }
-    assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 8);
+    assert_eq!(std::iter::from_fn(|| steps.pop()).count(), 100);
     steps.ended(&StepResult::Held(Err(StepError::Waiting("later".into()))));
     assert!(matches!(steps.pop(), Some((_, Work::Hold))));
     assert!(steps.pop().is_none());

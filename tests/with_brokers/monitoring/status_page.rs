@@ -98,7 +98,10 @@ mod long {
             &["wide-.*"],
             "",
         );
-        let mut daemon = Daemon::start(&text.replace("interval = \"1s\"", "interval = \"30s\""));
+        let mut daemon = Daemon::start_with(
+            &text.replace("interval = \"1s\"", "interval = \"30s\""),
+            crate::support::daemon::ALL_LINES,
+        );
         // Each look at the status would delay a debug build.
         poll_until("all partitions mirror", async || {
             let count = daemon.log_lines_with(&["mirroring mirror="]).len();

@@ -842,7 +842,8 @@ async fn partitions_that_are_stopped_together_write_their_fences_together() {
     let (source, destination) = (turn.source, turn.destination);
     let topic = unique("together");
     source.create_topic(&topic, PARTITIONS, 1, &[]).await;
-    let mut daemon = start(source, destination, &[&topic]);
+    let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
+    let mut daemon = Daemon::start_with(&text, crate::support::daemon::ALL_LINES);
     for index in 0..PARTITIONS {
         produce(source, &topic, index, &records(1, 3)).await;
     }

@@ -85,8 +85,8 @@ async fn a_refused_fetch_of_the_state_topic_is_repeated_after_a_pause() {
         (fetches >= 10).then_some(fetches).ok_or_else(String::new)
     })
     .await;
-    // A slow machine only lowers the count.
-    let most = 1 + begun.elapsed().as_millis() as u64 / 200;
+    // The pauses are 25, 50 and 100 ms, and then 200 ms. A slow machine only lowers the count.
+    let most = 4 + (begun.elapsed().as_millis() as u64).saturating_sub(175) / 200;
     assert!(fetches <= most, "{fetches} fetches, at most {most}");
 }
 

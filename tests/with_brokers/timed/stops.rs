@@ -32,7 +32,10 @@ async fn stops_under_load_are_quick_with_a_live_source_and_with_a_dead_one() {
         .collect();
     let load = Load::start(&source.direct_bootstrap(), 1_000, &all);
     let (from, to) = (source.bootstrap(), destination.direct_bootstrap());
-    let mut daemon = Daemon::start(&config(&from, &to, &names, ""));
+    let mut daemon = Daemon::start_with(
+        &config(&from, &to, &names, ""),
+        crate::support::daemon::ALL_LINES,
+    );
     // And in step with the load: how long a first copy takes is not the question.
     daemon
         .wait_until("all are MIRRORING", |status| {

@@ -79,7 +79,10 @@ impl GrantFlags {
                 .filter(|_| own.mirrors.len() == 1)
                 .flat_map(|mirror| own.cluster_names(mirror))
                 .zip([Side::Source, Side::Destination]);
-            let found = sides.find(|(known, _)| known == name).ok_or_else(|| format!("--side {name}: allowed are source, destination and the names of the clusters of a single mirror"))?;
+            let allowed = "source, destination and the names of the clusters of a single mirror";
+            let found = sides
+                .find(|(known, _)| known == name)
+                .ok_or_else(|| format!("--side {name}: allowed are {allowed}"))?;
             flags.side = Some(found.1);
         }
         Ok(flags)

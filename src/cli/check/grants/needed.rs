@@ -326,6 +326,7 @@ mod tests {
             "Read Describe DescribeConfigs --topic '*'",
             "Describe DescribeConfigs --group '*'",
             "Read --group truemirror-drill- prefixed",
+            "Describe --cluster",
         ];
         let destination = vec![
             "COPY --topic '*'",
@@ -336,25 +337,23 @@ mod tests {
     }
 
     #[test]
-    fn the_way_back_makes_the_source_a_destination_with_rescue_topics() {
+    fn with_a_way_back_both_clusters_are_destinations_with_rescue_topics() {
         let more = "include = [\"t\", \"p-.*\"]\n[mirror.groups]\ninclude = [\"g-.*\"]\n";
         let failback = Extras {
             failback: true,
             ..Extras::default()
         };
-        let destination = vec![
+        let each = vec![
             "COPY --topic t",
             "COPY --topic p- prefixed",
             "Create Write Read Describe DescribeConfigs --topic __mirror_state",
+            "Create Write Read Describe --topic 't.diverged.' prefixed",
             "Read Describe AlterConfigs DescribeConfigs --group g- prefixed",
             "Read --group '*'",
-            "Alter DescribeConfigs --cluster",
+            "Describe Alter DescribeConfigs --cluster",
         ];
-        let mut source = destination.clone();
-        let rescue = "Create Write Read Describe --topic 't.diverged.' prefixed";
-        source.insert(3, rescue);
         let found = short(more, failback, Version::Current);
-        assert_eq!(found, [source, destination]);
+        assert_eq!(found, [each.clone(), each]);
     }
 
     #[test]
@@ -367,7 +366,7 @@ mod tests {
             "Read Describe DescribeConfigs --topic t",
             "Read Describe --topic __mirror_state",
             "Describe --transactional-id '*'",
-            "Alter --cluster",
+            "Describe Alter --cluster",
         ];
         let destination = vec![
             "COPY --topic t",
@@ -398,16 +397,12 @@ mod tests {
                 Before4,
                 vec!["Describe --group g", "Read --group g --group truemirror"],
             ),
-            (
-                with("[mirror.acls]\ninclude = [\"*\"]\n"),
-                Current,
-                vec!["Describe --cluster"],
-            ),
+            (with("[mirror.acls]\ninclude = [\"*\"]\n"), Current, vec![]),
             (
                 with("[mirror.quotas]\nsync = true\n"),
                 Current,
                 vec![
-                    "DescribeConfigs --cluster",
+                    "Describe DescribeConfigs --cluster",
                     "Alter AlterConfigs DescribeConfigs --cluster",
                 ],
             ),

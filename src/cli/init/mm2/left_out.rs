@@ -204,7 +204,7 @@ mod tests {
                 "offsets are identical",
             ),
             ("us.producer.linger.ms", "its own client"),
-            ("eu.consumer.auto.offset.reset", "begins at the start"),
+            ("eu.consumer.auto.offset.reset", "mirror.topics.start"),
             (
                 "eu->us.consumer.sasl.jaas.config",
                 "only from keys with its alias",

@@ -113,6 +113,10 @@ impl<'w> Operator<'w> {
             operator
                 .await_mirroring(&world.mirrors[1], &mut Announcements::default())
                 .await;
+            copy.kill().await;
+            world.mirrors[1].borrow_mut().kill_all();
+            sleep(millis_below(30_000)).await;
+            copy.start();
             sleep(millis_below(60_000)).await;
             operator.assert_nothing_is_lost();
         }

@@ -145,7 +145,7 @@ impl Topic {
                 self.fail(context, &Code::DestinationTopicReplaced.with(reason), true);
             }
             TopicIdentity::Recreated { known, found } => {
-                self.fail(context, &recreated(Side::Destination, known, found), true);
+                self.fail_if_wanted(context, &recreated(Side::Destination, known, found), true);
             }
         }
         Identity::Other
