@@ -91,7 +91,7 @@ pub use self::upstream::Upstream;
 pub use self::writable::Unwritable;
 
 /// Maximum number of requests that wait for one state partition.
-const QUEUE: usize = 1024;
+const QUEUE: usize = 4096;
 
 /// At a stop, appends have this time to finish.
 const STOP_GRACE: Duration = Duration::from_millis(2_500);

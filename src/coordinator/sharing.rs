@@ -24,7 +24,7 @@ use super::{ReadModel, StateTopic};
 /// The limits of the wait for further changes: new topics and leader elections come in bursts. Between them, the wait is ten times as long
 /// as the listing of the work.
 const SHORTEST_BURST: Duration = Duration::from_millis(10);
-const LONGEST_BURST: Duration = Duration::from_millis(100);
+const LONGEST_BURST: Duration = Duration::from_millis(300);
 
 /// The topics of one mirror, and the destination as that mirror sees it.
 #[derive(Debug)]

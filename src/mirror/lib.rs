@@ -71,7 +71,7 @@ use self::response::{PartitionResponse, Response};
 use self::retention::Retention;
 use self::state_reader::StateReader;
 use self::state_writer::StateWriter;
-use self::status::{Limits, OpenTransactions, REPORT_EVERY, Reporter};
+use self::status::{Limits, OpenTransactions, Reporter};
 use self::stop::Stops;
 use self::takeovers::Takeovers;
 
@@ -582,7 +582,7 @@ impl Mirror {
                 self.tick(now);
             }
             Timer::Report => {
-                effects.wake_in(REPORT_EVERY, timer);
+                effects.wake_in(status::report_pause(partitions), timer);
                 status::measure(partitions, now, cx);
                 retention::find_missed_deletions(partitions, now, cx, effects);
                 self.verifier.earn(partitions, cx);

@@ -23,7 +23,7 @@ use super::context::Context;
 use super::partition::{Partition, Partitions, UNKNOWN};
 
 /// The interval of status and gauges. They are half of the work of an idle process. A changed state is shown at the next tick already.
-pub(super) const REPORT_EVERY: Duration = Duration::from_secs(1);
+const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// The minimum interval of the summary in the log.
 const SUMMARY_EVERY: Duration = Duration::from_secs(60);
@@ -53,6 +53,14 @@ pub(super) struct Reporter {
 /// An idle source responds when the wait of a fetch is over, and a little later under load.
 fn long_poll(cx: &Context) -> Duration {
     cx.parts.config.fetch.max_wait.saturating_add(REPORT_EVERY)
+}
+
+/// Thousands of idle partitions are reported less often. A new state is published at once anyway.
+pub(super) fn report_pause(partitions: &Partitions) -> Duration {
+    match partitions.len() > 2_000 && partitions.iter().all(Partition::is_idle) {
+        true => 3 * REPORT_EVERY,
+        false => REPORT_EVERY,
+    }
 }
 
 /// Updates the lag of each partition, and the gauges.

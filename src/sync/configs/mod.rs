@@ -52,7 +52,9 @@ const TOPICS_AT_ONCE: usize = 200;
 /// Pause between checks of the retention of held topics. Brokers delete expired records every few minutes.
 const WATCHED_EVERY: Duration = Duration::from_secs(2);
 
-/// The deadline of the round before a stop. The stop waits for it.
+/// The most topics of one such check. Each costs the broker as much as all its configs.
+const WATCHED_AT_ONCE: usize = 500;
+/// The deadline of the round before a stop, for each thousand topics. The stop waits for it.
 const LAST_ROUND: Duration = Duration::from_secs(2);
 
 /// The deadline of a round, in request timeouts.
@@ -113,7 +115,8 @@ impl ConfigSync {
         let set = Arc::clone(&job.context.topics.borrow());
         let mut held = job.held(&set);
         held.retain(|topic, _| topics.contains(topic));
-        let outcome = timeout(LAST_ROUND, job.keep_equal(held)).await;
+        let thousands = u32::try_from(held.len() / 1_000 + 1).unwrap_or(u32::MAX);
+        let outcome = timeout(LAST_ROUND.saturating_mul(thousands), job.keep_equal(held)).await;
         debug!(mirror = %job.context.mirror, ?outcome, "topic configs compared before a stop");
     }
 
@@ -129,6 +132,7 @@ impl ConfigSync {
             begun: Instant::now(),
             next: Instant::now(),
             put_back: BTreeMap::new(),
+            watched: 0,
         }
     }
 }
@@ -149,6 +153,8 @@ struct ConfigCopy {
     next: Instant,
     /// How often somebody else has changed the retention of each held topic.
     put_back: BTreeMap<Arc<str>, u32>,
+    /// The place of the topic with which the next check of the retention begins.
+    watched: usize,
 }
 
 /// A topic that is mirrored and held.
@@ -257,9 +263,15 @@ impl ConfigCopy {
     /// Requests another hold of a topic if somebody has changed its retention.
     async fn watch_retention(
         &mut self,
-        held: impl Iterator<Item = &Arc<str>>,
+        held: impl ExactSizeIterator<Item = &Arc<str>>,
     ) -> Result<(), String> {
-        let names: Vec<Arc<str>> = held.cloned().collect();
+        let first = if self.watched < held.len() {
+            self.watched
+        } else {
+            0
+        };
+        self.watched = first + WATCHED_AT_ONCE;
+        let names: Vec<Arc<str>> = held.skip(first).take(WATCHED_AT_ONCE).cloned().collect();
         for names in names.chunks(TOPICS_AT_ONCE) {
             let connection = self.context.destination.any(Lane::Control).await;
             let connection = connection.map_err(unreached)?;

@@ -13,6 +13,9 @@ pub(super) const LAST_ROUND: Duration = Duration::from_secs(5);
 /// A stop waits this much longer for the repair of invalid commits. A coordinator of the destination can be moving.
 const REPAIR_LIMIT: Duration = Duration::from_secs(15);
 
+/// The most topics of one round, and the wait for the next of them.
+const TOGETHER: usize = 4_096;
+const GATHER: Duration = Duration::from_millis(5);
 pub(super) const UNCHECKED: &str = "the stop cannot make sure that each group has an offset within the log. Start the consumers with \
     auto.offset.reset=earliest, or they can skip to the end";
 
@@ -26,8 +29,7 @@ pub struct LastRound(mpsc::Sender<Wanted>);
 impl LastRound {
     /// Makes the sender of requests, and the receiver for the loop that syncs groups.
     pub fn channel() -> (Self, mpsc::Receiver<Wanted>) {
-        // Room for all topics that are restored together, so that one round serves them.
-        let (sender, receiver) = mpsc::channel(1_024);
+        let (sender, receiver) = mpsc::channel(TOGETHER);
         (Self(sender), receiver)
     }
 
@@ -47,11 +49,16 @@ impl LastRound {
     }
 }
 
-/// All requests for a last round that wait now. One round serves all of them.
-pub(super) fn waiting(first: Wanted, wanted: &mut mpsc::Receiver<Wanted>) -> Vec<Wanted> {
-    let more = std::iter::from_fn(|| wanted.try_recv().ok());
-    let all = std::iter::once(first).chain(more);
-    all.filter(|(_, done)| !done.is_closed()).collect()
+/// All requests for a last round that come together. One round serves all of them.
+pub(super) async fn waiting(first: Wanted, wanted: &mut mpsc::Receiver<Wanted>) -> Vec<Wanted> {
+    let mut all = vec![first];
+    while all.len() < TOGETHER
+        && let Ok(Some(next)) = timeout(GATHER, wanted.recv()).await
+    {
+        all.push(next);
+    }
+    all.retain(|(_, done)| !done.is_closed());
+    all
 }
 
 #[cfg(test)]

@@ -3,12 +3,13 @@
 //!
 //! One loop for each mirror runs on the mirror's coordinator. A round reads, at both clusters, the committed offsets of the source's
 //! groups, fifty groups in a request. If they differ, the source's offset is cut to the range of the destination's log and committed from
-//! outside the group. A group with members refuses such a commit. Every round reads the destination again: brokers forget offsets, and
-//! operators delete groups. The state topic says which commits there are truemirror's (`domain/groups/own_commits.rs`).
+//! outside the group. A group with members refuses such a commit. The state topic says
+//! which commits there are truemirror's (`domain/groups/own_commits.rs`).
 
 mod commit;
 pub mod configs;
 mod deleted;
+mod idle;
 mod inherited;
 mod invalid_commits;
 mod last_round;
@@ -43,6 +44,7 @@ use truemirror_kafka::consumer_groups::offsets::{
 
 use self::commit::commit;
 use self::deleted::SeenCommits;
+use self::idle::IdleGroups;
 pub use self::last_round::LastRound;
 use self::last_round::{LAST_ROUND, UNCHECKED, Wanted, waiting};
 use self::offsets::{Copies, Here, Offsets, OurOffsets};
@@ -84,6 +86,7 @@ pub async fn run(
         ours: OurOffsets::new(),
         same_logs: SameLogs::default(),
         seen: SeenCommits::default(),
+        idle: IdleGroups::default(),
         inherited: BTreeMap::new(),
         started_at: Instant::now(),
         swept_at: Instant::now(),
@@ -102,7 +105,7 @@ pub async fn run(
             () = stop.cancelled() => return,
             // Cancel the current round. The next one does what is left.
             Some(first) = wanted.recv() => {
-                let mut waiting = waiting(first, &mut wanted);
+                let mut waiting = waiting(first, &mut wanted).await;
                 let topics = waiting.iter().map(|(topic, _)| Arc::clone(topic)).collect();
                 let scope = Scope::Stopped(topics);
                 tokio::select! {
@@ -159,6 +162,7 @@ struct OffsetCopy {
     ours: OurOffsets,
     same_logs: SameLogs,
     seen: SeenCommits,
+    idle: IdleGroups,
     /// The topics with inherited commits, as this job saw them last.
     inherited: BTreeMap<Arc<str>, Ends>,
     started_at: Instant,
@@ -288,6 +292,7 @@ impl OffsetCopy {
         if !self.context.states.coordinates(&self.context.mirror) {
             self.ours = OurOffsets::new();
             self.same_logs = SameLogs::default();
+            self.idle = IdleGroups::default();
             self.context.jobs.rest(JobName::Groups);
             self.context.jobs.show_repeats(None);
             return None;
@@ -321,7 +326,7 @@ impl OffsetCopy {
                 Some("the source is unreachable, or no partition is MIRRORING".to_owned());
             return Ok(took_over);
         }
-        let found = self.read_source(&copies, stats).await;
+        let mut found = self.read_source(&copies, stats).await;
         let follows_deletions =
             stats.failed == 0 && self.context.states.pairing(&self.context.mirror).is_some();
         if follows_deletions
@@ -333,10 +338,27 @@ impl OffsetCopy {
         {
             stats.deferred = Some("the commits of a deleted group are not removed yet".to_owned());
         }
+        if took_over || !matches!(scope, Scope::All) {
+            self.idle = IdleGroups::default();
+        }
+        self.idle.leave_out(&mut found);
         let groups: Vec<Arc<str>> = found.keys().cloned().collect();
         let here = read::read_destination(&self.context, &groups, &self.shares, stats).await;
         self.ours.load(&records.all, &found, &here);
         let mut pending = self.ours.differing(&found, &here);
+        for (group, offsets) in found
+            .into_iter()
+            .filter(|(group, _)| !pending.contains_key(group))
+        {
+            let is_equal = |here: &Here| {
+                offsets
+                    .iter()
+                    .all(|(name, one)| here.offsets.get(name) == Some(one))
+            };
+            if here.get(&group).is_some_and(is_equal) {
+                self.idle.found_equal(&group, &offsets);
+            }
+        }
         if !pending.is_empty() {
             self.retain_mirrored(&mut pending, stats).await;
         }

@@ -18,7 +18,7 @@ use truemirror_domain::topics::desired::{
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_host::random::random;
 use truemirror_kafka::admin::source_topic::SourceTopic;
-use truemirror_kafka::admin::{AdminError, incremental_alter_configs, topic_configs};
+use truemirror_kafka::admin::{AdminError, topic_configs};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::{Tools, quoted};
 use truemirror_kafka::consumer_groups::offsets::logs;
@@ -130,7 +130,9 @@ async fn hold(
             .iter()
             .map(|(key, value)| (Arc::clone(key), Some(Arc::clone(value))))
             .collect();
-        incremental_alter_configs(&connection, topic, &changes, context.request_timeout)
+        context
+            .requests
+            .alter_configs(&connection, topic, changes, context.request_timeout)
             .await
             .map_err(|error| hold_refused(error, &context.destination.tools(), topic, &missing))?;
     }

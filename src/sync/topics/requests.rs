@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use truemirror_coordinator::Upstream;
 use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::topics::desired::Wanted;
+use truemirror_kafka::admin::alter_topic_configs;
 use truemirror_kafka::admin::{
     AdminError, Configs, NewTopic, Refusal, create_topics, describe_configs,
 };
@@ -22,6 +24,7 @@ use super::batches::Batches;
 use super::step_error::StepError;
 
 type ByTopic<T> = BTreeMap<Arc<str>, T>;
+type Outcomes = Result<ByTopic<Result<(), Refusal>>, RequestError>;
 type Names<R> = Batches<Arc<str>, Result<R, StepError>>;
 
 #[derive(Default)]
@@ -29,7 +32,8 @@ pub(super) struct Requests {
     metadata: Names<Arc<Metadata>>,
     configs: Names<ByTopic<Result<Configs, Refusal>>>,
     ends: Names<ByTopic<Ends>>,
-    creations: Batches<NewTopic, Result<ByTopic<Result<(), Refusal>>, RequestError>>,
+    creations: Batches<NewTopic, Outcomes>,
+    changes: Batches<(Arc<str>, Vec<Wanted>), Outcomes>,
     catch_ups: Batches<(), ()>,
 }
 
@@ -113,24 +117,36 @@ impl Requests {
         timeout: Duration,
     ) -> Result<(), AdminError> {
         let records = usize::try_from(topic.partitions).unwrap_or(0) + topic.configs.len() + 1;
-        let (broker, api, subject) = (connection.clone(), "CreateTopics", Arc::clone(&topic.name));
+        let broker = connection.clone();
         let send = async move |topics: Vec<_>| create_topics(&broker, &topics, timeout).await;
         let all = self
             .creations
             .join(connection.peer(), (topic.clone(), records), send)
             .await;
-        match Result::as_ref(&all)
-            .map_err(Clone::clone)?
-            .get(&subject)
-            .cloned()
-        {
-            Some(outcome) => outcome.map_err(|refusal| AdminError::Refused {
-                api,
-                subject,
-                refusal,
-            }),
-            None => Err(AdminError::LeftOut { api, subject }),
-        }
+        outcome(&all, "CreateTopics", &topic.name)
+    }
+
+    pub(super) async fn alter_configs(
+        &self,
+        connection: &Connection,
+        topic: &Arc<str>,
+        changes: Vec<Wanted>,
+        timeout: Duration,
+    ) -> Result<(), AdminError> {
+        let (broker, records) = (connection.clone(), changes.len());
+        let send = async move |topics: Vec<(Arc<str>, Vec<Wanted>)>| {
+            let topics: Vec<_> = topics
+                .iter()
+                .map(|(topic, changes)| (topic, &**changes))
+                .collect();
+            alter_topic_configs(&broker, topics, timeout).await
+        };
+        let all = self.changes.join(
+            connection.peer(),
+            ((Arc::clone(topic), changes), records),
+            send,
+        );
+        outcome(&*all.await, "IncrementalAlterConfigs", topic)
     }
 
     /// See [`Upstream::catch_up`].
@@ -139,5 +155,17 @@ impl Requests {
         self.catch_ups
             .join("", ((), 1), async move |_| upstream.catch_up(&source).await)
             .await;
+    }
+}
+
+fn outcome(all: &Outcomes, api: &'static str, topic: &Arc<str>) -> Result<(), AdminError> {
+    let subject = Arc::clone(topic);
+    match all.as_ref().map_err(Clone::clone)?.get(topic).cloned() {
+        Some(outcome) => outcome.map_err(|refusal| AdminError::Refused {
+            api,
+            subject,
+            refusal,
+        }),
+        None => Err(AdminError::LeftOut { api, subject }),
     }
 }

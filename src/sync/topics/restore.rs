@@ -97,7 +97,8 @@ pub(super) async fn restore_together(
             changes.push((Arc::clone(topic), value.restored_configs.clone()));
         }
     }
-    join_all(rounds).await;
+    // Without a yield between the requests, so that one round serves them.
+    tokio::task::unconstrained(join_all(rounds)).await;
     let connection = context.destination.any(Lane::Control).await?;
     let altered = alter(&connection, &changes, context.request_timeout).await?;
     let taken: BTreeSet<_> = altered.taken.into_iter().collect();

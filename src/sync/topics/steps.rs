@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use tokio::sync::Semaphore;
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{TopicEntry, TopicGate};
@@ -23,7 +24,8 @@ const AT_ONCE: usize = 100;
 const RECREATED_AT_ONCE: usize = 8;
 
 /// Stopped topics that share their requests. The last round of each set reads all groups, so sets are large.
-const RESTORED_TOGETHER: usize = 640;
+/// The queue of a state partition must have room for a decision of each.
+const RESTORED_TOGETHER: usize = 2_500;
 
 /// The steps that wait, and the number of steps that run.
 #[derive(Default)]
@@ -103,7 +105,17 @@ pub(super) fn start_restores(
     let together = async move { drop(restore_together(&shared, &all).await) };
     let together = together.boxed().shared();
     let steps = topics.into_iter().map(step);
-    let steps = steps.map(|step| together.clone().then(move |()| step).boxed());
+    // After an error each topic sends its own requests, and a connection takes only so many.
+    let permits = Arc::new(Semaphore::new(AT_ONCE));
+    let steps = steps.map(|step| {
+        let (together, permits) = (together.clone(), Arc::clone(&permits));
+        async move {
+            together.await;
+            let _permit = permits.acquire().await;
+            step.await
+        }
+        .boxed()
+    });
     steps.collect()
 }
 
