@@ -25,16 +25,26 @@ pub fn blocked_listeners<'g>(
     let owners = group
         .iter()
         .filter(move |(_, offer)| offer.mirrors.contains_key(mirror));
-    owners
-        .flat_map(|(id, offer)| unreached_coordinators(group, offer).map(move |other| (id, other)))
+    owners.flat_map(|(id, offer)| {
+        unreached_coordinators(group, offer, mirror).map(move |other| (id, other))
+    })
 }
 
 fn unreached_coordinators<'g>(
     group: &'g Offers,
     offer: &'g Offer,
+    mirror: &'g str,
 ) -> impl Iterator<Item = &'g Arc<str>> {
-    let coordinates =
+    let has_mirror = move |other: &Offer| {
+        other.state_topic == offer.state_topic && other.mirrors.contains_key(mirror)
+    };
+    let takes_states =
         |other: &Offer| other.state_topic == offer.state_topic && other.takes(&Duty::States);
+    // A member with the mirror gets the state partition of the mirror, even if each has withdrawn.
+    let is_forced = !group
+        .values()
+        .any(|other| has_mirror(other) && takes_states(other));
+    let coordinates = move |other: &Offer| takes_states(other) || (is_forced && has_mirror(other));
     offer.broken().filter_map(move |target| match target {
         Target::Listener(id) if group.get(id).is_some_and(coordinates) => Some(id),
         _ => None,
@@ -47,7 +57,7 @@ type Handicap<'g> = (usize, usize, usize, Option<&'g Arc<str>>);
 fn handicap<'g>(
     group: &'g Offers,
     (id, offer): (&'g Arc<str>, &'g Offer),
-    duty: &Duty,
+    duty: &'g Duty,
 ) -> Handicap<'g> {
     let count =
         |fits: &dyn Fn(&Target) -> bool| offer.broken().filter(|target| fits(target)).count();
@@ -57,9 +67,15 @@ fn handicap<'g>(
             let listener = Target::Listener(Arc::clone(id));
             let callers = group
                 .values()
-                .filter(|other| other.broken().any(|target| *target == listener))
-                .count();
-            (0, brokers, callers, (callers > 0).then_some(id))
+                .filter(|other| other.broken().any(|target| *target == listener));
+            let (working, all) = (
+                callers
+                    .clone()
+                    .filter(|other| !other.mirrors.is_empty())
+                    .count(),
+                callers.count(),
+            );
+            (brokers, working, all, (all > 0).then_some(id))
         }
         // Without its coordinators a member can still copy, but it cannot stop.
         Duty::Mirror(mirror) => (
@@ -68,8 +84,10 @@ fn handicap<'g>(
                 + count(
                     &|target| matches!(target, Target::SourceBroker(name, _) if name == mirror),
                 ),
-            unreached_coordinators(group, offer).count(),
-            None,
+            unreached_coordinators(group, offer, mirror).count(),
+            unreached_coordinators(group, offer, mirror)
+                .next()
+                .map(|_| id),
         ),
     }
 }
@@ -260,5 +278,16 @@ mod tests {
         let (_, moves) =
             run(|second, id, target| id == "1" && is_source(target) && second / 50 % 2 == 0);
         assert_eq!(moves, 3);
+    }
+
+    #[test]
+    fn a_mirror_stays_with_one_member_if_only_a_member_without_its_source_is_reached_by_all() {
+        let (withdrawn, _) = run(|_, id, target| match target {
+            Target::Source(_) => id == "1",
+            Target::Listener(other) => id != "1" && &**other != "1",
+            _ => false,
+        });
+        let left: Vec<_> = withdrawn.iter().filter(|one| one.ends_with('m')).collect();
+        assert_eq!(left, ["1m", "3m"], "{withdrawn:?}");
     }
 }
