@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use truemirror_domain::failback::turns::Link;
 use truemirror_domain::failback::turns::Records;
 
 use super::handle::{Handle, Unavailable};
@@ -87,15 +88,25 @@ impl Handle {
                 ..pairing.records(&topic)
             };
             let wins = is_read && !records.is_theirs() && is_due(&topic, &records);
-            turns.push((topic, state_epoch, wins.then(|| records.next_turn())));
+            let turn = wins.then(|| records.next_turn());
+            turns.push((
+                topic,
+                state_epoch,
+                turn,
+                records.theirs.filter(|_| records.link == Link::Mutual),
+            ));
         }
         let settling = self.decide(mirror, move |draft, mirror| {
-            let started = turns.into_iter().filter_map(|(topic, state_epoch, turn)| {
-                draft
-                    .settle_claim(mirror, &topic, state_epoch, turn)
-                    .then_some(topic)
-            });
-            started.collect::<BTreeSet<_>>()
+            let mut started = BTreeSet::new();
+            for (topic, state_epoch, turn, theirs) in turns {
+                if draft.settle_claim(mirror, &topic, state_epoch, turn) {
+                    if let Some(theirs) = theirs {
+                        draft.continue_topics(mirror, &topic, &theirs);
+                    }
+                    started.insert(topic);
+                }
+            }
+            started
         });
         let started = settling.await?;
         is_read.then_some(started).ok_or(TurnError::Unread)

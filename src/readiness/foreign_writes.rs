@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use tokio::time::timeout;
-use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -67,11 +66,11 @@ impl Direction<'_> {
         let (source, destination) = (self.source.name, self.destination.name);
         let topic_id = self.destination.listing.as_ref()?.id_of(&partition.topic)?;
         let log = Log::new(self.destination.cluster, &partition, topic_id);
-        timeout(self.patience, log.writer_at(offset))
+        timeout(self.patience, log.is_of_client(offset))
             .await
             .ok()?
             .ok()?
-            .filter(|id| !is_of_truemirror(*id))?;
+            .then_some(())?;
         let (code, remedy) = match turns {
             true => (
                 Code::Undecided,

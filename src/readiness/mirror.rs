@@ -94,10 +94,15 @@ impl Direction<'_> {
 
     fn of_clusters(&self, verdict: &Verdict) -> Vec<Finding> {
         const ACCEPT: &str = "if the cluster was built anew, fail its topics over first, and then set its cluster_id";
-        let mut findings = Vec::from_iter(
-            self.other_source()
-                .map(|text| Finding::new(Obstacle, Code::OtherSourceCluster, text, ACCEPT)),
-        );
+        let mut findings = Vec::from_iter(self.other_source().map(|text| {
+            let id = self.source.cluster.cluster_id().unwrap_or_default();
+            Finding::new(
+                Obstacle,
+                Code::OtherSourceCluster,
+                text,
+                format!("{ACCEPT} = \"{id}\""),
+            )
+        }));
         let (source, destination) = (self.source.name, self.destination.name);
         for (seen, remedy) in [
             (

@@ -32,6 +32,7 @@ enum Cause {
     Undecided,
     SourceGone,
     OnlyCopy,
+    OnlyAtStandby,
     Ended,
     TooManyPartitions,
     Paused,
@@ -48,7 +49,7 @@ impl Direction<'_> {
             self.active.clone(),
             BTreeMap::<Cause, (String, Vec<Arc<str>>)>::new(),
         );
-        let ended = self.ended();
+        let (ended, mut only_here) = (self.ended(), Vec::new());
         let mut add = |name: &Arc<str>, (cause, detail)| {
             causes
                 .entry(cause)
@@ -86,6 +87,10 @@ impl Direction<'_> {
                         }
                         Turn::Deleted => add(&name, (Cause::OnlyCopy, String::new())),
                         Turn::Theirs | Turn::Stopped => continue,
+                        Turn::Empty if listed.destination.is_none() => {
+                            add(&name, (Cause::OnlyAtStandby, String::new()));
+                            only_here.push(Arc::clone(&name));
+                        }
                         Turn::Undecided | Turn::Empty | Turn::Unknown => {}
                     }
                     used.remove(&name);
@@ -129,6 +134,7 @@ impl Direction<'_> {
         for name in &ended {
             add(name, (Cause::Ended, String::new()));
         }
+        used.extend(only_here);
         used.retain(|name| {
             self.source
                 .listing
@@ -189,6 +195,22 @@ impl Direction<'_> {
             !record.was_with_clients()
                 && source.is_some_and(|found| is_gone(record.source_topic_id, found))
         };
+        // Only a topic that a record knows may be called a copy: the remedy deletes it.
+        let is_known = |theirs: TopicValue| {
+            !is_gone(
+                theirs.source_topic_id,
+                self.destination
+                    .listing
+                    .as_ref()
+                    .and_then(|all| all.id_of(name)),
+            )
+        };
+        if record.is_none()
+            && source == Some(None)
+            && !self.pairing?.records(name).theirs.is_some_and(is_known)
+        {
+            return None;
+        }
         let cause = match (record, failed) {
             _ if source == Some(None)
                 || record.is_some_and(is_replaced)
@@ -282,10 +304,15 @@ impl Direction<'_> {
                     delete_at(self.destination.cluster)
                 ),
             ),
-            Cause::OnlyCopy => (
+            Cause::OnlyCopy | Cause::OnlyAtStandby => (
                 Task,
                 Code::Undecided,
-                format!("{source} has {words}, which somebody has deleted at {destination}"),
+                match cause {
+                    Cause::OnlyCopy => {
+                        format!("{source} has {words}, which somebody has deleted at {destination}")
+                    }
+                    _ => format!("only the standby {source} has the empty {words}"),
+                },
                 format!(
                     "if clients use {source}, run {}, else {}",
                     self.command("start", topics),

@@ -159,8 +159,8 @@ fn has_moved_all(
         return Ok(true);
     }
     let line = format!(
-        "mirror {mirror}: not switched, because the copy has not begun: {}. Keep these clients at the source, and repeat the command \
-         after metadata_refresh_interval.\n",
+        "mirror {mirror}: not switched, because the copy has not begun: {}. Keep these clients at the source, follow the WARNING, and \
+         repeat the command.\n",
         abridged(&Vec::from_iter(due), 20)
     );
     write(host::stderr(), &line).map(|()| false)

@@ -219,6 +219,9 @@ impl Records {
         if let Some(theirs) = self.theirs.as_ref().filter(|one| one.is_unfinished()) {
             return Some(!reads(theirs));
         }
+        if self.ours().is_none() && self.theirs.as_ref()?.claim == Some(Claim::First) {
+            return None;
+        }
         let order = self.order();
         (self.link != Link::Unreadable && order.is_ne()).then_some(order.is_lt())
     }

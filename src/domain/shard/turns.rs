@@ -63,6 +63,18 @@ impl Draft<'_> {
         false
     }
 
+    /// Gives a first way back the ids that its pair has stopped, as each later turn has them. So its record ends with these topics.
+    #[doc(hidden)]
+    pub fn continue_topics(&mut self, mirror: &Arc<str>, topic: &Arc<str>, theirs: &TopicValue) {
+        self.update_topic(mirror, topic, |new| {
+            if new.source_topic_id.is_zero() && new.destination_topic_id.is_zero() {
+                new.source_topic_id = theirs.destination_topic_id;
+                new.destination_topic_id = theirs.source_topic_id;
+                new.last_round_made = true;
+            }
+        });
+    }
+
     /// Starts a topic that the mirror still has, within the same turn. False if the topic needs a claim.
     #[doc(hidden)]
     pub fn start_within_turn(

@@ -90,6 +90,19 @@ impl Switcher {
         for topic in topics {
             self.check_partitions(topic, &source, &mut listed)?;
         }
+        // A new topic of a pair gets its direction first. After the switch it would follow the switched topics.
+        if context.states.pairing(&context.mirror).is_some() {
+            let new = self.lister.selected(&source).into_keys().filter(|name| {
+                context
+                    .states
+                    .model()
+                    .topic(&context.mirror, name)
+                    .is_none()
+            });
+            listed
+                .lacking
+                .extend(new.map(|name| TopicPartition::of(&name, 0)));
+        }
         Ok(listed)
     }
 
@@ -138,6 +151,7 @@ impl Switcher {
         let prepared = Arc::clone(&context.topics.borrow());
         for (name, entry) in &prepared.topics {
             if let TopicGate::Failed { reason, .. } = &entry.gate
+                && source.topics.contains_key(name)
                 && is_new(name)
                 && model.rival(mirror, name).is_none()
                 && model.stopped_by(mirror, name).is_none()

@@ -296,7 +296,14 @@ impl Run<'_> {
         }
         let mut partitions = model.partitions_of(mirror).into_iter();
         let open = partitions.find(|(key, value)| {
-            value.state != PartitionState::Stopped && self.value.has(&key.partition.topic)
+            // An earlier topic of this name can have had more partitions.
+            value.state != PartitionState::Stopped
+                && self.value.has(&key.partition.topic)
+                && context
+                    .destination
+                    .leaders()
+                    .partition(&key.partition)
+                    .is_some()
         });
         let open = open.map(|(key, value)| format!("{} is {}", key.partition, value.state));
         Ok(open.or_else(|| Some(format!("topic {} is being restored", unfinished?))))

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::types::{ProducerId, TopicId, TopicPartition};
 
 use super::reader::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
@@ -56,6 +57,23 @@ impl Log {
     pub async fn batch_at(&self, offset: i64) -> Result<Option<VisibleBatch>, ReadError> {
         let reader = self.read(offset..offset.saturating_add(1), false);
         reader.sparing().next().await
+    }
+
+    /// True if a client has written the batch at `offset`, or the first batch that the log still has behind it. A log that has lost
+    /// all these batches counts as written by a client.
+    pub async fn is_of_client(&self, offset: i64) -> Result<bool, ReadError> {
+        let writer = match self.writer_at(offset).await {
+            Err(ReadError::OutOfRange {
+                log_start,
+                high_watermark,
+                ..
+            }) if log_start > offset => match log_start < high_watermark {
+                true => self.writer_at(log_start).await?,
+                false => return Ok(true),
+            },
+            writer => writer?,
+        };
+        Ok(writer.is_some_and(|id| !is_of_truemirror(id)))
     }
 
     /// The producer of the batch at `offset`.

@@ -69,6 +69,7 @@ pub(super) struct Applications {
     expired: Numbers,
     /// By group: the records that it has read, or that an operator has let it pass.
     read: [Numbers; 2],
+    last_commits: BTreeMap<(&'static str, TopicPartition), i64>,
     /// The second group is of the type `streams`.
     has_streams_group: bool,
     /// The second group commits in transactions, so it always has an open commit.
@@ -104,6 +105,7 @@ impl Applications {
             quiet: BTreeSet::new(),
             written: 0,
             transactions: BTreeMap::new(),
+            last_commits: BTreeMap::new(),
             acknowledged: Numbers::new(),
             expired: Numbers::new(),
             read: Default::default(),
@@ -127,6 +129,14 @@ impl Applications {
                 })
         });
         partitions.collect()
+    }
+
+    pub(super) fn last_commit(
+        &self,
+        group: &'static str,
+        partition: &TopicPartition,
+    ) -> Option<i64> {
+        self.last_commits.get(&(group, partition.clone())).copied()
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -488,6 +498,8 @@ impl Applications {
             return;
         }
         debug!(group = GROUPS[group], %partition, offset, "a group commits");
+        self.last_commits
+            .insert((GROUPS[group], partition.clone()), offset);
         let mut state = self.cluster.state();
         let log = log(&mut state, partition);
         let mut passed = log.committed();

@@ -206,7 +206,14 @@ impl Pair<'_> {
                     offset == commit.offset
                         || offset.max(expired.min(start)) == commit.offset.max(start)
                 };
-                if arrived.is_some_and(is_right) {
+                // The way back can have raised the commit of the source to the start of its log already.
+                let original = self.applications.last_commit(group, partition);
+                let is_raised = source
+                    .partition(&partition.topic, partition.partition)
+                    .is_ok_and(|found| commit.offset <= found.log.start());
+                if arrived.is_some_and(is_right)
+                    || (is_raised && original.is_some() && arrived == original)
+                {
                     continue;
                 }
                 // Two unrelated logs count as equal if the source's cleaner has removed all their common offsets. A first copy lowers no

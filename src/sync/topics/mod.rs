@@ -494,11 +494,7 @@ impl TopicReconciler {
             }
         }
         self.turns.round_ended(context, &mut self.effects);
-        for (name, topic) in self.topics.iter_mut() {
-            if !source.topics.contains_key(name) {
-                topic.missed(context, &mut self.effects);
-            }
-        }
+        self.topics.missed(context, source, &mut self.effects);
         self.known = true;
         self.set_metadata_topics();
     }

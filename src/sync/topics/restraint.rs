@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::info;
 use truemirror_coordinator::Pairing;
-use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::recreate::divergence;
@@ -45,16 +44,13 @@ async fn is_of_client(
     );
     match log
         .with_timeout(context.request_timeout)
-        .writer_at(offset)
+        .is_of_client(offset)
         .await
     {
         Err(error @ ReadError::Unavailable { .. }) => {
             Err(StepError::Waiting(chain(&error).to_string()))
         }
-        writer => Ok(writer
-            .ok()
-            .flatten()
-            .is_some_and(|id| !is_of_truemirror(id))),
+        found => Ok(found.unwrap_or(false)),
     }
 }
 

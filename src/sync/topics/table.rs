@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tracing::info;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::{Claim, MirrorPartition, PartitionValue};
+use truemirror_kafka::cluster::Metadata;
 
 use super::context::Context;
 use super::events::{Effect, Effects};
@@ -86,6 +87,20 @@ impl TopicTable {
         if self.get(name).is_some_and(|topic| !topic.is_busy()) {
             self.topics.remove(name);
         }
+    }
+
+    /// Takes a listing of the source. Forgets a missing topic that the mirror has not begun with.
+    pub(super) fn missed(&mut self, context: &Context, source: &Metadata, effects: &mut Effects) {
+        self.topics.retain(|name, topic| {
+            if source.topics.contains_key(name) {
+                return true;
+            }
+            if !topic.is_ready() && !topic.is_begun(context) {
+                return topic.is_busy();
+            }
+            topic.missed(context, effects);
+            true
+        });
     }
 
     /// Removes the topics whose records the coordinators remove. True while there are such records.

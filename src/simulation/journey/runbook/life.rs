@@ -162,6 +162,16 @@ impl Life<'_> {
                     },
                 )
                 .await;
+            if chance(25) {
+                info!(side, name, "the topic is old");
+                clusters[side].change(|state| {
+                    state
+                        .partition(name, 0)
+                        .unwrap()
+                        .log
+                        .start_anew(one_of(&[3, 700]))
+                });
+            }
             self.write(name, side);
         }
     }

@@ -79,8 +79,11 @@ impl Topic {
             return Identity::Other;
         }
         let known = self.entry.source_topic_id;
-        if self.deleted && found.topic_id == known && !known.is_zero() {
-            // The source did not delete the topic: truemirror had no right to see it for a while.
+        if self.deleted
+            && !known.is_zero()
+            && (found.topic_id == known || self.is_untouched(context))
+        {
+            // truemirror had no right to see the topic for a while, or it accepts the new topic like a process that missed the deletion.
             self.deleted = false;
             self.ready = false;
             self.hold_wanted = false;
@@ -324,7 +327,7 @@ impl Topic {
     }
 
     /// False for a topic that this process has only listed. A topic of its name at the destination then belongs to the clients there.
-    fn is_begun(&self, context: &Context) -> bool {
+    pub(crate) fn is_begun(&self, context: &Context) -> bool {
         context.record(&self.name).is_some() || context.partition(&self.name, 0).is_some()
     }
 
