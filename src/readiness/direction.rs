@@ -13,7 +13,7 @@ use crate::clusters::Seen;
 
 /// The most topics that a sentence names, and that a command has.
 const NAMED: usize = 5;
-const IN_COMMAND: usize = 20;
+pub(crate) const IN_COMMAND: usize = 20;
 
 /// A mirror of either site.
 #[derive(Clone, Copy)]

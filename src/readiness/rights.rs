@@ -19,6 +19,7 @@ use crate::Finding;
 use crate::Severity::{Note as Unchecked, Obstacle};
 use crate::clusters::Access;
 use crate::direction::Direction;
+use crate::direction::IN_COMMAND;
 
 const ON_PURPOSE: &str = "If that is on purpose, add the principal to mirror.acls.ignore_principals, or switch with --ignore-rights";
 
@@ -108,6 +109,31 @@ impl Direction<'_> {
         let mut findings = Vec::from_iter(self.of_logins(&clients, source, destination));
         clients.retain(|_, client| !client.missing.is_empty());
         if let (Some(there), Some(mut finding)) = (there, self.of_acls(&clients)) {
+            // The record of a write fence can be lost with its cluster.
+            let is_fenced = |topic: &&String| {
+                let fence = rule(&topic.as_str().into());
+                !at_destination.contains(&fence)
+                    && destination
+                        .acls
+                        .as_ref()
+                        .is_some_and(|all| all.contains(&fence))
+            };
+            let fenced: Vec<_> = finding
+                .topics
+                .iter()
+                .filter(is_fenced)
+                .take(IN_COMMAND)
+                .collect();
+            if !fenced.is_empty() {
+                let command = self
+                    .destination
+                    .cluster
+                    .tools()
+                    .allow_writes_to_each(&fenced);
+                finding.remedy = format!(
+                    "no mirror knows the ACL that denies Write to all users. {ON_PURPOSE}; else remove it: {command}"
+                );
+            }
             let is_guarded = |client: &Client| {
                 client
                     .missing

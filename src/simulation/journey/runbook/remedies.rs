@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use tracing::info;
+use truemirror_domain::topics::read_only::rule;
 
 use super::Operator;
 use crate::chance::below;
@@ -78,6 +79,15 @@ impl Operator<'_> {
 
     /// A remedy can ask which cluster has the original.
     async fn decide(&self, text: &str, topic: &str, side: usize, used_at: Option<usize>) {
+        if text.contains("--remove --force --deny-principal 'User:*'")
+            && text.contains(&format!("--topic {topic}"))
+        {
+            info!(topic, "the operator removes a fence");
+            self.world.clusters[1 - side]
+                .state()
+                .acls
+                .remove(&rule(&topic.into()));
+        }
         let deletes_at = behind(text, "--bootstrap-server ")
             .filter(|_| text.contains("--delete"))
             .map(|address| usize::from(address.starts_with('b')));
