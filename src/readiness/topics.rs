@@ -157,7 +157,8 @@ impl Direction<'_> {
             let [source, destination] = [self.source, self.destination]
                 .map(|seen| seen.listing.as_ref().map(|all| all.id_of(name)));
             let matters = record.desired != DesiredState::Stopped
-                || source.flatten().or(destination.flatten()).is_some();
+                || source.flatten().is_some()
+                || destination.flatten().is_some();
             matters
                 && (marked.contains_key(name)
                     || has_ended(

@@ -100,6 +100,9 @@ def many_topics(options: Namespace, directory: Path) -> None:
     before = cpu_seconds(process.pid)
     time.sleep(options.seconds)
     say(f"idle: {(cpu_seconds(process.pid) - before) / options.seconds:.1%} of a core")
+    for command in ("status", "check"):
+        lines = checked([pair.programs[name], command, "--config", directory / f"{pair.mirror}.toml"]).splitlines()
+        say(f"{command}: {len(lines)} lines")
     commit(client, topics, 1)
     say(checked([pair.programs[name], "switch", "--all", "--yes", "--mirror", pair.mirror, "--server", f"127.0.0.1:{pair.listener_port}"]))
     say(f"peak memory: {memory_mib(process.pid):.0f} MiB")

@@ -65,8 +65,8 @@ pub(super) async fn waiting(first: Wanted, wanted: &mut mpsc::Receiver<Wanted>) 
 mod tests {
     use super::*;
 
-    #[test]
-    fn waiting_requests_share_a_last_round_and_cancelled_requests_are_dropped() {
+    #[tokio::test]
+    async fn waiting_requests_share_a_last_round_and_cancelled_requests_are_dropped() {
         let (sender, mut wanted) = mpsc::channel(16);
         let mut waits = Vec::new();
         for topic in ["a", "b", "c", "d"] {
@@ -76,7 +76,7 @@ mod tests {
         }
         waits.swap_remove(1);
         let first = wanted.try_recv().unwrap();
-        let served = waiting(first, &mut wanted);
+        let served = waiting(first, &mut wanted).await;
         let served: Vec<&str> = served.iter().map(|(topic, _)| &**topic).collect();
         assert_eq!(served, ["a", "c", "d"]);
         assert!(wanted.try_recv().is_err());
