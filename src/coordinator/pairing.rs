@@ -12,6 +12,7 @@ use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::turns::Listed;
 use truemirror_domain::failback::turns::{Link, Records, Turn, copies_cluster_settings};
 use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
@@ -224,14 +225,21 @@ impl Pairing {
                 })
             })
         });
+        // The turns of an ended topic must not decide the direction of its successor.
+        let counts = |model: &ReadModel, mirror: &Arc<str>, record: &TopicValue| {
+            record.is_unfinished() || model.note(&Note::Ended.of(mirror, topic)).is_none()
+        };
         let round = |model: &ReadModel, mirror: &Arc<str>| {
             let history = model.history(&MirrorPartition::new(mirror, topic, 0));
             history.map_or(0, |history| history.round)
         };
         Records {
             link,
-            ours: self.here.topic(mirror, topic),
-            theirs,
+            ours: self
+                .here
+                .topic(mirror, topic)
+                .filter(|ours| counts(&self.here, mirror, ours)),
+            theirs: theirs.filter(|theirs| there.is_some_and(|there| counts(there, pair, theirs))),
             rounds: (
                 round(&self.here, mirror),
                 there.map_or(0, |there| round(there, pair)),

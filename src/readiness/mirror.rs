@@ -147,12 +147,11 @@ impl Direction<'_> {
             .filter(|_| self.is_local && self.source.listing.is_some())
         {
             let (link, policy) = (pairing.link(), self.inspector.mirror.policy.on_divergence);
-            let severity = match link {
-                // Without the other state topic, the clients can have moved to the source unnoticed.
-                Link::Unreadable if !self.leads() => Obstacle,
-                // The records of the pair are about an earlier cluster, so the pair would not continue after the switch.
-                Link::OtherCluster => Obstacle,
-                _ => Task,
+            // Without the other state topic, the clients can have moved to the source unnoticed.
+            let severity = if link == Link::Unreadable && !self.leads() {
+                Obstacle
+            } else {
+                Task
             };
             findings.extend(
                 pairing

@@ -73,7 +73,16 @@ impl Direction<'_> {
                     })
                     .await
                 {
-                    match pairing.records(&name).turn(listed) {
+                    let records = pairing.records(&name);
+                    let stopped = records.ours().filter(|ours| !ours.is_unfinished());
+                    let is_replaced = stopped
+                        .is_some_and(|ours| is_gone(ours.source_topic_id, Some(listed.source)));
+                    match records.turn(listed) {
+                        // The stop was that of an earlier topic, and no way back has created this topic.
+                        Turn::Ours | Turn::Stopped if is_replaced && records.theirs.is_none() => {
+                            add(&name, (Cause::Undecided, String::new()))
+                        }
+                        Turn::Ours if stopped.is_some() => continue,
                         Turn::Ours | Turn::Take => {
                             used.insert(name);
                             continue;
