@@ -82,6 +82,12 @@ impl Direction<'_> {
                         Turn::Ours | Turn::Stopped if is_replaced && records.theirs.is_none() => {
                             add(&name, (Cause::Undecided, String::new()))
                         }
+                        // While the pair is broken, the mirror can leave a topic to the destination without a copy.
+                        Turn::Ours
+                            if stopped.is_some_and(|ours| ours.source_topic_id.is_zero()) =>
+                        {
+                            add(&name, (Cause::Undecided, String::new()))
+                        }
                         Turn::Ours if stopped.is_some() => continue,
                         Turn::Ours | Turn::Take => {
                             used.insert(name);

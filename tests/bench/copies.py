@@ -14,7 +14,8 @@ from processes import DEADLINE, REPOSITORY, build, checked, compile_seconds, cpu
 
 # Values of mirror.fill.method.
 METHODS = ["takeover", "append"]
-OURS = ["truemirror", "full-speed", "tls", *METHODS]
+OURS = ["truemirror", "full-speed", "tls", "prefixed", *METHODS]
+PREFIX = "eu."
 PEERS = ["mm2", "mm2-tls"]
 
 # Seconds of a copy that tries a setting, and of a copy that warms up.
@@ -24,6 +25,10 @@ WARM_UP = 6
 # The JVMs are warm when their compilers take less than this share of a core, or after this many copies.
 WARM_SHARE = 0.2
 WARM_UP_COPIES = 5
+
+
+def copy_of(copier):
+    return PREFIX + TOPIC if copier == "prefixed" else TOPIC
 
 
 @dataclasses.dataclass
@@ -98,23 +103,24 @@ class Pair:
 
     def copy(self, name, case=None, seconds=None):
         """Copies the source topic into a new topic. Kafka's consumer checks truemirror's first whole copy of each case."""
-        self.destination.create_topic(TOPIC, self.options.partitions, self.options.brokers)
+        self.destination.create_topic(copy_of(name), self.options.partitions, self.options.brokers)
         result = self.catch_up(name, seconds=seconds)
         if name in OURS and not seconds and (name, case) not in self.checked:
             self.checked.add((name, case))
             self.expect_equal_copy(name)
-        self.destination.delete_topic(TOPIC)
+        self.destination.delete_topic(copy_of(name))
         return result
 
     def expect_equal_copy(self, name):
-        assert self.digest and self.destination.digest(TOPIC) == self.digest, f"{name}: the copy differs from the source"
+        found = self.destination.digest(copy_of(name)).replace(PREFIX, "")
+        assert self.digest and found == self.digest, f"{name}: the copy differs from the source"
 
     def catch_up(self, name, mirror=None, seconds=None):
         """Runs a copier until the destination topic has all records, or for some seconds after its first record."""
         source, destination, partitions = self.source, self.destination, self.options.partitions
         wanted = source.ends(partitions).look()
         total = sum(wanted.values())
-        ends = destination.ends(partitions)
+        ends = destination.ends(partitions, copy_of(name))
         copied = sum(ends.look().values())
         begin = time.monotonic()
         process, log = self.start(name, TOPIC, mirror)
@@ -136,12 +142,12 @@ class Pair:
             return seconds and time.monotonic() - first_at >= seconds
         wait_until(f"the copy of {name} (see {log})", int(DEADLINE - (first_at - begin)),
                    lambda: is_running() and (is_over() or ends.drop_complete(wanted)), 0.02)
-        last_seen = sum(destination.ends(partitions).look().values()) if seconds else total
+        last_seen = sum(destination.ends(partitions, copy_of(name)).look().values()) if seconds else total
         now, last_cpu, peak = time.monotonic(), cpu(), memory_mib(process.pid)
         compiling = max(0, compiled() - first_compiled) / (now - first_at)
         assert first_seen < last_seen, f"{name} was too quick or too slow to be measured; change --size"
         self.stop(name, process)
-        found = destination.ends(partitions).look()
+        found = destination.ends(partitions, copy_of(name)).look()
         assert seconds or found == wanted, f"{name}: the destination ends at {found}, the source at {wanted}"
         # The records of the first look came before the clock was started.
         gigabytes = self.topic.bytes * (last_seen - first_seen) / total / 1e9
@@ -215,6 +221,7 @@ bootstrap_servers = {json.dumps(source.split(","))}
 [mirror.topics]
 include = {json.dumps([topics] if isinstance(topics, str) else topics)}
 {f"replication_factor = {options.brokers}" if options.profile == "old" else ""}
+{f"prefix = {json.dumps(PREFIX)}" if name == "prefixed" else ""}
 {fill}
 [mirror.append]
 acks = {'"all"' if options.acks == "all" else 1}

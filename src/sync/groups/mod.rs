@@ -3,8 +3,8 @@
 //!
 //! One loop for each mirror runs on the mirror's coordinator. A round reads, at both clusters, the committed offsets of the source's
 //! groups, fifty groups in a request. If they differ, the source's offset is cut to the range of the destination's log and committed from
-//! outside the group. A group with members refuses such a commit. The state topic says
-//! which commits there are truemirror's (`domain/groups/own_commits.rs`).
+//! outside the group. A group with members refuses such a commit. The state topic says which commits there are truemirror's
+//! (`domain/groups/own_commits.rs`).
 
 mod commit;
 pub mod configs;
