@@ -74,9 +74,10 @@ impl View {
                 inspections.push(self.inspect(mirror, &request));
             }
         }
-        let mirrors = join_all(inspections).await.concat();
+        let names = mirrors.iter().map(|one| one.configured.name.to_string());
         Report {
-            mirrors,
+            mirrors: join_all(inspections).await.concat(),
+            coordinates: names.filter(|name| self.states.coordinates(name)).collect(),
             is_impaired: !self.group.lease().may_decide()
                 || !self.states.model().is_loaded()
                 || *self.group.paths().borrow() != Paths::default(),

@@ -35,7 +35,7 @@ pub enum Unavailable {
     #[error("the state is still loading")]
     Loading,
     /// No process coordinates the state partition.
-    #[error("no process coordinates this state yet")]
+    #[error("this process reaches no coordinator of this state")]
     NoCoordinator,
     /// The queue of the state partition is full.
     #[error("too many requests wait for this state")]

@@ -144,6 +144,8 @@ pub struct Report {
     pub mirrors: Vec<Verdict>,
     /// The process has a broken path, or no contact to its group. Another process may serve commands better.
     pub is_impaired: bool,
+    /// The mirrors that the process coordinates. It serves their commands without a path to another process.
+    pub coordinates: Vec<String>,
     /// The listeners of the other processes.
     pub peers: Vec<String>,
 }

@@ -32,6 +32,17 @@ impl MirrorService {
         let is_meant =
             move |name: &Arc<str>| names.binary_search(name).is_ok() || patterns.matches(name);
         self.check_turn(&mirror, &is_meant).await?;
+        // The pair copies such a topic to our source, and this mirror has never had it.
+        let pairing = self.states.pairing(&mirror);
+        let is_here = |name: &mut Arc<str>| {
+            pairing
+                .as_ref()
+                .map(|pairing| pairing.records(name))
+                .is_some_and(|records| {
+                    records.ours.is_none() && records.is_active_at_source() == Some(false)
+                })
+        };
+        let here: Vec<_> = options.names.extract_if(.., is_here).collect();
         let begun = (self.states).begin_switch(&mirror, options.clone(), is_meant, dry_run);
         let selected = begun.await.map_err(unavailable)?;
         let selected = selected.map_err(|reason| refused(&Refusal::Elsewhere(reason.into())))?;
@@ -39,7 +50,7 @@ impl MirrorService {
             id: selected.id,
             was_running: selected.was_running,
             topics: selected.topics,
-            stopped: selected.stopped,
+            stopped: [selected.stopped, here].concat(),
             ..SwitchResult::default()
         };
         if !dry_run || result.was_running || result.topics.is_empty() {

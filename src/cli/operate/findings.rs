@@ -70,28 +70,50 @@ fn selected(report: Report, mirror: &str, selection: &Selection) -> Vec<Finding>
     all
 }
 
-/// The findings of a switch, and the topics that it must move.
+/// The verdict on one switch.
+pub(super) struct SwitchVerdict {
+    pub(super) findings: Vec<Finding>,
+    /// The topics that the switch must move.
+    pub(super) due: BTreeSet<Arc<str>>,
+    /// False if an earlier switch can have moved the clients already.
+    pub(super) is_source_active: bool,
+}
+
 pub(super) async fn of_switch(
     args: &ServerArgs,
     mirror: &str,
     selection: &Selection,
-) -> Result<(Vec<Finding>, BTreeSet<Arc<str>>), OperateError> {
+) -> Result<SwitchVerdict, OperateError> {
     let report = report(
         args,
         &Depth::Lag.request(Some(mirror), PATIENCE),
         3 * PATIENCE,
     )
     .await?;
-    let topics = report
+    let own = report
         .mirrors
         .iter()
-        .filter(|one| one.mirror == mirror)
-        .flat_map(|one| &one.topics);
-    let due = topics
+        .find(|one| one.mirror == mirror)
+        .filter(|one| one.destination.answers == Some(true));
+    let topics = own.iter().flat_map(|one| &one.topics);
+    let due: BTreeSet<_> = topics
         .filter(|topic| selection.means(topic))
         .map(|topic| topic.as_str().into())
         .collect();
-    Ok((selected(report, mirror, selection), due))
+    let is_source_active = !due.is_empty() && own.is_some_and(|one| one.source.active_topics > 0);
+    let mut findings = selected(report, mirror, selection);
+    // A repeated command must learn that its switch is done.
+    for finding in findings
+        .iter_mut()
+        .filter(|one| due.is_empty() && one.is(Code::PathBroken))
+    {
+        finding.severity = Severity::Task;
+    }
+    Ok(SwitchVerdict {
+        findings,
+        due,
+        is_source_active,
+    })
 }
 
 /// The losses of a stop. The stop has its own words for a dead source.

@@ -348,7 +348,9 @@ impl RouteFlags {
             }
         }
         if let Some((args, report)) = found {
-            let is_good = |report: &Report| !report.is_impaired && has(report, mirror);
+            let is_good = |report: &Report| {
+                report.coordinates.contains(mirror) || (!report.is_impaired && has(report, mirror))
+            };
             let peers = report
                 .peers
                 .iter()

@@ -98,7 +98,7 @@ pub enum OperateError {
         source: RequestError,
     },
     /// The server refused the whole call.
-    #[error("{what}: {}", refusal(*.code, .message.as_deref()))]
+    #[error("{what}: {}{}", refusal(*.code, .message.as_deref()), if NOT_READY.contains(.code) { "\nRepeat the command. If the destination has other processes, name another one with --server." } else { "" })]
     Refused {
         /// The command or the mirror.
         what: String,
@@ -198,6 +198,12 @@ pub(super) fn secured(args: &ServerArgs) -> Result<Secured, OperateError> {
     Ok(Secured::for_command(&security, "listener", args.timeout))
 }
 
+/// The errors of a coordinator that moves or loads.
+const NOT_READY: [ErrorCode; 3] = [
+    ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+    ErrorCode::COORDINATOR_NOT_AVAILABLE,
+    ErrorCode::NOT_COORDINATOR,
+];
 /// Pause between two calls to a coordinator that is not ready.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -254,12 +260,7 @@ impl Server {
                     source => OperateError::Request { server, source },
                 }
             })?;
-            let not_ready = [
-                ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-                ErrorCode::COORDINATOR_NOT_AVAILABLE,
-                ErrorCode::NOT_COORDINATOR,
-            ];
-            if !not_ready.contains(&response.error_code())
+            if !NOT_READY.contains(&response.error_code())
                 || Instant::now() + RETRY_PAUSE >= deadline
             {
                 return Ok(response);

@@ -85,7 +85,11 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
         return Err(OperateError::NoConsent);
     }
     let selection = Selection::new(&args.topics.topics, args.topics.all);
-    let (found, due) = Box::pin(findings::of_switch(&args.server, mirror, &selection)).await?;
+    let findings::SwitchVerdict {
+        findings: found,
+        due,
+        is_source_active,
+    } = Box::pin(findings::of_switch(&args.server, mirror, &selection)).await?;
     let (obstacles, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|one| {
         one.severity == Severity::Obstacle && !(args.ignore_rights && one.is(Code::RightsMissing))
     });
@@ -97,11 +101,11 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
                 &format!("mirror {mirror}: the switch is refused: {text}; {remedy}\n"),
             )?;
         }
-        return write(
-            host::stderr(),
-            "Nothing was changed, and the clients of mirrored topics stay at the source.\n",
-        )
-        .map(|()| false);
+        let effect = match is_source_active {
+            true => "Nothing was changed, and the clients of mirrored topics stay at the source.\n",
+            false => "Nothing was changed. truemirror status names the active cluster.\n",
+        };
+        return write(host::stderr(), effect).map(|()| false);
     }
     if args.raise_epochs && args.yes && !args.dry_run {
         let text = Box::pin(epochs::warnings(&args.server, mirror, &selection)).await;

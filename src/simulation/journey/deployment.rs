@@ -1,7 +1,9 @@
 //! The truemirror processes of one mirror, and the operator's commands for them. Must not know the runbook.
 
+use std::cell::Cell;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -72,6 +74,8 @@ pub(super) struct Deployment {
     pub(super) keys: String,
     refresh_interval: &'static str,
     processes: Vec<Process>,
+    /// The process for the next command, if an error has advised another one.
+    next_listener: Rc<Cell<Option<usize>>>,
 }
 
 impl Deployment {
@@ -94,6 +98,7 @@ impl Deployment {
             keys: String::new(),
             refresh_interval: one_of(&["2s", "5s", "5s", "30s"]),
             processes: (first_port..).take(count).map(Process::new).collect(),
+            next_listener: Rc::default(),
         }
     }
 
@@ -234,7 +239,10 @@ impl Deployment {
 
     /// Runs a command for this mirror at one of its processes.
     pub(super) fn command(&self, words: &str) -> impl Future<Output = Outcome> + use<> {
-        let port = self.processes[below(self.processes.len())].port;
+        let (count, next) = (self.processes.len(), Rc::clone(&self.next_listener));
+        let random = below(count);
+        let place = next.take().unwrap_or(random) % count;
+        let port = self.processes[place].port;
         let line = format!(
             "truemirror {words} --mirror {} --server 127.0.0.1:{port}",
             self.name
@@ -251,6 +259,11 @@ impl Deployment {
                 .err()
                 .map(ToString::to_string)
                 .unwrap_or_default();
+            next.set(
+                error
+                    .contains("name another one with --server")
+                    .then_some(place + 1),
+            );
             if line.contains("describe") || line.contains("status") {
                 debug!("{line}\n{output}{errors}{error}");
             } else {
