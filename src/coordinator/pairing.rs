@@ -15,6 +15,7 @@ use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::SwitchStep;
+use truemirror_domain::state_topic::values::Claim;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::status::PairStatus;
 use truemirror_domain::topics::desired::may_be_mirrored;
@@ -120,9 +121,12 @@ impl Pairing {
                 // Without the other state topic, our stop is the last known event.
                 Some((
                     name,
-                    records
-                        .is_active_at_source()
-                        .or_else(|| records.ours().map(|_| false))?,
+                    records.is_active_at_source().or_else(|| {
+                        records
+                            .ours()
+                            .filter(|_| records.theirs.is_none())
+                            .map(|_| false)
+                    })?,
                 ))
             });
         sides.collect()
@@ -235,11 +239,15 @@ impl Pairing {
         };
         Records {
             link,
-            ours: self
-                .here
-                .topic(mirror, topic)
-                .filter(|ours| counts(&self.here, mirror, ours)),
-            theirs: theirs.filter(|theirs| there.is_some_and(|there| counts(there, pair, theirs))),
+            ours: self.here.topic(mirror, topic).filter(|ours| {
+                counts(&self.here, mirror, ours) && !self.is_left(&self.here, mirror, topic, ours)
+            }),
+            theirs: theirs.filter(|theirs| {
+                there.is_some_and(|there| {
+                    counts(there, pair, theirs)
+                        && (theirs.claim.is_some() || !self.is_left(there, pair, topic, theirs))
+                })
+            }),
             rounds: (
                 round(&self.here, mirror),
                 there.map_or(0, |there| round(there, pair)),
@@ -248,19 +256,37 @@ impl Pairing {
         }
     }
 
+    /// While its pair is broken, a mirror can record a topic as stopped that it has never copied. That was no turn.
+    pub(super) fn is_left(
+        &self,
+        model: &ReadModel,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        record: &TopicValue,
+    ) -> bool {
+        !record.is_unfinished()
+            && record.turn == 0
+            && record.claim != Some(Claim::First)
+            && record.source_topic_id.is_zero()
+            && model
+                .partition(&MirrorPartition::new(mirror, topic, 0))
+                .is_none()
+            && self.link() == Link::Mutual
+    }
+
     /// The recorded topics of the pair.
     pub fn their_topics(&self) -> BTreeMap<Arc<str>, TopicValue> {
         let there = self.there(self.link());
         there.map_or_else(BTreeMap::new, |there| there.topics(&self.names.pair))
     }
 
-    /// The facts by which a mutual pair copies ACLs.
+    /// The facts by which a pair copies ACLs. The active side also decides while the other mirror cannot run.
     pub fn acls(&self) -> Option<PairedAcls> {
-        let there = self
-            .upstream
-            .model()
-            .filter(|_| self.link() == Link::Mutual)?;
-        let mut theirs = there.copied_acls(&self.names.pair);
+        let mut theirs = match self.link() {
+            Link::Mutual => self.upstream.model()?.copied_acls(&self.names.pair),
+            Link::NeverRan | Link::OtherCluster => BTreeSet::new(),
+            Link::OneSided | Link::Unreadable => return None,
+        };
         theirs.retain(|rule| !is_probe(rule));
         Some(PairedAcls::new(self.sides(), theirs))
     }

@@ -84,7 +84,8 @@ impl Handle {
         for (topic, record) in claims {
             let state_epoch = record.state_epoch;
             let records = Records {
-                ours: Some(record),
+                ours: Some(record)
+                    .filter(|record| !pairing.is_left(pairing.states(), mirror, &topic, record)),
                 ..pairing.records(&topic)
             };
             let wins = is_read && !records.is_theirs() && is_due(&topic, &records);

@@ -347,7 +347,7 @@ impl Direction<'_> {
                 Code::TooManyPartitions,
                 format!("{destination} has more partitions of {words} than {source}"),
                 format!(
-                    "add the partitions at {source}; or, if nobody needs the records at {destination}: {}",
+                    "add the partitions at {source}; or, if no client uses them at {destination}: {}",
                     delete_at(self.destination.cluster)
                 ),
             ),

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
+use tokio::time::Instant;
 use tokio::time::sleep;
 use tracing::info;
 use truemirror_domain::access::acls::{AclRule, Operation, Permission};
@@ -34,6 +35,7 @@ struct Life<'w> {
     /// The cluster of new topics.
     main: usize,
     steps: usize,
+    has_rebuilt: bool,
 }
 
 pub(in crate::journey) async fn live(world: &World) {
@@ -49,6 +51,7 @@ pub(in crate::journey) async fn live(world: &World) {
         used: BTreeMap::new(),
         main: 0,
         steps: 0,
+        has_rebuilt: false,
     };
     life.create("t0").await;
     life.write("t0", 0);
@@ -154,9 +157,17 @@ impl Life<'_> {
         );
         // While both clusters are active, only a record shows the side of a topic.
         if chance(60) || self.used.values().any(|used| used.side != side) {
+            let begun = Instant::now();
             self.operator
                 .until(
                     async || match clusters[side].state().denies_write(name, APPLICATIONS) {
+                        // The fence of the old topic stays until the operator has accepted the new cluster.
+                        true if self.has_rebuilt && begun.elapsed() > super::STEP_LIMIT / 3 => {
+                            Err(format!(
+                                "a new topic is not writable: {name}: {:?}",
+                                self.follow_remedies().await
+                            ))
+                        }
                         true => Err(format!("a new topic is not writable: {name}")),
                         false => Ok(()),
                     },
@@ -218,7 +229,8 @@ impl Life<'_> {
         used.rights.insert(rule, has);
     }
 
-    async fn rebuild(&self, side: usize) {
+    async fn rebuild(&mut self, side: usize) {
+        self.has_rebuilt = true;
         let cluster = &self.world.clusters[side];
         cluster.kill().await;
         self.world.wipe(cluster);

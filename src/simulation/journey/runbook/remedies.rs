@@ -100,6 +100,14 @@ impl Operator<'_> {
         }) {
             self.try_once(side, &format!("start --yes --topics {topic}"))
                 .await;
+        } else if let Some(used_at) =
+            used_at.filter(|_| used_at == deletes_at && text.contains("add the partitions at"))
+        {
+            let count = self.world.clusters[used_at].state().topics[topic]
+                .partitions
+                .len();
+            info!(topic, count, "the operator adds partitions");
+            self.world.clusters[1 - used_at].change(|state| state.widen(topic, count));
         } else if let Some(side) = deletes_at {
             info!(side, topic, "the operator deletes a topic");
             self.world.clusters[side].change(|state| state.delete_topic(topic));
