@@ -158,20 +158,19 @@ impl Life<'_> {
         // While both clusters are active, only a record shows the side of a topic.
         if chance(60) || self.used.values().any(|used| used.side != side) {
             let begun = Instant::now();
+            let is_denied = || clusters[side].state().denies_write(name, APPLICATIONS);
             self.operator
-                .until(
-                    async || match clusters[side].state().denies_write(name, APPLICATIONS) {
-                        // The fence of the old topic stays until the operator has accepted the new cluster.
-                        true if self.has_rebuilt && begun.elapsed() > super::STEP_LIMIT / 3 => {
-                            Err(format!(
-                                "a new topic is not writable: {name}: {:?}",
-                                self.follow_remedies().await
-                            ))
-                        }
-                        true => Err(format!("a new topic is not writable: {name}")),
-                        false => Ok(()),
-                    },
-                )
+                .until(async || match is_denied() {
+                    // The fence of the old topic stays until the operator has accepted the new cluster.
+                    true if self.has_rebuilt && begun.elapsed() > super::STEP_LIMIT / 3 => {
+                        Err(format!(
+                            "a new topic is not writable: {name}: {:?}",
+                            self.follow_remedies().await
+                        ))
+                    }
+                    true => Err(format!("a new topic is not writable: {name}")),
+                    false => Ok(()),
+                })
                 .await;
             if chance(25) {
                 info!(side, name, "the topic is old");
