@@ -60,6 +60,15 @@ const fn advice(error: &ConnectError) -> &'static str {
     }
 }
 
+fn retry_advice(code: ErrorCode) -> &'static str {
+    match code.is_of_coordinator() {
+        true => {
+            "\nRepeat the command. If the destination has other processes, name another one with --server."
+        }
+        false => "",
+    }
+}
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -98,7 +107,7 @@ pub enum OperateError {
         source: RequestError,
     },
     /// The server refused the whole call.
-    #[error("{what}: {}{}", refusal(*.code, .message.as_deref()), if NOT_READY.contains(.code) { "\nRepeat the command. If the destination has other processes, name another one with --server." } else { "" })]
+    #[error("{what}: {}{}", refusal(*.code, .message.as_deref()), retry_advice(*.code))]
     Refused {
         /// The command or the mirror.
         what: String,
@@ -198,12 +207,6 @@ pub(super) fn secured(args: &ServerArgs) -> Result<Secured, OperateError> {
     Ok(Secured::for_command(&security, "listener", args.timeout))
 }
 
-/// The errors of a coordinator that moves or loads.
-const NOT_READY: [ErrorCode; 3] = [
-    ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-    ErrorCode::COORDINATOR_NOT_AVAILABLE,
-    ErrorCode::NOT_COORDINATOR,
-];
 /// Pause between two calls to a coordinator that is not ready.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -260,7 +263,7 @@ impl Server {
                     source => OperateError::Request { server, source },
                 }
             })?;
-            if !NOT_READY.contains(&response.error_code())
+            if !response.error_code().is_of_coordinator()
                 || Instant::now() + RETRY_PAUSE >= deadline
             {
                 return Ok(response);
