@@ -202,18 +202,18 @@ impl Pair<'_> {
                     .offsets
                     .get(partition)
                     .map(|one| one.offset);
-                let stands_for = |committed: i64| {
-                    arrived.is_some_and(|offset| {
-                        offset == committed
-                            || offset.max(expired.min(start)) == committed.max(start)
-                    })
+                let is_right = |offset: i64| {
+                    offset == commit.offset
+                        || offset.max(expired.min(start)) == commit.offset.max(start)
                 };
                 // The way back can have raised the commit of the source to the start of its log already.
                 let original = self.applications.last_commit(group, partition);
                 let is_raised = source
                     .partition(&partition.topic, partition.partition)
                     .is_ok_and(|found| commit.offset <= found.log.start());
-                if stands_for(commit.offset) || (is_raised && original.is_some_and(stands_for)) {
+                if arrived.is_some_and(is_right)
+                    || (is_raised && original.is_some() && arrived == original)
+                {
                     continue;
                 }
                 // Two unrelated logs count as equal if the source's cleaner has removed all their common offsets. A first copy lowers no
