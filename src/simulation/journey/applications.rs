@@ -16,6 +16,8 @@ use crate::kafka::{APPLICATIONS, Commit, Configs, Kafka, State};
 
 /// The numbers of records.
 pub(super) type Numbers = BTreeSet<u64>;
+/// The committed offset of each group in each partition.
+pub(super) type Commits = BTreeMap<(&'static str, TopicPartition), i64>;
 
 pub(super) const GROUPS: [&str; 2] = ["billing", "counts"];
 
@@ -69,7 +71,7 @@ pub(super) struct Applications {
     expired: Numbers,
     /// By group: the records that it has read, or that an operator has let it pass.
     read: [Numbers; 2],
-    last_commits: BTreeMap<(&'static str, TopicPartition), i64>,
+    last_commits: Commits,
     /// The second group is of the type `streams`.
     has_streams_group: bool,
     /// The second group commits in transactions, so it always has an open commit.
@@ -131,12 +133,13 @@ impl Applications {
         partitions.collect()
     }
 
-    pub(super) fn last_commit(
-        &self,
-        group: &'static str,
-        partition: &TopicPartition,
-    ) -> Option<i64> {
-        self.last_commits.get(&(group, partition.clone())).copied()
+    /// Begins to follow the commits of the active cluster. The way back can overwrite them there before a switch has ended.
+    pub(super) fn follow_commits(&mut self) {
+        self.last_commits = commits(&self.cluster);
+    }
+
+    pub(super) fn last_commits(&self) -> &Commits {
+        &self.last_commits
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -522,4 +525,14 @@ impl Applications {
             self.end_transaction(producer, chance(65));
         }
     }
+}
+
+pub(super) fn commits(cluster: &Kafka) -> Commits {
+    let (mut state, mut commits) = (cluster.state(), Commits::new());
+    for group in GROUPS {
+        for (partition, commit) in &state.group(group).offsets {
+            commits.insert((group, partition.clone()), commit.offset);
+        }
+    }
+    commits
 }

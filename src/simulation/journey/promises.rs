@@ -7,7 +7,7 @@ use std::sync::Arc;
 use truemirror_domain::types::{BatchHeader, Codec, TopicPartition};
 use truemirror_wire::records::Record;
 
-use super::applications::{Applications, GROUPS, Numbers, number, numbers};
+use super::applications::{Applications, Commits, GROUPS, Numbers, commits, number, numbers};
 use crate::kafka::Kafka;
 use crate::kafka::log::Log;
 
@@ -191,47 +191,40 @@ impl Pair<'_> {
 
     /// Each offset that a group has at the source has arrived.
     pub(super) fn has_equal_offsets(&self) -> Result<(), String> {
+        self.has_commits(&commits(&self.source))
+    }
+
+    pub(super) fn has_commits(&self, commits: &Commits) -> Result<(), String> {
         let (mut source, mut copy) = (self.source.state(), self.copy.state());
-        for group in GROUPS {
-            for (partition, commit) in &source.group(group).offsets.clone() {
-                let found = copy.partition(&partition.topic, partition.partition);
-                let (start, expired) =
-                    found.map_or((0, 0), |found| (found.log.start(), found.log.expired_end));
-                let arrived = copy
-                    .group(group)
-                    .offsets
-                    .get(partition)
-                    .map(|one| one.offset);
-                let is_right = |offset: i64| {
-                    offset == commit.offset
-                        || offset.max(expired.min(start)) == commit.offset.max(start)
-                };
-                // The way back can have raised the commit of the source to the start of its log already.
-                let original = self.applications.last_commit(group, partition);
-                let is_raised = source
-                    .partition(&partition.topic, partition.partition)
-                    .is_ok_and(|found| commit.offset <= found.log.start());
-                if arrived.is_some_and(is_right)
-                    || (is_raised && original.is_some() && arrived == original)
-                {
-                    continue;
-                }
-                // Two unrelated logs count as equal if the source's cleaner has removed all their common offsets. A first copy lowers no
-                // commit of another client, and the group passes no record of the source.
-                let configs = &self.applications.topics()[&partition.topic].configs;
-                let found = source.partition(&partition.topic, partition.partition);
-                let first = found
-                    .ok()
-                    .and_then(|found| Some(found.log.committed().first()?.offset));
-                let is_ahead_in_hole = configs["cleanup.policy"].contains("compact")
-                    && arrived > Some(commit.offset)
-                    && arrived <= first;
-                if !is_ahead_in_hole {
-                    return Err(format!(
-                        "an offset does not arrive: {group} has {} in {partition}, and {arrived:?} at the copy",
-                        commit.offset
-                    ));
-                }
+        for ((group, partition), &committed) in commits {
+            let found = copy.partition(&partition.topic, partition.partition);
+            let (start, expired) =
+                found.map_or((0, 0), |found| (found.log.start(), found.log.expired_end));
+            let arrived = copy
+                .group(group)
+                .offsets
+                .get(partition)
+                .map(|one| one.offset);
+            let is_right = |offset: i64| {
+                offset == committed || offset.max(expired.min(start)) == committed.max(start)
+            };
+            if arrived.is_some_and(is_right) {
+                continue;
+            }
+            // Two unrelated logs count as equal if the source's cleaner has removed all their common offsets. A first copy lowers no
+            // commit of another client, and the group passes no record of the source.
+            let configs = &self.applications.topics()[&partition.topic].configs;
+            let found = source.partition(&partition.topic, partition.partition);
+            let first = found
+                .ok()
+                .and_then(|found| Some(found.log.committed().first()?.offset));
+            let is_ahead_in_hole = configs["cleanup.policy"].contains("compact")
+                && arrived > Some(committed)
+                && arrived <= first;
+            if !is_ahead_in_hole {
+                return Err(format!(
+                    "an offset does not arrive: {group} has {committed} in {partition}, and {arrived:?} at the copy"
+                ));
             }
         }
         Ok(())

@@ -247,6 +247,7 @@ impl<'w> Operator<'w> {
         self.surprise_mirror();
         // A topic that appears behind the last listing of a switch stays with the mirror.
         world.may_grow.set(false);
+        world.applications.borrow_mut().follow_commits();
         let logged = world.story.len();
         let producing = async {
             if !fences {
@@ -382,7 +383,7 @@ impl<'w> Operator<'w> {
             let lost = pair.missing();
             assert!(lost.is_empty(), "a switch loses records: {lost:?}");
             pair.has_equal_ends(is_clean)?;
-            pair.has_equal_offsets()?;
+            pair.has_commits(pair.applications.last_commits())?;
             pair.has_first_configs()
         })
         .unwrap_or_else(|fault| panic!("after a switch {fault}"));
