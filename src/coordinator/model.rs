@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use truemirror_domain::state_topic::values::Claim;
 
 use tokio::sync::watch;
 use truemirror_domain::access::acls::AclRule;
@@ -509,6 +510,22 @@ impl ReadModel {
         })
     }
 
+    /// True if `record` only leaves the topic to the clients of the destination. A mirror writes such a record while its pair is broken.
+    pub fn is_stopped_without_copy(
+        &self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        record: &TopicValue,
+    ) -> bool {
+        !record.is_unfinished()
+            && record.turn == 0
+            && record.claim != Some(Claim::First)
+            && record.source_topic_id.is_zero()
+            && self
+                .partition(&MirrorPartition::new(mirror, topic, 0))
+                .is_none()
+    }
+
     /// A deleted mirror that had stopped the topic with this id, unless this mirror has begun with the topic. `None` matches any id.
     pub fn left_by(
         &self,
@@ -818,5 +835,24 @@ mod tests {
         model.take(0, vec![(1, state(8)), (2, coordinator(Some("b")))], 3, true);
         assert_eq!((shown(), model.end(0)), (Some(8), 3));
         assert_eq!(model.restored(0, &Shard::default()), []);
+    }
+
+    #[test]
+    fn the_copy_of_a_source_without_topic_ids_counts_as_a_copy() {
+        let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
+        let stopped = TopicValue {
+            desired: DesiredState::Stopped,
+            ..TopicValue::default()
+        };
+        let model = ReadModel::default();
+        model.begin(1);
+        assert!(model.is_stopped_without_copy(&mirror, &topic, &stopped));
+        assert!(!model.is_stopped_without_copy(&mirror, &topic, &TopicValue::default()));
+        let record = StateRecord {
+            key: StateKey::Partition(MirrorPartition::new(&mirror, &topic, 0)),
+            value: Some(StateValue::Partition(PartitionValue::default())),
+        };
+        model.take(0, vec![(0, record)], 1, true);
+        assert!(!model.is_stopped_without_copy(&mirror, &topic, &stopped));
     }
 }

@@ -15,7 +15,6 @@ use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::SwitchStep;
-use truemirror_domain::state_topic::values::Claim;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::status::PairStatus;
 use truemirror_domain::topics::desired::may_be_mirrored;
@@ -256,7 +255,7 @@ impl Pairing {
         }
     }
 
-    /// While its pair is broken, a mirror can record a topic as stopped that it has never copied. That was no turn.
+    /// In a mutual pair, a stop without a copy was no turn.
     pub(super) fn is_left(
         &self,
         model: &ReadModel,
@@ -264,14 +263,7 @@ impl Pairing {
         topic: &Arc<str>,
         record: &TopicValue,
     ) -> bool {
-        !record.is_unfinished()
-            && record.turn == 0
-            && record.claim != Some(Claim::First)
-            && record.source_topic_id.is_zero()
-            && model
-                .partition(&MirrorPartition::new(mirror, topic, 0))
-                .is_none()
-            && self.link() == Link::Mutual
+        model.is_stopped_without_copy(mirror, topic, record) && self.link() == Link::Mutual
     }
 
     /// The recorded topics of the pair.

@@ -77,15 +77,16 @@ impl Direction<'_> {
                     let stopped = records.ours().filter(|ours| !ours.is_unfinished());
                     let is_replaced = stopped
                         .is_some_and(|ours| is_gone(ours.source_topic_id, Some(listed.source)));
+                    let is_without_copy = stopped.is_some_and(|ours| {
+                        self.states
+                            .is_stopped_without_copy(self.mirror, &name, ours)
+                    });
                     match records.turn(listed) {
                         // The stop was that of an earlier topic, and no way back has created this topic.
                         Turn::Ours | Turn::Stopped if is_replaced && records.theirs.is_none() => {
                             add(&name, (Cause::Undecided, String::new()))
                         }
-                        // While the pair is broken, the mirror can leave a topic to the destination without a copy.
-                        Turn::Ours
-                            if stopped.is_some_and(|ours| ours.source_topic_id.is_zero()) =>
-                        {
+                        Turn::Ours if is_without_copy => {
                             add(&name, (Cause::Undecided, String::new()))
                         }
                         Turn::Ours if stopped.is_some() => continue,
