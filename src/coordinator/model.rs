@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use truemirror_domain::state_topic::values::Claim;
 
 use tokio::sync::watch;
 use truemirror_domain::access::acls::AclRule;
@@ -19,6 +18,7 @@ use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::notes::NoteKey;
 use truemirror_domain::state_topic::route;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::Claim;
 use truemirror_domain::state_topic::values::{
     CoordinatorValue, LastMirrorEpochsValue, MirrorPartition, MirrorValue, PartitionValue,
     StateKey, StateRecord, StateValue, StoppedTopicValue, TopicValue,

@@ -22,6 +22,7 @@ use truemirror_kafka::admin::{AdminError, topic_configs};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::{Tools, quoted};
 use truemirror_kafka::consumer_groups::offsets::logs;
+use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
@@ -109,6 +110,9 @@ async fn hold(
         )
         .await?;
     }
+    if known.destination_topic_id != destination_topic_id && !known.restored_configs.is_empty() {
+        ensure_restorable(context, &connection, topic).await?;
+    }
     let known = known.restored_configs;
     let exclude = |key: &str| context.excludes(key);
     let missing = to_be_held(&source, &found, &known, exclude);
@@ -155,6 +159,35 @@ async fn hold(
         max_message_bytes,
         tombstones_kept: tombstones_kept(&source.effective),
     })
+}
+
+/// A created topic has its held configs already. Without this empty change, only the failover would show that truemirror lacks the right
+/// to restore them.
+async fn ensure_restorable(
+    context: &Context,
+    connection: &Connection,
+    topic: &Arc<str>,
+) -> Result<(), StepError> {
+    let altering =
+        context
+            .requests
+            .alter_configs(connection, topic, Vec::new(), context.request_timeout);
+    match altering.await {
+        Err(error)
+            if error
+                .code()
+                .is_none_or(|code| code == ErrorCode::TOPIC_AUTHORIZATION_FAILED) =>
+        {
+            Err(refused(
+                error,
+                &context.destination.tools(),
+                topic,
+                "AlterConfigs",
+                -1,
+            ))
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// Records that the commits at the destination date from before this copy, with the ends of the logs before the first append.
