@@ -9,6 +9,7 @@ mod long {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
     use crate::configs::quotas::set_quota;
+    use crate::records::transactions_and_gaps::{CLEANED_AT_ONCE, cleaned};
     use crate::security::acls::{self, ALLOW, CLUSTER, LITERAL, rule};
     use crate::security::connections::cluster;
     use crate::support::daemon::{Daemon, config};
@@ -245,30 +246,32 @@ mod long {
         let topic = unique("many-keys");
         let record = |number: usize| TestRecord::new(&number.to_string(), "");
         let content: Vec<_> = (0..KEYS).map(record).collect();
-        let mut options = ProducerOptions::default().transactional(&topic);
-        options
-            .extra
-            .push(("transaction.timeout.ms".into(), "900000".into()));
-        for (cluster, commits) in [(source, false), (destination, true)] {
-            cluster
-                .create_topic(&topic, 1, 1, &[("cleanup.policy", "compact")])
-                .await;
-            let producer = Producer::new(&cluster.bootstrap(), &options).await;
-            producer.begin().await;
-            for some in content.chunks(50_000) {
-                producer.produce(&topic, 0, some).await;
-            }
-            match commits {
-                true => producer.commit().await,
-                false => producer.abort().await,
-            }
+        source.create_topic(&topic, 1, 1, &CLEANED_AT_ONCE).await;
+        destination
+            .create_topic(&topic, 1, 1, &[("cleanup.policy", "compact")])
+            .await;
+        for some in content.chunks(50_000) {
+            produce(destination, &topic, 0, some).await;
+            produce(
+                source,
+                &topic,
+                0,
+                &vec![TestRecord::new("r", ""); some.len()],
+            )
+            .await;
         }
+        cleaned(source, &topic, |batches| {
+            batches
+                .iter()
+                .all(|(base, _, count)| *count == 0 || *base >= KEYS as i64)
+        })
+        .await;
         // Later records explain each key that the source lacks, except the last.
         for some in content[..KEYS - 1].chunks(50_000) {
             produce(source, &topic, 0, some).await;
         }
         let mut daemon = start(source, destination, &[&topic]);
         wait_failed(&mut daemon, &topic, 0, &["too many keys"]).await;
-        assert_eq!(end_of(destination, &topic).await, KEYS as i64 + 1);
+        assert_eq!(end_of(destination, &topic).await, KEYS as i64);
     }
 }

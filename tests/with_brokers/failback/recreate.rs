@@ -85,7 +85,7 @@ fn announced(daemon: &Daemon) -> Vec<String> {
     lines
 }
 
-async fn topic_command(daemon: &mut Daemon, command: &str, topic: &str) {
+pub(super) async fn topic_command(daemon: &mut Daemon, command: &str, topic: &str) {
     let mut arguments = vec![command, "--mirror", "test", "--topics", topic];
     if command == "stop" {
         arguments.push("--yes");
@@ -180,7 +180,7 @@ async fn a_topic_that_was_there_and_is_another_is_replaced() {
     assert_eq!(lines.len(), 1, "{lines:#?}");
 }
 
-const RESTRAINED: &str = "again since its last repair";
+pub(super) const RESTRAINED: &str = "again since its last repair";
 
 /// truemirror repairs a topic only once by itself.
 async fn allow_further_repair(daemon: &mut Daemon, topic: &str) {

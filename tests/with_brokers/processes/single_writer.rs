@@ -10,7 +10,8 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use truemirror::domain::state_log::{StateKey, StateValue};
-use truemirror::wire::state_record;
+use truemirror_domain::state_topic::notes::AnyRecord;
+use truemirror_wire::note_record;
 
 /// State partitions of [`config`](crate::support::daemon::config).
 pub(crate) const STATE_PARTITIONS: i32 = 4;
@@ -47,7 +48,12 @@ pub(crate) fn assert_one_story(bootstrap: &str, topic: &str) -> usize {
     for partition in 0..STATE_PARTITIONS {
         let mut epochs: BTreeMap<StateKey, i32> = BTreeMap::new();
         for (key, value) in state_log(bootstrap, topic, partition) {
-            let record = state_record::decode(key.as_ref(), value.as_ref()).unwrap();
+            // Notes have no state epoch.
+            let AnyRecord::Released(record) =
+                note_record::decode(key.as_ref(), value.as_ref()).unwrap()
+            else {
+                continue;
+            };
             let Some(epoch) = record.value.as_ref().and_then(StateValue::state_epoch) else {
                 continue;
             };

@@ -10,4 +10,4 @@ mod generated_sources;
 mod kills_in_holes;
 mod old_topics;
 mod renamed_and_late;
-mod transactions_and_gaps;
+pub(crate) mod transactions_and_gaps;

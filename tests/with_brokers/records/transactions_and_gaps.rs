@@ -26,7 +26,7 @@ use crate::support::steps::{
 };
 
 /// Compaction as soon as there is anything to clean.
-const CLEANED_AT_ONCE: [(&str, &str); 4] = [
+pub(crate) const CLEANED_AT_ONCE: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
     ("segment.ms", "100"),
     ("min.cleanable.dirty.ratio", "0"),
@@ -104,7 +104,11 @@ async fn as_one_batch(cluster: &KafkaCluster, topic: &str, records: &[TestRecord
 }
 
 /// Writes to a topic of [`CLEANED_AT_ONCE`] until its batches are as wanted: segments roll by time, but only on an append.
-async fn cleaned(cluster: &KafkaCluster, topic: &str, wanted: impl Fn(&[(i64, i64, i32)]) -> bool) {
+pub(crate) async fn cleaned(
+    cluster: &KafkaCluster,
+    topic: &str,
+    wanted: impl Fn(&[(i64, i64, i32)]) -> bool,
+) {
     let producer = Producer::new(&cluster.direct_bootstrap(), &ProducerOptions::default()).await;
     poll_until("the cleaner", async || {
         producer.produce(topic, 0, &keyed("r")).await;

@@ -433,9 +433,9 @@ impl<'w> Operator<'w> {
         }
         // After an earlier repair, or while the producer has written, the topic waits for the operator.
         self.until(async || {
-            if self
-                .describe(self.copying())
-                .await
+            let rows = self.describe(self.copying()).await;
+            self.remove_obstacles(self.copying(), &rows).await;
+            if rows
                 .iter()
                 .any(|row| super::reason(row).contains("move its producers"))
             {

@@ -1,5 +1,6 @@
 //! truemirror, a broker or the controller dies at any moment of a takeover. Others write to the cluster meanwhile.
 
+use crate::failback::recreate::{RESTRAINED, topic_command};
 use futures::future::join_all;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -7,7 +8,7 @@ use rand::{Rng, SeedableRng};
 use super::*;
 use crate::support::HANG;
 use crate::support::kafka::CONTROLLER_ID;
-use crate::support::status::{hold_to, seed};
+use crate::support::status::{count, hold_to, seed};
 
 const PARTITIONS: i32 = 4;
 
@@ -15,10 +16,21 @@ const RETURNED: &str = "partitions given back";
 
 const LIMIT: Duration = Duration::from_secs(15);
 
+/// truemirror repairs a topic only once by itself, and a kill decides whether a repair has counted.
+async fn recover_if_asked(daemon: &mut Daemon, topic: &str) {
+    if daemon
+        .status()
+        .await
+        .is_ok_and(|status| status.to_string().contains(RESTRAINED))
+    {
+        topic_command(daemon, "recover", topic).await;
+    }
+}
+
 /// Returns at a random moment of the next takeover, with the number of partitions that truemirror has then. The moment is counted in
 /// looks at the cluster, so that it fits fast and slow machines.
 async fn moment(
-    daemon: &Daemon,
+    daemon: &mut Daemon,
     brokers: &KafkaCluster,
     topic: &str,
     returned: usize,
@@ -35,6 +47,9 @@ async fn moment(
         // The first partition goes alone, the others together.
         if looks == 0 || daemon.log_lines_with(&[RETURNED]).len() >= returned + 2 {
             return held;
+        }
+        if held == 0 {
+            recover_if_asked(daemon, topic).await;
         }
         assert!(begun.elapsed() < HANG, "no takeover");
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -104,7 +119,7 @@ async fn no_partition_is_left_behind_and_no_acknowledged_record_is_lost() {
             0 => u32::MAX,
             _ => random.random_range(1..40),
         };
-        let held = moment(&daemon, brokers, &topic, before, looks).await;
+        let held = moment(&mut daemon, brokers, &topic, before, looks).await;
         let killed = Instant::now();
         let victim = match round % 12 {
             0 if round > 0 => CONTROLLER_ID,
@@ -130,7 +145,16 @@ async fn no_partition_is_left_behind_and_no_acknowledged_record_is_lost() {
         let what = format!("round {round}: node {victim} killed with {held} partitions taken over");
         hold_to(LIMIT, &format!("{what}, writable"), killed.elapsed());
         brokers.start_all();
-        wait_mirroring(&mut [&mut daemon], PARTITIONS as usize).await;
+        poll_until("all is MIRRORING", async || {
+            if round == 0 {
+                recover_if_asked(&mut daemon, &topic).await;
+            }
+            let found = count(&daemon.status().await?, "MIRRORING");
+            (found == PARTITIONS as usize)
+                .then_some(())
+                .ok_or_else(|| found.to_string())
+        })
+        .await;
         eprintln!("{what}, MIRRORING: {:?}", killed.elapsed());
         brokers.wait_ready().await;
         brokers.wait_in_sync(&topic).await;
