@@ -139,7 +139,14 @@ impl Pairing {
         destination: &Metadata,
         is_selected: &(dyn Fn(&str) -> bool + Sync),
     ) -> BTreeMap<Arc<str>, Listed> {
-        let sides: BTreeSet<bool> = self.sides().into_values().collect();
+        let mut sides = self.sides();
+        // A deleted topic has no clients.
+        sides.retain(|name, at_source| {
+            if *at_source { source } else { destination }
+                .id_of(name)
+                .is_some()
+        });
+        let sides: BTreeSet<bool> = sides.into_values().collect();
         // A switch takes the empty topics along.
         let is_switching = self
             .here
@@ -149,6 +156,26 @@ impl Pairing {
             .last()
             .copied()
             .filter(|_| sides.len() == 1 || is_switching);
+        let list =
+            |active_source| self.list_by_side([source, destination], is_selected, active_source);
+        let all = list(active_source).await;
+        // Before the first turn, only the logs show the standby.
+        let written = || all.values().filter_map(|listed| listed.written);
+        let is_standby = sides.is_empty()
+            && written().any(|(_, here)| here)
+            && written().all(|(there, _)| !there);
+        match is_standby && all.values().any(|listed| listed.destination.is_none()) {
+            true => list(Some(false)).await,
+            false => all,
+        }
+    }
+
+    async fn list_by_side(
+        &self,
+        [source, destination]: [&Metadata; 2],
+        is_selected: &(dyn Fn(&str) -> bool + Sync),
+        active_source: Option<bool>,
+    ) -> BTreeMap<Arc<str>, Listed> {
         let (mut all, mut open) = (BTreeMap::new(), Vec::new());
         for (name, found) in &source.topics {
             if is_selected(name) && may_be_mirrored(name, found.is_internal) {

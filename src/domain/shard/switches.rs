@@ -40,7 +40,9 @@ impl Draft<'_> {
     ) -> Result<Selected, String> {
         let mut named = options.names.iter();
         if let Some(name) = named.find(|name| self.topic(mirror, name).is_none()) {
-            return Err(format!("topic {name} is not part of this mirror"));
+            return Err(format!(
+                "topic {name} is not part of this mirror; if its clients use the source, first run truemirror start --mirror {mirror} --topics {name}"
+            ));
         }
         let mut selected = Selected::default();
         for (name, _) in self.shard.topics_of(mirror) {
