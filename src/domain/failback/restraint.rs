@@ -15,6 +15,8 @@ pub struct Difference {
     pub never_copied: i64,
     /// Clients use other topics of the pair at the destination.
     pub is_at_active_cluster: bool,
+    /// Neither a turn of the pair nor an operator has made the topic a standby.
+    pub is_unassigned: bool,
 }
 
 /// Why a topic stays until an operator decides.
@@ -35,7 +37,8 @@ impl Difference {
         } else if is_written_since(self.repaired_end) {
             Some(Restraint::WrittenAgain)
         } else {
-            (self.is_at_active_cluster && is_written_since(self.adopted_below))
+            let is_unrelated = self.is_unassigned && self.adopted_below.is_none();
+            (self.is_at_active_cluster && (is_unrelated || is_written_since(self.adopted_below)))
                 .then_some(Restraint::ActiveCluster)
         }
     }
@@ -96,8 +99,23 @@ mod tests {
                 repaired_end,
                 never_copied,
                 is_at_active_cluster,
+                is_unassigned: false,
             };
             assert_eq!(found.restraint(), wanted, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn a_topic_of_the_active_cluster_that_never_was_a_standby_stays() {
+        for (is_at_active_cluster, wanted) in
+            [(true, Some(Restraint::ActiveCluster)), (false, None)]
+        {
+            let found = Difference {
+                is_at_active_cluster,
+                is_unassigned: true,
+                ..Difference::default()
+            };
+            assert_eq!(found.restraint(), wanted);
         }
     }
 }

@@ -154,8 +154,13 @@ pub(super) async fn restraint(
     }
     let is_at_active_cluster = context
         .pairing
-        .as_ref()
-        .is_some_and(|pairing| pairing.sides().values().any(|at_source| !at_source));
+        .as_deref()
+        .is_some_and(is_destination_active);
+    let is_unassigned = !is_chosen(context, topic)
+        && context
+            .pairing
+            .as_ref()
+            .is_some_and(|pairing| pairing.records(topic).theirs.is_none());
     let mut differing = BTreeSet::new();
     for (index, value) in states {
         let Some(offset) = divergence(value)
@@ -174,6 +179,7 @@ pub(super) async fn restraint(
                 .map(|ends| ends.get(index).copied().unwrap_or(0)),
             never_copied,
             is_at_active_cluster,
+            is_unassigned,
         };
         // The log is read only if its writer matters.
         if !is_allowed && difference.restraint().is_some() {
@@ -210,24 +216,29 @@ pub(super) async fn restraint(
     Ok(Some(Restraint::Written))
 }
 
+fn is_destination_active(pairing: &Pairing) -> bool {
+    pairing.sides().values().any(|at_source| !at_source)
+}
+
+fn is_chosen(context: &Context, topic: &Arc<str>) -> bool {
+    let key = Note::Chosen.of(&context.mirror, topic);
+    context.states.model().note(&key).is_some()
+}
+
 /// True if the topic of a pair may be empty at the source, and has no direction from a switch or an operator.
 pub(super) fn may_follow_clients(
     context: &Context,
     topic: &Arc<str>,
     value: &PartitionValue,
 ) -> bool {
-    let is_new = |pairing: &Arc<Pairing>| {
-        pairing.link() == Link::Mutual && pairing.records(topic).theirs.is_none()
+    let is_new = |pairing: &Arc<Pairing>| match pairing.link() {
+        Link::Mutual => pairing.records(topic).theirs.is_none(),
+        Link::OtherCluster => is_destination_active(pairing),
+        Link::NeverRan | Link::OneSided | Link::Unreadable => false,
     };
-    let is_chosen = || {
-        context
-            .states
-            .model()
-            .note(&Note::Chosen.of(&context.mirror, topic))
-            .is_some()
-    };
+
     divergence(value).is_some_and(|found| found.offset == 0)
-        && (value.adopted_below >= 0 || !is_chosen())
+        && (value.adopted_below >= 0 || !is_chosen(context, topic))
         && context.desired(topic) == DesiredState::Mirroring
         && context.pairing.as_ref().is_some_and(is_new)
 }
