@@ -14,12 +14,14 @@ use truemirror_domain::reasons::Code;
 use truemirror_domain::topics::read_only::rule;
 use truemirror_kafka::cluster::tools::PREFIXED;
 use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::offsets::OffsetKind;
 
 use crate::Finding;
-use crate::Severity::{Note as Unchecked, Obstacle};
+use crate::Severity::{Note as Unchecked, Obstacle, Task};
 use crate::clusters::Access;
 use crate::direction::Direction;
 use crate::direction::IN_COMMAND;
+use crate::direction::in_words;
 
 const ON_PURPOSE: &str = "If that is on purpose, add the principal to mirror.acls.ignore_principals, or switch with --ignore-rights";
 
@@ -107,6 +109,12 @@ impl Direction<'_> {
                 && !self.inspector.ignored_principals.matches(name)
         });
         let mut findings = Vec::from_iter(self.of_logins(&clients, source, destination));
+        findings.extend(
+            self.of_old_fences(topics, |fence| {
+                acls.contains(fence) && !at_source.contains(fence)
+            })
+            .await,
+        );
         clients.retain(|_, client| !client.missing.is_empty());
         if let (Some(there), Some(mut finding)) = (there, self.of_acls(&clients)) {
             // The record of a write fence can be lost with its cluster.
@@ -155,6 +163,48 @@ impl Direction<'_> {
             findings.push(finding);
         }
         findings
+    }
+
+    /// A write fence whose record was lost with its cluster outlives its topic, and denies writes to the next topic of this name. A topic with
+    /// records can be closed on purpose.
+    async fn of_old_fences(
+        &self,
+        topics: &BTreeSet<Arc<str>>,
+        is_unknown: impl Fn(&AclRule) -> bool,
+    ) -> Option<Finding> {
+        self.pairing?;
+        let mut fenced: Vec<_> = topics
+            .iter()
+            .filter(|name| is_unknown(&rule(name)))
+            .cloned()
+            .collect();
+        let ends = self
+            .source
+            .ends(&fenced, OffsetKind::HighWatermark, self.patience)
+            .await;
+        fenced.retain(|name| {
+            ends.get(name)
+                .is_some_and(|ends| ends.values().all(|end| *end == 0))
+        });
+        let command = self
+            .source
+            .cluster
+            .tools()
+            .allow_writes_to_each(fenced.chunks(IN_COMMAND).next()?);
+        let text = format!(
+            "{} denies all users Write on the empty {}, and no mirror knows this ACL",
+            self.source.name,
+            in_words(&fenced)
+        );
+        Some(
+            Finding::new(
+                Task,
+                Code::RightsMissing,
+                text,
+                format!("remove it: {command}"),
+            )
+            .about(fenced),
+        )
     }
 
     fn of_acls(&self, clients: &BTreeMap<Arc<str>, Client>) -> Option<Finding> {

@@ -207,9 +207,9 @@ impl Direction<'_> {
                 .and_then(|(_, value)| value.error_message.as_deref())
                 .unwrap_or("no reason is known"),
         );
-        // Until its next hold, a record has the ids of an earlier turn.
+        // Until its next hold or repair, a record has the ids of an earlier turn.
         let is_replaced = |record: &TopicValue| {
-            !record.was_with_clients()
+            (!record.was_with_clients() || record.recreating.is_some())
                 && source.is_some_and(|found| is_gone(record.source_topic_id, found))
         };
         // Only a topic that a record knows may be called a copy: the remedy deletes it.

@@ -278,10 +278,17 @@ impl Life<'_> {
                 let running = self.world.mirrors[1 - to].borrow().command(&words);
                 match running.await {
                     outcome if outcome.is_done() => Ok(()),
-                    outcome => Err(format!(
-                        "a switch fails: {:?} {outcome:?}",
-                        self.follow_remedies().await
-                    )),
+                    outcome => {
+                        let followed = self.follow_remedies().await;
+                        if let (Ok(()), Err(refusal), Some(name)) =
+                            (&followed, &outcome.result, only)
+                        {
+                            self.operator
+                                .decide(&refusal.to_string(), name, 1 - to, Some(1 - to))
+                                .await;
+                        }
+                        Err(format!("a switch fails: {followed:?} {outcome:?}"))
+                    }
                 }
             })
             .await;

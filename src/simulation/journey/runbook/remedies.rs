@@ -78,19 +78,25 @@ impl Operator<'_> {
     }
 
     /// A remedy can ask which cluster has the original.
-    async fn decide(&self, text: &str, topic: &str, side: usize, used_at: Option<usize>) {
+    pub(super) async fn decide(
+        &self,
+        text: &str,
+        topic: &str,
+        side: usize,
+        used_at: Option<usize>,
+    ) {
+        let named = behind(text, "--bootstrap-server ")
+            .map(|address| usize::from(address.starts_with('b')));
         if text.contains("--remove --force --deny-principal 'User:*'")
             && text.contains(&format!("--topic {topic}"))
         {
             info!(topic, "the operator removes a fence");
-            self.world.clusters[1 - side]
+            self.world.clusters[named.unwrap()]
                 .state()
                 .acls
                 .remove(&rule(&topic.into()));
         }
-        let deletes_at = behind(text, "--bootstrap-server ")
-            .filter(|_| text.contains("--delete"))
-            .map(|address| usize::from(address.starts_with('b')));
+        let deletes_at = named.filter(|_| text.contains("--delete"));
         let original = used_at.or_else(|| deletes_at.is_none().then_some(side));
         if let Some(side) = original.filter(|side| {
             text.contains(&format!(
