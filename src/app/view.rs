@@ -103,6 +103,15 @@ impl Sources for View {
         )
     }
 
+    fn blocked_command(&self, mirror: &str) -> Option<String> {
+        truemirror_readiness::blocked_command(
+            &self.group.membership().borrow().members,
+            &self.group.offers(),
+            &self.this.sidecar_id,
+            mirror,
+        )
+    }
+
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>> {
         let lister = self.of(mirror)?.lister;
         Some(async move { lister.list().await }.boxed())

@@ -30,7 +30,7 @@ use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
 use self::clusters::Seen;
 use self::direction::Direction;
-pub use self::processes::blocked_stop;
+pub use self::processes::{blocked_command, blocked_stop};
 pub use self::verdict::{ClusterState, Finding, Process, Report, Severity, Verdict};
 
 /// How much an inspection asks the clusters. Each depth includes the earlier ones.

@@ -1,6 +1,7 @@
 //! The findings about the processes of a mirror: none runs, or a path is broken.
 
 use std::sync::Arc;
+use truemirror_domain::assign::paths::unreached_owner;
 
 use truemirror_domain::assign::offers::Duty;
 use truemirror_domain::assign::offers::Offer;
@@ -34,6 +35,21 @@ pub fn blocked_stop(members: &[Identity], offers: &Offers, mirror: &str) -> Opti
          within a minute; or {OPEN_PORT}",
         named(members, from),
         named(members, to)
+    ))
+}
+
+/// Why the process `id` cannot forward a command for the mirror.
+pub fn blocked_command(
+    members: &[Identity],
+    offers: &Offers,
+    id: &str,
+    mirror: &str,
+) -> Option<String> {
+    let owner = unreached_owner(offers, id, mirror)?;
+    Some(format!(
+        "{} cannot reach the listener of {}, which has the mirror. Repeat the command with that address as --server; or {OPEN_PORT}",
+        named(members, id),
+        named(members, owner)
     ))
 }
 

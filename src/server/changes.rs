@@ -120,6 +120,13 @@ impl MirrorService {
         if request.validation_offset() >= 0 {
             return None;
         }
+        let sources = self.sources.as_ref();
+        if let Some(reason) = sources.and_then(|all| all.blocked_command(request.mirror())) {
+            return Some(R::Response::refused(
+                ErrorCode::NETWORK_EXCEPTION,
+                Some(reason.into()),
+            ));
+        }
         let forwarded = request.validated_at(FORWARDED);
         let response = self.states.forward(request.mirror(), &forwarded).await?;
         Some(response.unwrap_or_else(|reason| {

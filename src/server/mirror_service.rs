@@ -24,6 +24,9 @@ pub trait Sources: Send + Sync {
     /// Why a stop of the mirror could not end now.
     fn blocked_stop(&self, mirror: &str) -> Option<String>;
 
+    /// Why this process cannot forward a command for the mirror.
+    fn blocked_command(&self, mirror: &str) -> Option<String>;
+
     /// Lists the source of a mirror, within seconds; `None` if this process does not have the mirror.
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>>;
 

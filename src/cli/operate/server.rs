@@ -260,6 +260,13 @@ impl Server {
                 let server = self.address.clone();
                 match source {
                     RequestError::UnsupportedVersion(_) => OperateError::NotOurs { server, source },
+                    RequestError::TimedOut { api, .. } => OperateError::Request {
+                        server,
+                        source: RequestError::TimedOut {
+                            api,
+                            after: self.timeout,
+                        },
+                    },
                     source => OperateError::Request { server, source },
                 }
             })?;

@@ -30,6 +30,20 @@ pub fn blocked_listeners<'g>(
     })
 }
 
+/// A member with the mirror, if the member `id` reaches no such member. It cannot forward a command then, and no work will move.
+pub fn unreached_owner<'g>(group: &'g Offers, id: &str, mirror: &str) -> Option<&'g Arc<str>> {
+    let own = group.get(id)?;
+    let mut owners = group
+        .iter()
+        .filter(|(_, offer)| offer.mirrors.contains_key(mirror))
+        .map(|(owner, _)| owner);
+    let is_unreached = |owner| {
+        own.broken()
+            .any(|target| *target == Target::Listener(Arc::clone(owner)))
+    };
+    owners.clone().next().filter(|_| owners.all(is_unreached))
+}
+
 fn unreached_coordinators<'g>(
     group: &'g Offers,
     offer: &'g Offer,
@@ -289,5 +303,28 @@ mod tests {
         });
         let left: Vec<_> = withdrawn.iter().filter(|one| one.ends_with('m')).collect();
         assert_eq!(left, ["1m", "3m"], "{withdrawn:?}");
+    }
+
+    #[test]
+    fn a_member_that_reaches_no_owner_names_an_owner() {
+        let offer = |paths| Offer::new("s", 1, ["m"].into_iter()).with(paths);
+        for (has_left, unreached, wanted) in [
+            (true, "2", Some("2")),
+            (true, "3", None),
+            (false, "2", None),
+        ] {
+            let own = Paths {
+                broken: [Target::Listener(unreached.into())].into(),
+                withdrawn: has_left
+                    .then(|| Duty::Mirror("m".into()))
+                    .into_iter()
+                    .collect(),
+            };
+            let group = Offers::from([
+                ("1".into(), offer(own)),
+                ("2".into(), offer(Paths::default())),
+            ]);
+            assert_eq!(unreached_owner(&group, "1", "m").map(|id| &**id), wanted);
+        }
     }
 }
