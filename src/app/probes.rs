@@ -2,6 +2,7 @@
 //! Must not decide who does the work: `domain::assign::paths` does.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ use truemirror_domain::assign::offers::Duty;
 use truemirror_domain::assign::offers::Paths;
 use truemirror_domain::assign::offers::Target;
 use truemirror_domain::assign::paths::PathWatch;
+use truemirror_domain::assign::paths::is_broken_for_all;
+use truemirror_domain::failover::source_liveness::SILENT;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::Cluster;
@@ -142,13 +145,27 @@ impl Probes {
         } in mirrors
         {
             let is_broker = |target: &Target| matches!(target, Target::SourceBroker(name, _) if *name == configured.name);
+            let (source, contact) = (
+                Target::Source(Arc::clone(&configured.name)),
+                source_contact.view(),
+            );
+            let is_silent = failed
+                .iter()
+                .all(|(target, has_failed)| *has_failed || !is_broker(target));
+            // A fetch fails only after the request timeout, and a stop would wait for the source once more.
+            if is_silent
+                && contact.reachable
+                && contact.since_last_answer > Some(SILENT)
+                && is_broken_for_all(&self.view.group.offers(), &source)
+            {
+                source_contact.failed(&io::Error::other(
+                    "no broker answers the probes of any process",
+                ));
+            }
             // An old connection outlives a password, so a failed listing counts too.
-            let is_lost = source_contact.view().error.is_some()
-                || failed
-                    .iter()
-                    .all(|(target, has_failed)| *has_failed || !is_broker(target));
+            let is_lost = is_silent || contact.error.is_some();
             failed.retain(|target, _| !(is_lost && is_broker(target)));
-            failed.insert(Target::Source(Arc::clone(&configured.name)), is_lost);
+            failed.insert(source, is_lost);
         }
         failed
     }

@@ -1,13 +1,13 @@
 //! The findings about the processes of a mirror: none runs, or a path is broken.
 
 use std::sync::Arc;
-use truemirror_domain::assign::paths::unreached_owner;
 
 use truemirror_domain::assign::offers::Duty;
 use truemirror_domain::assign::offers::Offer;
 use truemirror_domain::assign::offers::Offers;
 use truemirror_domain::assign::offers::Target;
 use truemirror_domain::assign::paths::blocked_listeners;
+use truemirror_domain::assign::paths::unreached_owner;
 use truemirror_domain::reasons::Code;
 use truemirror_kafka::membership::Identity;
 use truemirror_kafka::membership::described::DescribedMember;

@@ -30,6 +30,14 @@ pub fn blocked_listeners<'g>(
     })
 }
 
+/// True if each member reports this path as broken.
+pub fn is_broken_for_all(group: &Offers, target: &Target) -> bool {
+    !group.is_empty()
+        && group
+            .values()
+            .all(|offer| offer.broken().any(|one| one == target))
+}
+
 /// A member with the mirror, if the member `id` reaches no such member. It cannot forward a command then, and no work will move.
 pub fn unreached_owner<'g>(group: &'g Offers, id: &str, mirror: &str) -> Option<&'g Arc<str>> {
     let own = group.get(id)?;
