@@ -140,12 +140,8 @@ impl Pairing {
         is_selected: &(dyn Fn(&str) -> bool + Sync),
     ) -> BTreeMap<Arc<str>, Listed> {
         let mut sides = self.sides();
-        // A deleted topic has no clients.
-        sides.retain(|name, at_source| {
-            if *at_source { source } else { destination }
-                .id_of(name)
-                .is_some()
-        });
+        // A deleted topic has no clients, so it does not make the source active. In doubt an empty topic gets no direction.
+        sides.retain(|name, at_source| !*at_source || source.id_of(name).is_some());
         let sides: BTreeSet<bool> = sides.into_values().collect();
         // A switch takes the empty topics along.
         let is_switching = self
