@@ -511,6 +511,7 @@ impl ReadModel {
     }
 
     /// True if `record` only leaves the topic to the clients of the destination. A mirror writes such a record while its pair is broken.
+    #[doc(hidden)]
     pub fn is_stopped_without_copy(
         &self,
         mirror: &Arc<str>,

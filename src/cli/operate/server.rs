@@ -260,6 +260,7 @@ impl Server {
                 let server = self.address.clone();
                 match source {
                     RequestError::UnsupportedVersion(_) => OperateError::NotOurs { server, source },
+                    // The operator has waited for all attempts.
                     RequestError::TimedOut { api, .. } => OperateError::Request {
                         server,
                         source: RequestError::TimedOut {
