@@ -92,3 +92,12 @@ pub async fn described(daemon: &mut Daemon) -> Vec<Value> {
 pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
+
+/// Runs a command for one topic of the mirror `test`, and expects its success.
+pub async fn topic_command(daemon: &mut Daemon, command: &str, topic: &str) {
+    let mut arguments = vec![command, "--mirror", "test", "--topics", topic];
+    if command == "stop" {
+        arguments.push("--yes");
+    }
+    done(daemon, &arguments).await;
+}

@@ -1,7 +1,7 @@
 //! `on_divergence`: a destination topic that is ahead of its source or differs from it is deleted and mirrored again, or is not,
 //! also where that is a way back after a failover, on real Kafka.
 
-use crate::support::operate::{operate, text};
+use crate::support::operate::{operate, text, topic_command};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -9,7 +9,6 @@ use crate::states::commands::failed_after;
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config, member};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
-use crate::support::operate::done;
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::{Load, records};
@@ -83,14 +82,6 @@ fn announced(daemon: &Daemon) -> Vec<String> {
     let mut lines = deletions(daemon);
     lines.extend(daemon.log_lines_with(&["ERROR"]));
     lines
-}
-
-pub(super) async fn topic_command(daemon: &mut Daemon, command: &str, topic: &str) {
-    let mut arguments = vec![command, "--mirror", "test", "--topics", topic];
-    if command == "stop" {
-        arguments.push("--yes");
-    }
-    done(daemon, &arguments).await;
 }
 
 /// Waits until the destination topic has its own `retention.ms`.

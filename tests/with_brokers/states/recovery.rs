@@ -11,7 +11,9 @@ use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config, member, state_topic};
 use crate::support::groups::{commit, offset};
 use crate::support::kafka::{ClusterOptions, ConfigOf, KafkaCluster, shared_pair, unique};
-use crate::support::operate::{STOPPED_TOPIC, delete_when_restored, described, done, planned};
+use crate::support::operate::{
+    STOPPED_TOPIC, delete_when_restored, described, done, planned, topic_command,
+};
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
@@ -61,14 +63,6 @@ async fn looked_again(
     produce(source, &later, 0, &records(7, 3)).await;
     arrives(source, destination, &[&later]).await;
     wait_mirrored(daemon, &later, 0).await;
-}
-
-async fn topic_command(daemon: &mut Daemon, command: &str, topic: &str) {
-    let mut arguments = vec![command, "--mirror", "test", "--topics", topic];
-    if command == "stop" {
-        arguments.push("--yes");
-    }
-    done(daemon, &arguments).await;
 }
 
 /// The coordinator's results for partitions of one topic, including error codes.

@@ -1,13 +1,14 @@
 //! truemirror, a broker or the controller dies at any moment of a takeover. Others write to the cluster meanwhile.
 
-use crate::failback::recreate::{RESTRAINED, topic_command};
 use futures::future::join_all;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::*;
+use crate::failback::recreate::RESTRAINED;
 use crate::support::HANG;
 use crate::support::kafka::CONTROLLER_ID;
+use crate::support::operate::topic_command;
 use crate::support::status::{count, hold_to, seed};
 
 const PARTITIONS: i32 = 4;
