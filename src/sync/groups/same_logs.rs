@@ -50,6 +50,10 @@ impl SameLogs {
             (!is_known).then_some((name, log, epoch))
         });
         let compared = stream::iter(new.collect::<Vec<_>>()).map(|(name, log, epoch)| async move {
+            // A timeout polls once, also after its deadline. Thousands of such requests would hold up the connection.
+            if Instant::now() >= until {
+                return (name, epoch, Some(Mismatch::Unknown));
+            }
             let range = *log.start()..*log.end();
             let found = is_at_source(source, destination, &name, range, PARTITION_TIMEOUT);
             let mismatch = match timeout_at(until, Box::pin(found)).await {
