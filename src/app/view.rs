@@ -15,7 +15,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::switch::SwitchOptions;
-use truemirror_domain::state_topic::values::{LateWrites, TopicValue};
+use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::status::{
     GroupStatus, HeldTopic, MemberStatus, MirrorStatus, PartitionStatus, RecordedMirror,
     RecordedPartition, Status,
@@ -426,7 +426,7 @@ fn recorded<'n>(
             write_denied: value.write_denied,
         });
         let held = held.collect();
-        let late_writes = late_writes(&topics);
+        let late_writes = model.pick_topics(&Arc::from(name), TopicValue::late_writes);
         (mirror.is_some() || !topics.is_empty()).then(|| RecordedMirror {
             held,
             late_writes,
@@ -442,18 +442,11 @@ fn recorded<'n>(
         .collect()
 }
 
-/// The topics whose source has got records since their stop.
-fn late_writes(topics: &BTreeMap<Arc<str>, TopicValue>) -> BTreeMap<Arc<str>, LateWrites> {
-    let all = topics.iter();
-    all.filter_map(|(name, topic)| Some((Arc::clone(name), topic.late_writes()?)))
-        .collect()
-}
-
 /// Sets the gauge of these topics. Its label has only the first producer, so that a further one does not begin another series.
 fn show_late_writes(metrics: &Metrics, model: &ReadModel) {
     let all = model.mirrors().into_keys();
     let all: Vec<_> = all
-        .map(|mirror| (late_writes(&model.topics(&mirror)), mirror))
+        .map(|mirror| (model.pick_topics(&mirror, TopicValue::late_writes), mirror))
         .collect();
     let gauges = &metrics.source_records_after_stop;
     gauges.reset();

@@ -29,6 +29,9 @@ use truemirror_domain::types::TopicId;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::Cluster;
 
+/// No closure: it runs under the read lock, and a second read would deadlock with a waiting writer.
+type Pick<V, T> = fn(&V) -> Option<T>;
+
 /// One state partition as it was read.
 #[derive(Debug, Default)]
 struct Followed {
@@ -423,6 +426,16 @@ impl ReadModel {
 
     /// All recorded topics of a mirror.
     pub fn topics(&self, of: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
+        self.pick_topics(of, |topic| Some(topic.clone()))
+    }
+
+    /// A part of each topic record that has it. A copy of all records is too slow for a job that runs after each change.
+    #[doc(hidden)]
+    pub fn pick_topics<T>(
+        &self,
+        of: &Arc<str>,
+        pick: Pick<TopicValue, T>,
+    ) -> BTreeMap<Arc<str>, T> {
         let shards = self.read();
         let shard_index = i32::try_from(shards.len()).map(|count| route::of_mirror(of, count));
         let home = shard_index
@@ -433,7 +446,7 @@ impl ReadModel {
             .into_iter()
             .flat_map(|followed| followed.shown().topics_of(of));
         topics
-            .map(|(topic, value)| (Arc::clone(topic), value.clone()))
+            .filter_map(|(topic, value)| pick(value).map(|part| (Arc::clone(topic), part)))
             .collect()
     }
 
@@ -566,7 +579,7 @@ impl ReadModel {
     pub fn group_records(
         &self,
         of: &Arc<str>,
-        // No closure: it runs under the read lock, and a second read would deadlock with a waiting writer.
+        // No closure: see `Pick`.
         fits: fn(&GroupKey) -> bool,
     ) -> GroupRecords {
         let shards = self.read();
@@ -617,11 +630,21 @@ impl ReadModel {
 
     /// Every partition of a mirror that has a state.
     pub fn partitions_of(&self, of: &Arc<str>) -> BTreeMap<MirrorPartition, PartitionValue> {
+        self.pick_partitions(of, |value| Some(value.clone()))
+    }
+
+    /// Like [`Self::pick_topics`], for the states of partitions.
+    #[doc(hidden)]
+    pub fn pick_partitions<T>(
+        &self,
+        of: &Arc<str>,
+        pick: Pick<PartitionValue, T>,
+    ) -> BTreeMap<MirrorPartition, T> {
         let shards = self.read();
         let all = shards
             .iter()
             .flat_map(|followed| followed.shown().partitions_of(of));
-        all.map(|(key, value)| (key.clone(), value.clone()))
+        all.filter_map(|(key, value)| pick(value).map(|part| (key.clone(), part)))
             .collect()
     }
 }

@@ -137,7 +137,9 @@ impl Sharing {
     fn offer(&self, mirrors: &[MirrorWork], leaders: &BTreeMap<TopicPartition, BrokerId>) -> Offer {
         let topics = |mirror: &MirrorWork| {
             let set = Arc::clone(&mirror.topics.borrow());
-            let recorded = self.model.topics(&mirror.name);
+            let unfinished = self
+                .model
+                .pick_topics(&mirror.name, |topic| Some(topic.is_unfinished()));
             let topics = set.topics.iter().map(|(name, entry)| {
                 let leader = |partition| {
                     let topic = Arc::clone(name);
@@ -146,8 +148,8 @@ impl Sharing {
                 OfferedTopic {
                     name: Arc::clone(name),
                     leaders: (0..entry.partitions).map(leader).collect(),
-                    is_active: match recorded.get(name) {
-                        Some(topic) => topic.is_unfinished(),
+                    is_active: match unfinished.get(name) {
+                        Some(is_unfinished) => *is_unfinished,
                         None => !matches!(entry.gate, TopicGate::Failed { .. }),
                     },
                 }

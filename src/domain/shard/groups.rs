@@ -46,18 +46,22 @@ impl Draft<'_> {
         fits: impl Fn(&GroupKey) -> bool,
     ) -> GroupRecords {
         let logged = self.shard.group_records_from(of, first);
-        let logged = logged.map(|(key, _)| key).take_while(|key| fits(key));
-        let drafted = self.latest.keys().filter_map(|key| match key {
-            StateKey::Group { mirror, key } if mirror == of && fits(key) => Some(key),
-            _ => None,
-        });
-        let records = logged.chain(drafted).filter_map(|key| {
-            match self.get(&state_key(of, key.clone()))? {
-                StateValue::Group(value) => Some((key.clone(), value.clone())),
-                _ => None,
+        let mut records: GroupRecords = logged
+            .take_while(|(key, _)| fits(key))
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect();
+        for drafted in self.latest.keys() {
+            if let StateKey::Group { mirror, key } = drafted
+                && mirror == of
+                && fits(key)
+            {
+                match self.get(drafted) {
+                    Some(StateValue::Group(value)) => records.insert(key.clone(), value.clone()),
+                    _ => records.remove(key),
+                };
             }
-        });
-        records.collect()
+        }
+        records
     }
 
     /// The new records of a mirror about groups.

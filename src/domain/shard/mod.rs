@@ -45,7 +45,8 @@ use crate::types::TopicPartition;
 /// Memory: about 300 bytes per mirrored partition, with the names shared.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shard {
-    values: BTreeMap<StateKey, Stored>,
+    /// Boxed, because a value is large and the nodes of the tree are half empty.
+    values: BTreeMap<StateKey, Box<Stored>>,
     overtaken: BTreeSet<StateKey>,
     notes: BTreeMap<NoteKey, Ends>,
 }
@@ -73,7 +74,8 @@ impl Shard {
             return;
         }
         self.overtaken.remove(&record.key);
-        self.values.insert(record.key, Stored { value, offset });
+        self.values
+            .insert(record.key, Box::new(Stored { value, offset }));
     }
 
     /// The value of a key.

@@ -43,11 +43,15 @@ fn has_work(context: &MirrorContext, with_origins: bool) -> bool {
     if !context.states.coordinates(&context.mirror) {
         return false;
     }
-    let records = context.states.model().topics(&context.mirror);
-    records.values().any(|record| {
-        let epochs = &record.leader_epochs;
-        epochs.raise == Raise::Due || (with_origins && !epochs.origins.is_empty())
-    })
+    let waiting = context
+        .states
+        .model()
+        .pick_topics(&context.mirror, |record| {
+            let epochs = &record.leader_epochs;
+            let is_due = epochs.raise == Raise::Due;
+            (is_due || !epochs.origins.is_empty()).then_some(is_due)
+        });
+    waiting.into_values().any(|is_due| is_due || with_origins)
 }
 
 /// With the time of the next attempt to set replica orders back.

@@ -105,14 +105,13 @@ impl WatchJob {
         let model = states.model();
         let mut records = BTreeMap::new();
         if states.coordinates(mirror) && model.is_loaded() {
-            records = model.topics(mirror);
+            records = model.pick_topics(mirror, |record| {
+                (!record.is_unfinished()).then(|| record.clone())
+            });
         }
-        records.retain(|name, record| {
-            let is_wanted = match &record.source_watch {
-                Some(watch) => !watch.is_over,
-                None => self.filter.matches(name) && !is_of_drill(name),
-            };
-            is_wanted && !record.is_unfinished()
+        records.retain(|name, record| match &record.source_watch {
+            Some(watch) => !watch.is_over,
+            None => self.filter.matches(name) && !is_of_drill(name),
         });
         self.since.retain(|name, _| {
             records

@@ -294,18 +294,19 @@ impl Run<'_> {
             }
             unfinished = unfinished.or_else(|| record.is_unfinished().then_some(topic));
         }
-        let mut partitions = model.partitions_of(mirror).into_iter();
-        let open = partitions.find(|(key, value)| {
+        let states = model.pick_partitions(mirror, |value| {
+            (value.state != PartitionState::Stopped).then_some(value.state)
+        });
+        let open = states.into_iter().find(|(key, _)| {
             // An earlier topic of this name can have had more partitions.
-            value.state != PartitionState::Stopped
-                && self.value.has(&key.partition.topic)
+            self.value.has(&key.partition.topic)
                 && context
                     .destination
                     .leaders()
                     .partition(&key.partition)
                     .is_some()
         });
-        let open = open.map(|(key, value)| format!("{} is {}", key.partition, value.state));
+        let open = open.map(|(key, state)| format!("{} is {state}", key.partition));
         Ok(open.or_else(|| Some(format!("topic {} is being restored", unfinished?))))
     }
 

@@ -286,6 +286,8 @@ type FetchedOffset<'a> = (&'a StrBytes, i32, i64, Option<&'a StrBytes>, i16);
 
 fn offsets<'a>(code: i16, partitions: impl Iterator<Item = FetchedOffset<'a>>) -> GroupOffsets {
     ErrorCode(code).ok()?;
+    // The partitions of a topic share their texts.
+    let (mut last_topic, mut last_metadata) = Default::default();
     let mut found = BTreeMap::new();
     for (topic, partition, offset, metadata, code) in partitions {
         if ErrorCode(code) == ErrorCode::UNSTABLE_OFFSET_COMMIT {
@@ -293,13 +295,20 @@ fn offsets<'a>(code: i16, partitions: impl Iterator<Item = FetchedOffset<'a>>) -
         }
         // A refused partition is treated like one without an offset: nothing is copied for it.
         if ErrorCode(code).is_none() && offset >= 0 {
-            let topic = topic.as_str().into();
-            let metadata = metadata.map_or("", StrBytes::as_str).into();
+            let topic = shared(topic, &mut last_topic);
+            let metadata = shared(metadata.map_or("", StrBytes::as_str), &mut last_metadata);
             let committed = Committed { offset, metadata };
             found.insert(TopicPartition { topic, partition }, committed);
         }
     }
     Ok(found)
+}
+
+fn shared(text: &str, last: &mut Arc<str>) -> Arc<str> {
+    if **last != *text {
+        *last = text.into();
+    }
+    Arc::clone(last)
 }
 
 /// Finds the coordinator of each group, or the error code of a group whose coordinator is unknown now.

@@ -13,6 +13,7 @@ use truemirror_domain::state_topic::group_records::{
     inherited_topics, own_commits,
 };
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::{in_prose, quoted};
 use truemirror_kafka::consumer_groups::offsets::{
@@ -47,13 +48,9 @@ fn is_being_cut(context: &MirrorContext, topic: &Arc<str>) -> bool {
 }
 
 /// True for a topic that was stopped, and whose offsets belong to its clients. A stop that still adds partitions has its last round ahead.
-pub(super) fn is_given_back(context: &MirrorContext, topic: &Arc<str>) -> bool {
-    let known = context.states.model().topic(&context.mirror, topic);
-    known.is_some_and(|known| {
-        known.desired == DesiredState::Stopped
-            && (known.last_round_made
-                || (known.stop_adds.is_none() && !known.is_to_be_given_back()))
-    })
+pub(super) fn is_given_back(known: &TopicValue) -> bool {
+    known.desired == DesiredState::Stopped
+        && (known.last_round_made || (known.stop_adds.is_none() && !known.is_to_be_given_back()))
 }
 
 /// The topics whose commits can be taken over now, each with the ends of its logs at the start of the copy.
@@ -243,7 +240,8 @@ fn is_settled(
              no longer has; truemirror cannot move it back",
             in_prose(group)
         );
-        if !passes(code) && is_given_back(context, topic) {
+        let record = context.states.model().topic(mirror, topic);
+        if !passes(code) && record.as_ref().is_some_and(is_given_back) {
             warn!(
                 %mirror, %code,
                 "{what}. The topic is stopped, so truemirror does not retry: reset the group with {} --reset-offsets --group {} \

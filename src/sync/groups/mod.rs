@@ -20,7 +20,7 @@ mod same_logs;
 mod stats;
 mod switch_rounds;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -371,7 +371,11 @@ impl OffsetCopy {
         });
         records.write(changes.collect()).await?;
         // Topics may have been stopped or paused meanwhile: commit nothing for them.
-        let still = self.copies(scope);
+        let still = if commits.is_empty() {
+            Copies::new()
+        } else {
+            self.copies(scope)
+        };
         for offsets in commits.values_mut() {
             offsets.retain(|name, _| still.get(name) == copies.get(name));
         }
@@ -396,9 +400,15 @@ impl OffsetCopy {
             let brokers = existing.as_ref();
             brokers.is_some_and(|brokers| !brokers.iter().any(|groups| groups.contains_key(group)))
         };
+        let given_back = self
+            .context
+            .states
+            .model()
+            .pick_topics(&self.context.mirror, |topic| {
+                inherited::is_given_back(topic).then_some(())
+            });
         let old = all_commits(&records.all).filter(|(topic, group, own)| {
-            own.limits.is_empty()
-                && (is_gone(group) || inherited::is_given_back(&self.context, topic))
+            own.limits.is_empty() && (is_gone(group) || given_back.contains_key(*topic))
         });
         let removals = old.map(|(topic, group, _)| (commits_key(topic, group), None));
         records.write(removals.collect()).await
@@ -427,7 +437,9 @@ impl OffsetCopy {
     fn copies(&self, scope: &Scope) -> Copies {
         let model = self.context.states.model();
         let mirror = &self.context.mirror;
-        let topics = model.topics(mirror);
+        let topics = model.pick_topics(mirror, |topic| {
+            Some((topic.desired, topic.destination_topic_id))
+        });
         let is_meant = |name: &TopicPartition, value: &PartitionValue| {
             let flows = match value.state {
                 PartitionState::Mirroring | PartitionState::EpochFencing => true,
@@ -440,7 +452,7 @@ impl OffsetCopy {
                     flows
                         && topics
                             .get(&name.topic)
-                            .is_none_or(|topic| topic.desired == DesiredState::Mirroring)
+                            .is_none_or(|(desired, _)| *desired == DesiredState::Mirroring)
                 }
                 Scope::Switching(switched) => flows && switched.contains(&name.topic),
                 Scope::Stopped(topics) => {
@@ -452,7 +464,7 @@ impl OffsetCopy {
         all.filter(|(key, value)| is_meant(&key.partition, value))
             .map(|(key, _)| {
                 let topic = topics.get(&key.partition.topic);
-                let topic_id = topic.map(|topic| topic.destination_topic_id);
+                let topic_id = topic.map(|(_, topic_id)| *topic_id);
                 (key.partition, topic_id.unwrap_or_default())
             })
             .collect()
@@ -468,6 +480,7 @@ impl OffsetCopy {
             |group: &str| (self.filter.as_ref()).is_some_and(|filter| filter.matches(group));
         let responses = read_all(&self.context.source, wanted, self.context.request_timeout).await;
         self.shares.clear();
+        let copied: HashSet<_> = copies.keys().collect();
         let mut found: BTreeMap<Arc<str>, Offsets> = BTreeMap::new();
         for (broker, response) in responses {
             let response = match response {
@@ -485,7 +498,7 @@ impl OffsetCopy {
                     Ok(mut offsets) => {
                         // A group without finished commits may be about to commit in these topics.
                         let is_new = offsets.is_empty();
-                        offsets.retain(|name, _| copies.contains_key(name));
+                        offsets.retain(|name, _| copied.contains(name));
                         if (is_new || !offsets.is_empty()) && response.open.contains(&group) {
                             let group = in_prose(&group);
                             stats.deferred =

@@ -66,10 +66,20 @@ impl Known {
     }
 }
 
+/// Boxed, because a tree has room for eleven topics and most groups read fewer.
+type KnownByTopic = BTreeMap<Arc<str>, Box<Known>>;
+
+fn retain_recorded(group: &Arc<str>, topics: &mut KnownByTopic, records: &GroupRecords) {
+    topics.retain(|topic, known| {
+        let record = own_commits(records, topic, group);
+        record.is_some() && record == known.tracker.record()
+    });
+}
+
 /// The offsets that truemirror has committed at the destination, by group and topic.
 #[derive(Debug)]
 pub(super) struct OurOffsets {
-    known: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Known>>,
+    known: BTreeMap<Arc<str>, KnownByTopic>,
     since: Instant,
 }
 
@@ -82,16 +92,13 @@ impl OurOffsets {
     }
 
     fn of(&self, group: &str, name: &TopicPartition) -> Option<&Known> {
-        self.known.get(group)?.get(&name.topic)
+        Some(self.known.get(group)?.get(&name.topic)?)
     }
 
     /// Forgets the commits whose record has changed or is gone.
     pub(super) fn forget_outdated(&mut self, records: &GroupRecords) {
         self.known.retain(|group, topics| {
-            topics.retain(|topic, known| {
-                let record = own_commits(records, topic, group);
-                record.is_some() && record == known.tracker.record()
-            });
+            retain_recorded(group, topics, records);
             !topics.is_empty()
         });
     }
@@ -104,8 +111,10 @@ impl OurOffsets {
         found: &BTreeMap<Arc<str>, Offsets>,
         here: &BTreeMap<Arc<str>, Here>,
     ) {
-        self.forget_outdated(records);
         for (group, offsets) in found {
+            if let Some(topics) = self.known.get_mut(group) {
+                retain_recorded(group, topics, records);
+            }
             let Some(here) = here.get(group) else {
                 continue;
             };
@@ -122,9 +131,11 @@ impl OurOffsets {
                 };
                 if !waits {
                     let topics = self.known.entry(Arc::clone(group)).or_default();
-                    topics.entry(topic).or_insert_with(|| Known {
-                        tracker: Tracker::new(record, &here, self.since.elapsed()),
-                        renewed_at: None,
+                    topics.entry(topic).or_insert_with(|| {
+                        Box::new(Known {
+                            tracker: Tracker::new(record, &here, self.since.elapsed()),
+                            renewed_at: None,
+                        })
                     });
                 }
             }

@@ -81,9 +81,9 @@ impl MirrorContext {
             return false;
         };
         let wanted = self.source_cluster_id.as_ref();
-        let mut topics = model.topics(&self.mirror).into_values();
+        let desired = model.pick_topics(&self.mirror, |topic| Some(topic.desired));
         model.is_of(&self.mirror, &found)
             && wanted.is_none_or(|wanted| *wanted == found)
-            && topics.any(|topic| fits(topic.desired))
+            && desired.into_values().any(fits)
     }
 }

@@ -64,8 +64,7 @@ impl Additions {
 
     /// Finds the waiting stops. Returns the longest pause before the next listing, or `None` if no stop waits.
     pub(super) fn update(&mut self, context: &Context) -> Option<Duration> {
-        let mut topics = context.records();
-        topics.retain(|_, topic| topic.stop_adds.is_some());
+        let topics = context.pick(|topic| topic.stop_adds);
         self.stops.retain(|name, _| topics.contains_key(name));
         let has_new = topics.len() > self.stops.len();
         let since = Instant::now();

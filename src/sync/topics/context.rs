@@ -60,6 +60,10 @@ impl Context {
         self.states.model().topics(&self.mirror)
     }
 
+    pub(super) fn pick<T>(&self, pick: fn(&TopicValue) -> Option<T>) -> BTreeMap<Arc<str>, T> {
+        self.states.model().pick_topics(&self.mirror, pick)
+    }
+
     pub(super) fn partition(&self, topic: &Arc<str>, index: i32) -> Option<PartitionValue> {
         let key = MirrorPartition::new(&self.mirror, topic, index);
         self.states.model().partition(&key)

@@ -33,8 +33,7 @@ impl FailedOver {
         if !self.all_stopped {
             self.logged.clear();
         }
-        let mut topics = context.records();
-        topics.retain(|_, topic| !topic.is_unfinished());
+        let topics = context.pick(|topic| (!topic.is_unfinished()).then_some(()));
         let before = std::mem::replace(&mut self.released, topics.into_keys().collect());
         before != self.released
     }

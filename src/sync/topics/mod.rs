@@ -81,6 +81,7 @@ use crate::jobs::context::MirrorContext;
 
 /// The pause before a check of the state topic: many changes then need one check. A stop that waits is checked as often.
 const CHECK_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_CHECK_PAUSE: Duration = Duration::from_millis(500);
 
 /// The settings for the topics of one mirror.
 #[derive(Clone, Debug)]
@@ -235,7 +236,7 @@ impl TopicReconciler {
     async fn run(&mut self, mut hold_wanted: mpsc::Receiver<Arc<str>>) -> TopicsError {
         let (mut is_open, mut coordinated, mut is_read) = (true, false, false);
         let model = self.context.states.model().clone();
-        let mut states = model.watch();
+        let (mut states, mut check_pause) = (model.watch(), CHECK_PAUSE);
         let mut loaded = self.context.states.watch_loaded();
         loop {
             let (round, check) = self.schedule.timers();
@@ -251,8 +252,13 @@ impl TopicReconciler {
                     }
                 }
                 () = sleep_until(round.unwrap_or_else(Instant::now)), if round.is_some() => self.start_round(),
-                Ok(()) = states.changed(), if check.is_none() => self.schedule.check_after(CHECK_PAUSE),
-                () = sleep_until(check.unwrap_or_else(Instant::now)), if check.is_some() => self.check_states(),
+                Ok(()) = states.changed(), if check.is_none() => self.schedule.check_after(check_pause),
+                () = sleep_until(check.unwrap_or_else(Instant::now)), if check.is_some() => {
+                    let begun = Instant::now();
+                    self.check_states();
+                    // A check reads all topics, and each new topic changes the states.
+                    check_pause = (begun.elapsed() * 10).clamp(CHECK_PAUSE, LONGEST_CHECK_PAUSE);
+                }
                 () = sleep_until(publish_at), if self.has_unpublished => self.publish(),
                 // Earlier rounds could do nothing.
                 () = model.until_loaded(), if !is_read => {

@@ -1,9 +1,11 @@
 //! All topics of a mirror: adds and removes them, and hands events to each. Must not change the state of a topic: `topic` does.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tracing::info;
+use truemirror_domain::failback::recreate::divergence;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::{Claim, MirrorPartition, PartitionValue};
 use truemirror_kafka::cluster::Metadata;
@@ -55,18 +57,23 @@ impl TopicTable {
     /// Adds the topics that the state topic lists, with their ids. They belong to the mirror even if the source does not respond. True if
     /// a topic is new.
     pub(super) fn seed(&mut self, context: &Context, is_ours: impl Fn(&Arc<str>) -> bool) -> bool {
-        let (before, records) = (self.topics.len(), context.records());
-        let all = !std::mem::replace(&mut self.seeded, true);
-        let states = match all {
-            true => context.states.model().partitions_of(&context.mirror),
-            false => BTreeMap::new(),
+        let before = self.topics.len();
+        let (records, states) = match std::mem::replace(&mut self.seeded, true) {
+            false => (
+                context.records(),
+                context.states.model().partitions_of(&context.mirror),
+            ),
+            // A topic that the configuration does not include any more may be stopped later, and must then be restored.
+            true => (
+                context.pick(|value| {
+                    (value.is_to_be_given_back() || value.stop_adds.is_some())
+                        .then(|| value.clone())
+                }),
+                States::new(),
+            ),
         };
         for (name, value) in records {
-            // A topic that the configuration does not include any more may be stopped later, and must then be restored.
-            let is_seeded = all || value.is_to_be_given_back() || value.stop_adds.is_some();
-            let is_claim = value.claim == Some(Claim::First);
-            if is_seeded
-                && !is_claim
+            if value.claim != Some(Claim::First)
                 && !context.has_ended(&name)
                 && is_ours(&name)
                 && !self.topics.contains_key(&name)
@@ -146,14 +153,21 @@ impl TopicTable {
         is_known: bool,
         effects: &mut Effects,
     ) {
-        let states = context.states.model().partitions_of(&context.mirror);
+        let (model, mirror) = (context.states.model(), &context.mirror);
+        let recreating = context.pick(|record| record.recreating);
+        let diverged =
+            model.pick_partitions(mirror, |value| divergence(value).map(|_| value.clone()));
         for (name, topic) in self.iter_mut().filter(|_| !is_halted) {
-            topic.recreate_if_diverged(context, of_topic(&states, &context.mirror, name), effects);
+            let states = of_topic(&diverged, mirror, name);
+            topic.recreate_if_diverged(context, recreating.contains_key(name), states, effects);
         }
+        let states = LazyCell::new(|| model.partitions_of(mirror));
         for (name, topic) in self.iter_mut() {
-            topic.hold_if_adopted(context, of_topic(&states, &context.mirror, name), effects);
+            topic.hold_if_adopted(context, || of_topic(&states, mirror, name), effects);
         }
-        for (name, record) in context.records() {
+        for (name, record) in
+            context.pick(|record| record.is_to_be_given_back().then(|| record.clone()))
+        {
             if let Some(topic) = self.get_mut(&name) {
                 topic.restore_if_stopped(context, &record, is_known, effects);
             }

@@ -82,6 +82,7 @@ impl Topic {
     pub(crate) fn recreate_if_diverged<'s>(
         &mut self,
         context: &Context,
+        is_recreating: bool,
         mut states: impl Iterator<Item = &'s PartitionValue>,
         effects: &mut Effects,
     ) {
@@ -102,8 +103,8 @@ impl Topic {
         };
         let has_work = match self.failed_for_good() {
             // A stop or a pause waits until the mark of the repair is withdrawn, also if the source has lost the topic.
-            true => context.is_recreating(name) && context.desired(name) != DesiredState::Mirroring,
-            false => context.is_recreating(name) || states.any(is_due),
+            true => is_recreating && context.desired(name) != DesiredState::Mirroring,
+            false => is_recreating || states.any(is_due),
         };
         if !self.busy && has_work {
             self.queue(Work::Recreate, effects);
@@ -111,10 +112,10 @@ impl Topic {
     }
 
     /// Holds the topic as soon as the owner of one of its partitions has compared both logs.
-    pub(crate) fn hold_if_adopted<'s>(
+    pub(crate) fn hold_if_adopted<'s, I: Iterator<Item = &'s PartitionValue>>(
         &mut self,
         context: &Context,
-        mut states: impl Iterator<Item = &'s PartitionValue>,
+        states: impl FnOnce() -> I,
         effects: &mut Effects,
     ) {
         // A stopped partition was compared with an earlier topic, and so may be a partition that waits for an operator. Both are compared
@@ -124,7 +125,7 @@ impl Topic {
                 && !value.has_failed_for_good()
                 && (value.adopted_below >= 0 || value.state == PartitionState::Mirroring)
         };
-        if !self.hold_wanted && !self.is_held() && states.any(is_adopted) {
+        if !self.hold_wanted && !self.is_held() && states().any(is_adopted) {
             self.want_hold(context, false, effects);
         }
     }
