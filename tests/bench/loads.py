@@ -9,7 +9,15 @@ from pathlib import Path
 from clusters import TOPIC
 from copies import Pair
 from link import Link
-from processes import DEADLINE, checked, cpu_seconds, memory_mib, say, wait_until
+from processes import (
+    DEADLINE,
+    checked,
+    compile_seconds,
+    cpu_seconds,
+    memory_mib,
+    say,
+    wait_until,
+)
 from profiles import seconds_until
 from protocol import Client, small_batch, text
 
@@ -94,12 +102,21 @@ def many_topics(options: Namespace, directory: Path) -> None:
     say(f"a broker alone creates {len(topics)} topics in {created:.1f} s, and changes their configs in {restored:.1f} s")
     commit(client, topics, 0)
     process, log = pair.start(name, "team-.*")
+
+    def cpu() -> dict[str, float]:
+        compilers = sum(compile_seconds(broker.pid) for broker in pair.source.brokers + pair.destination.brokers)
+        return {"truemirror": cpu_seconds(process.pid), "source": pair.source.cpu(), "destination": pair.destination.cpu(),
+                "their compilers": compilers}
+
+    before = cpu()
     ours = seconds_until(process, log, "mirroring", len(topics) * WIDTH)
-    say(f"first start: {ours:.1f} s, {ours / created:.2f} times the broker alone")
+    used = ", ".join(f"{part} {seconds - before[part]:.0f}" for part, seconds in cpu().items())
+    say(f"first start: {ours:.1f} s, {ours / created:.2f} times the broker alone; CPU s: {used}")
     time.sleep(options.seconds)
-    before = cpu_seconds(process.pid)
+    before = cpu()
     time.sleep(options.seconds)
-    say(f"idle: {(cpu_seconds(process.pid) - before) / options.seconds:.1%} of a core")
+    used = ", ".join(f"{part} {(seconds - before[part]) / options.seconds:.1%}" for part, seconds in cpu().items())
+    say(f"idle, of a core: {used}")
     for command in ("status", "check"):
         lines = checked([pair.programs[name], command, "--config", directory / f"{pair.mirror}.toml"]).splitlines()
         say(f"{command}: {len(lines)} lines")

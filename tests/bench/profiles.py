@@ -34,6 +34,9 @@ def table(runs, cases):
         say(f"medians of {runs} runs:")
         for label, result in medians.items():
             say(result.line(label))
+        for ours, peer in ("truemirror", "mm2"), ("tls", "mm2-tls"):
+            if each := [one.rate / other.rate for one, other in zip(results.get(ours, []), results.get(peer, []))]:
+                say(f"{ours} / {peer} in single runs: throughput {min(each):.2f} to {max(each):.2f}")
     return medians
 
 
@@ -168,10 +171,11 @@ def latency(options, directory):
     if "mm2" in options.only:
         say(f"mm2 runs with --mm2 {shown(pair.peer.settings)}")
     say(f"{'added latency':<22}  median ms   p99 ms   p99 ms of a producer at the source")
-    for name in options.only:
-        live = Live(options, pair, f"latency-{name}")
+    for number, name in enumerate(options.only * options.runs):
+        live = Live(options, pair, f"latency-{number}")
         process, _ = pair.start(name, live.topic)
-        live.warm_up(60_000)
+        has_cold_jvm = number == 0 or (name == "mm2" and number < len(options.only))
+        live.warm_up(60_000 if has_cold_jvm else 2_000)
         written, records = live.measure(lambda: time.sleep(options.seconds))
         added = [later for _, later in records]
         pair.stop(name, process)
