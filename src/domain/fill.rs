@@ -334,7 +334,7 @@ fn count(offsets: i64) -> u64 {
 }
 
 /// `value * times / per`, rounded up; 0 if `per` is 0.
-fn scaled(value: u64, times: u64, per: u64) -> u64 {
+pub(crate) fn scaled(value: u64, times: u64, per: u64) -> u64 {
     if per == 0 {
         return 0;
     }

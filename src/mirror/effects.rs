@@ -72,7 +72,7 @@ pub(crate) enum Timer {
     ReadStates,
     WriteState(PartitionKey),
     Starts,
-    RestingEnds,
+    ShownEnds,
     ShareGroups(Side),
     Takeover,
     RateLimit(Side),

@@ -121,7 +121,7 @@ impl Mirror {
             Timer::Report,
             Timer::ProducerExpiration,
             Timer::Starts,
-            Timer::RestingEnds,
+            Timer::ShownEnds,
             Timer::ShareGroups(Side::Source),
             Timer::ShareGroups(Side::Destination),
         ] {
@@ -539,6 +539,7 @@ impl Mirror {
             PartitionResponse::SourceLog { offset, log } => {
                 fetch::source_log_read(partition, offset, log, cx, effects)
             }
+            PartitionResponse::UnfetchedEnds(ends) => status::unfetched_ends_read(partition, ends),
             PartitionResponse::Hole(hole) => fetch::hole_read(partition, hole, effects),
             PartitionResponse::Bounds(log) => retention::bounds_read(partition, log, cx, effects),
             PartitionResponse::Starts {
@@ -626,7 +627,10 @@ impl Mirror {
                 effects.wake_in(cx.parts.config.metadata_refresh_interval, timer);
                 retention::read_bounds(partitions, cx, effects);
             }
-            Timer::RestingEnds => status::read_resting_ends(partitions, cx, effects),
+            Timer::ShownEnds => {
+                status::read_resting_ends(partitions, cx, effects);
+                status::read_unfetched_ends(partitions, cx, effects);
+            }
             Timer::ShareGroups(side) => {
                 effects.send(share_groups::search(cx.cluster(side)).map(Response::ShareGroups));
             }

@@ -98,6 +98,8 @@ pub(crate) enum PartitionResponse {
         offset: i64,
         log: Option<Range<i64>>,
     },
+    /// The ends of the source's log between two fetches.
+    UnfetchedEnds(SourceEnds),
     /// The source has no batch at these offsets.
     Hole(Range<i64>),
     /// The start and the high watermark of the destination's log.

@@ -58,9 +58,8 @@ pub(super) async fn check(
     for (name, offsets) in grown.into_iter().take(READ) {
         // A transaction has at least a record and a marker.
         Rates::if_behind(offsets.end.abs_diff(offsets.start) / 2, time, hole_time)?;
-        if let Some(rates) = holes_in(pair.source, name.clone(), offsets)
-            .await
-            .and_then(|holes| Rates::if_behind(holes, time, hole_time))
+        if let Some(sample) = holes_in(pair.source, name.clone(), offsets).await
+            && let Some(rates) = Rates::if_behind(sample.holes, time, hole_time)
         {
             report.warn(
                 "transactions",
@@ -69,7 +68,7 @@ pub(super) async fn check(
                     "{}, partition {}: {}",
                     name.topic,
                     name.partition,
-                    rates.found()
+                    rates.of_markers(sample.missing, sample.holes).found()
                 ),
                 Rates::remedy(pair.mirror.fill.method),
             );

@@ -30,6 +30,9 @@ const SLICES: i64 = 8;
 /// The size of one read. It also limits the record of a control batch.
 const READ_BYTES: u16 = 16 * 1024;
 
+/// The size of a read that stands alone. Markers come in bursts, so it must hold many transactions.
+const SINGLE_READ_BYTES: i32 = 256 * 1024;
+
 /// The partitions of one request.
 const AT_ONCE: usize = 256;
 
@@ -51,6 +54,7 @@ struct Slice {
     partition: TopicPartition,
     offsets: Range<i64>,
     is_compacted: bool,
+    read_bytes: i32,
 }
 
 /// The samples by topic. A topic is missing if the source refuses every read, or if the time is up.
@@ -71,6 +75,7 @@ pub(super) async fn read(source: &Connected, topics: &[Uncopied]) -> BTreeMap<Ar
                         partition: TopicPartition::of(&topic.topic, *index),
                         offsets: slice_of(range, number),
                         is_compacted: topic.is_compacted,
+                        read_bytes: READ_BYTES.into(),
                     };
                     if let Some((broker, _)) = source.cluster.leader(&slice.partition)
                         && !slice.offsets.is_empty()
@@ -94,24 +99,24 @@ pub(super) async fn read(source: &Connected, topics: &[Uncopied]) -> BTreeMap<Ar
     samples
 }
 
-/// The number of holes in some offsets of a partition, judged by one read.
+/// The holes in some offsets of a partition, judged by one read.
 pub(crate) async fn holes_in(
     source: &Connected,
     partition: TopicPartition,
     offsets: Range<i64>,
-) -> Option<u64> {
+) -> Option<Sample> {
     let (broker, _) = source.cluster.leader(&partition)?;
     let slice = Slice {
         partition,
         offsets,
         is_compacted: false,
+        read_bytes: SINGLE_READ_BYTES,
     };
     Some(
         read_at(source, broker, vec![slice], Instant::now() + LIMIT)
             .await
             .pop()?
-            .1
-            .holes,
+            .1,
     )
 }
 
@@ -167,7 +172,7 @@ async fn fetch(
             fetch_offset: slice.offsets.start,
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
-            partition_max_bytes: i32::from(READ_BYTES),
+            partition_max_bytes: slice.read_bytes,
         });
     }
     let limits = FetchLimits {

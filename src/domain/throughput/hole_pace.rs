@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::fill::{HOLE_TIME, Method, Stretch};
+use crate::fill::{HOLE_TIME, Method, Stretch, scaled};
 
 /// The speed of the source is measured over this time.
 const WINDOW: Duration = Duration::from_secs(5);
@@ -31,6 +31,14 @@ impl Rates {
             source,
             destination,
         })
+    }
+
+    /// The rates of transactions, if neighbouring markers share a hole: `holes` have `missing` offsets.
+    pub fn of_markers(self, missing: u64, holes: u64) -> Self {
+        Self {
+            source: scaled(self.source, missing, holes),
+            destination: scaled(self.destination, missing, holes),
+        }
     }
 
     pub fn found(self) -> String {
@@ -61,6 +69,7 @@ pub struct HolePace {
     window: Option<(Duration, i64)>,
     /// The length of the last window, and its new offsets.
     growth: (Duration, u64),
+    source_end: i64,
 }
 
 impl Default for HolePace {
@@ -70,6 +79,7 @@ impl Default for HolePace {
             sent_at: None,
             window: None,
             growth: (Duration::ZERO, 0),
+            source_end: 0,
         }
     }
 }
@@ -91,7 +101,14 @@ impl HolePace {
             self.hole_time = self.hole_time.saturating_mul(31).saturating_add(sample) / 32;
         }
         let (start, offset) = *self.window.get_or_insert((now, source_end));
-        let is_over = now.saturating_sub(start) >= WINDOW;
+        // The end of the source can be seconds old, so a window waits for a new end.
+        let is_new = std::mem::replace(&mut self.source_end, source_end) != source_end;
+        let is_over = now.saturating_sub(start)
+            >= if is_new {
+                WINDOW
+            } else {
+                WINDOW.saturating_mul(2)
+            };
         if is_over {
             self.growth = (
                 now.saturating_sub(start),
@@ -117,6 +134,7 @@ impl HolePace {
             self.hole_time,
         )
         .filter(|_| self.time_for(stretch) > WINDOW)
+        .map(|rates| rates.of_markers(stretch.missing, stretch.holes))
     }
 }
 
@@ -124,6 +142,32 @@ impl HolePace {
 mod tests {
     use super::*;
     use crate::fill::Kind;
+
+    #[test]
+    fn rare_ends_of_the_source_and_shared_holes_give_the_true_rates() {
+        // 600 transactions a second have 6 offsets each. A hole has two markers, and takes 10 ms.
+        let mut pace = HolePace::default();
+        for step in 0..2_000_u32 {
+            let now = Duration::from_millis(10) * step;
+            pace.sent(now);
+            pace.written(
+                now + Duration::from_millis(5),
+                i64::from(step / 200) * 7_200,
+            );
+        }
+        let stretch = Stretch {
+            kind: Kind::Holes,
+            missing: 2_000,
+            holes: 1_000,
+        };
+        assert_eq!(
+            pace.behind(stretch, 12_000),
+            Some(Rates {
+                source: 600,
+                destination: 200
+            })
+        );
+    }
 
     #[test]
     fn only_a_source_that_is_faster_than_the_destination_is_named() {

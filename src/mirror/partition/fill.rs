@@ -99,7 +99,7 @@ impl Partition {
 
     pub(crate) fn hole_written(&mut self, cx: &Context) {
         let end = self
-            .logs
+            .shown_logs()
             .source_ends
             .map_or(0, |ends| ends.last_stable_offset);
         if self.hole_pace.written(cx.started_at.elapsed(), end)
@@ -113,9 +113,11 @@ impl Partition {
 
     /// The reason of a lag that grows because of transactions.
     pub(crate) fn slow_transactions(&self, cx: &Context) -> Option<String> {
-        let rates = self
-            .hole_pace
-            .behind(self.stretch()?, self.lag_records()?.try_into().ok()?)?;
+        let end = self.shown_logs().source_ends?.last_stable_offset;
+        let rates = self.hole_pace.behind(
+            self.queue.holes_up_to(end)?,
+            self.lag_records()?.try_into().ok()?,
+        )?;
         Some(Code::SlowTransactions.with(format!(
             "{}; {}",
             rates.found(),

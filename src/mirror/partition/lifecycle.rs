@@ -256,7 +256,10 @@ impl Partition {
         // The control records of an earlier stop are not part of the copy.
         let end = self.source_ends_at.map_or(end, |offset| offset.min(end));
         let copy = (end, self.lifecycle.differs_from());
-        let last_known = self.logs.source_ends.map(|ends| ends.high_watermark);
+        let last_known = self
+            .shown_logs()
+            .source_ends
+            .map(|ends| ends.high_watermark);
         let has_new_epoch = self.epoch_query(cx).is_some();
         if let Some(left) = &mut self.left_behind {
             left.warn(&cx.name, &self.name, copy, has_new_epoch, last_known);

@@ -250,6 +250,15 @@ impl Partition {
         &self.logs
     }
 
+    /// The logs with the newest ends of the source. Only for operators: no fetch has shown that these ends belong to the copied log.
+    pub(crate) fn shown_logs(&self) -> Logs {
+        let newest = |fetched| self.source.listed_ends().unwrap_or(fetched);
+        Logs {
+            source_ends: self.logs.source_ends.map(newest),
+            ..self.logs
+        }
+    }
+
     pub(crate) fn logs_mut(&mut self) -> &mut Logs {
         &mut self.logs
     }
@@ -480,7 +489,7 @@ impl Partition {
 
     /// The decided offsets of the source that the copy lacks. Offsets behind a difference are no copies.
     pub(crate) fn lag_records(&self) -> Option<i64> {
-        let mut logs = self.logs;
+        let mut logs = self.shown_logs();
         if let (Some(end), Some(offset)) = (
             &mut logs.destination_high_watermark,
             self.lifecycle.differs_from(),

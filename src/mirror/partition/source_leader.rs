@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_domain::partition::SourceEnds;
 use truemirror_domain::types::{BrokerId, LeaderEpoch};
 
 use crate::keys::FetcherKey;
@@ -19,6 +20,8 @@ pub(crate) struct SourceLeader {
     is_delayed: bool,
     /// The last response to a fetch of the partition, or to a request of its stop.
     responded_at: Instant,
+    /// The ends of the log, if they were read after this response.
+    listed_ends: Option<SourceEnds>,
 }
 
 impl SourceLeader {
@@ -29,6 +32,7 @@ impl SourceLeader {
             unconfirmed_since: None,
             is_delayed: false,
             responded_at: Instant::now(),
+            listed_ends: None,
         }
     }
 
@@ -86,6 +90,14 @@ impl SourceLeader {
     }
 
     pub(crate) fn responded(&mut self, now: Instant) {
-        self.responded_at = now;
+        (self.responded_at, self.listed_ends) = (now, None);
+    }
+
+    pub(super) fn listed_ends(&self) -> Option<SourceEnds> {
+        self.listed_ends
+    }
+
+    pub(crate) fn set_listed_ends(&mut self, ends: Option<SourceEnds>) {
+        self.listed_ends = ends;
     }
 }

@@ -4,6 +4,7 @@ mod open_transactions;
 mod reasons;
 mod resting;
 mod standstill;
+mod unfetched;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ pub(super) use self::open_transactions::{OpenTransactions, open_transaction_read
 pub(super) use self::reasons::Limits;
 use self::reasons::{source_servers, status};
 pub(super) use self::resting::{read_resting_ends, resting_ends_read};
+pub(super) use self::unfetched::{read_unfetched_ends, unfetched_ends_read};
 use super::context::Context;
 use super::partition::{Partition, Partitions, UNKNOWN};
 
@@ -72,7 +74,7 @@ pub(super) fn measure(partitions: &mut Partitions, now: Instant, cx: &Context) {
         if let Some(records) = partition.lag_records() {
             metrics.lag_records.set(records);
         }
-        if let Some(records) = partition.logs().undecided() {
+        if let Some(records) = partition.shown_logs().undecided() {
             metrics.undecided_records.set(records);
         }
     }

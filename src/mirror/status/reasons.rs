@@ -54,7 +54,7 @@ pub(super) fn status(
     now: Instant,
     cx: &Context,
 ) -> PartitionStatus {
-    let (name, logs, state) = (partition.name(), partition.logs(), partition.state());
+    let (name, logs, state) = (partition.name(), partition.shown_logs(), partition.state());
     let retry_at = state.failure().and_then(Failure::retry_at);
     let acknowledged = partition.machine().acknowledged_end();
     PartitionStatus {
@@ -79,9 +79,11 @@ pub(super) fn status(
         lag_records: partition.lag_records(),
         undecided_records: logs.undecided(),
         open_transaction: state.held_back_by().cloned(),
-        verified: partition
-            .samples()
-            .status(partition.destination_topic_id(), logs, now),
+        verified: partition.samples().status(
+            partition.destination_topic_id(),
+            partition.logs(),
+            now,
+        ),
         records_mirrored: partition.metrics().records_mirrored.get(),
         lag_seconds: Some(partition.lag(now).as_secs_f64()),
         ..PartitionStatus::new(
@@ -204,17 +206,15 @@ fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) ->
 
 /// The side that limits a copy which no setting holds back: records wait in the queue only for the destination.
 fn slow_side(partition: &Partition, now: Instant, cx: &Context) -> Option<String> {
-    if !partition.is_copied()
-        || partition.stands_still()
-        || partition.lag(now) <= EXPLAINED_LAG
-        || partition
-            .source()
-            .is_silent(now, cx.parts.config.fetch.max_wait)
-    {
+    if !partition.is_copied() || partition.stands_still() || partition.lag(now) <= EXPLAINED_LAG {
         return None;
     }
+    let is_silent = partition
+        .source()
+        .is_silent(now, cx.parts.config.fetch.max_wait);
     Some(
         match partition.queue().is_empty() && partition.is_drained() {
+            true if is_silent => return None,
             true => format!(
                 "copies as fast as source broker {} and the link to it deliver",
                 partition.source().broker()?
@@ -386,7 +386,9 @@ mod tests {
             },
             "the limit",
         );
+        // A partition with a full queue gets no response of the source.
         harness.queue(key, 20);
+        tokio::time::advance(Duration::from_secs(5)).await;
         assert_names(
             &mut harness,
             Limits::default(),

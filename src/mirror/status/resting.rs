@@ -78,10 +78,11 @@ pub(crate) fn resting_ends_read(
     destination: &[(Tag, i64)],
     effects: &mut Effects,
 ) {
-    effects.wake_in(READ_EVERY, Timer::RestingEnds);
+    effects.wake_in(READ_EVERY, Timer::ShownEnds);
     for (tag, ends) in source {
         if let Some(partition) = partitions.current(*tag) {
             partition.logs_mut().source_ends = Some(*ends);
+            partition.source_mut().set_listed_ends(None);
         }
     }
     for (tag, high_watermark) in destination {
