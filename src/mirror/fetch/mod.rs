@@ -460,6 +460,7 @@ fn note_contact(
             && !refused.contains(partition.name())
         {
             partition.source_mut().responded(now);
+            partition.source_mut().set_listed_ends(None);
             // The request had the epoch of our last record. A leader without this record would have responded that the logs diverge.
             if !diverged.contains(partition.name()) && partition.source_mut().confirm(one.epoch) {
                 effects.step(one.key, Step::Append);

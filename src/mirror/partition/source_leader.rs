@@ -20,7 +20,7 @@ pub(crate) struct SourceLeader {
     is_delayed: bool,
     /// The last response to a fetch of the partition, or to a request of its stop.
     responded_at: Instant,
-    /// The ends of the log, if they were read after this response.
+    /// The ends of the log, if they were read after the last fetch.
     listed_ends: Option<SourceEnds>,
 }
 
@@ -90,7 +90,7 @@ impl SourceLeader {
     }
 
     pub(crate) fn responded(&mut self, now: Instant) {
-        (self.responded_at, self.listed_ends) = (now, None);
+        self.responded_at = now;
     }
 
     pub(super) fn listed_ends(&self) -> Option<SourceEnds> {

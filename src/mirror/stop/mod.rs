@@ -162,6 +162,7 @@ fn take_source_ends(
         }
         (Ok(ends), _) => {
             partition.source_mut().responded(Instant::now());
+            partition.source_mut().set_listed_ends(Some(ends));
             Event::SourceEnds(ends)
         }
         // The request has timed out while the process stood still, so it says nothing about the source.

@@ -81,6 +81,16 @@ fn stopped_at_50() -> (Harness, PartitionKey) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stop_shows_the_newest_lag_between_two_fetches() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(10);
+    harness.fetched(key, response(100, 100, Vec::new()));
+    harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
+    harness.source_ends(key, Ok(900));
+    assert_eq!(harness.status(key).lag_records, Some(890));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_source_that_responds_is_not_dead_because_nothing_is_fetched() {
     // The queue waits for a slow destination.
     let (mut harness, key) = stopped_at_50();
