@@ -52,8 +52,16 @@ impl Switcher {
             timeout(LIMIT, self.check(&result.topics, &options, &mut progress)),
             timeout(LIMIT, self.active(&result.topics, &options)),
         );
-        if let Task::GiveUp(reason) = checked.unwrap_or_else(|_| progress.timed_out()) {
-            result.obstacle = Some(reason.into());
+        // The commits of thousands of busy groups can take longer.
+        let (task, remedy) = match checked {
+            Ok(task) => (task, ""),
+            Err(_) => (
+                progress.timed_out(),
+                "; switch --yes makes the same check within its --timeout",
+            ),
+        };
+        if let Task::GiveUp(reason) = task {
+            result.obstacle = Some(format!("{reason}{remedy}").into());
         }
         let active = active.unwrap_or_else(|_| Err("the source responds too slowly".to_owned()));
         let active = active.unwrap_or_else(|reason| vec![format!("unknown: {reason}")]);
