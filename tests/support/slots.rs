@@ -4,15 +4,15 @@
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::Write;
-use std::sync::Mutex;
+use std::sync::{LazyLock, Mutex};
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-/// Tests that work at a time.
-const SLOTS: usize = 8;
+use super::status::scaled;
 
-static FREE: Semaphore = Semaphore::const_new(SLOTS);
+/// With full counts, a test computes most of its time.
+static FREE: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(scaled(8, 4)));
 
 thread_local! {
     /// Of the test that runs on this thread.

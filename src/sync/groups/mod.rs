@@ -295,9 +295,9 @@ impl OffsetCopy {
             self.idle = IdleGroups::default();
             self.context.jobs.rest(JobName::Groups);
             self.context.jobs.show_repeats(None);
-// A coordinator also loads its state again after a lost response, and then goes on with a stop.
-let reason = "this process does not coordinate the mirror now";
-return Some(Err(RoundError::Passing(reason.to_owned())));
+            // A coordinator also loads its state again after a lost response, and then goes on with a stop.
+            let reason = "this process does not coordinate the mirror now";
+            return Some(Err(RoundError::Passing(reason.to_owned())));
         }
         let (begun, mut stats) = (Instant::now(), RoundStats::default());
         match self.sync(scope, &mut stats).await {

@@ -1003,7 +1003,13 @@ mod long {
         assert!(took < Duration::from_secs(30), "{took:?}");
         load.stop().await;
         arrives(source, destination, &names).await;
-        let warnings = daemon.warnings().split_off(warned);
+        let (standstills, warnings): (Vec<_>, Vec<_>) = daemon
+            .warnings()
+            .into_iter()
+            .skip(warned)
+            .partition(|line| line.contains("partition stands still"));
+        // The log names each partition once, after a minute.
+        assert_eq!(standstills.len(), scaled(0, all.len()), "{standstills:#?}");
         assert!(
             matches!(&*warnings, [one] if one.contains("cannot be reached")),
             "{warnings:#?}"
