@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::configs::to_be_held;
 use truemirror_domain::topics::desired::{
@@ -49,6 +49,11 @@ pub(super) async fn hold_or_wait(
     let elsewhere = wait_for_hold(context, topic);
     if is_wanted {
         let here = hold(context, topic, ids);
+        let elsewhere = async {
+            let held = elsewhere.await?;
+            wait_for_recorded_id(context, topic, ids.1).await;
+            Ok(held)
+        };
         let result = context
             .states
             .here_or_elsewhere(&context.mirror, here, elsewhere);
@@ -59,6 +64,21 @@ pub(super) async fn hold_or_wait(
         biased;
         result = elsewhere => result,
         () = all_stopped(context, topic, partitions) => Err(StepError::Unreached("the topic is stopped".into())),
+    }
+}
+
+/// A created topic has the held configs at once, but only [`hold`] records its id, which a way back needs. A process that is about to
+/// coordinate the mirror must not skip that. After the deadline the copy begins anyway: an older coordinator may never record the id.
+async fn wait_for_recorded_id(context: &Context, topic: &Arc<str>, topic_id: TopicId) {
+    let lacks_id = || {
+        let record = context.record(topic);
+        record.is_some_and(|one| one.destination_topic_id.is_zero() && !topic_id.is_zero())
+            && context.prepared_for(topic) == DesiredState::Mirroring
+    };
+    let (deadline, mut polls) = (Instant::now() + HOLD_DEADLINE, 0_u32);
+    while lacks_id() && Instant::now() < deadline {
+        polls = polls.saturating_add(1);
+        sleep(POLLS.pause(polls, random())).await;
     }
 }
 
