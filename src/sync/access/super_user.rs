@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
 use tracing::debug;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::error_chain::chain;
@@ -32,12 +31,13 @@ use truemirror_wire::error_code::ErrorCode;
 use crate::access::acl_error::{AclError, acl_error, at_destination};
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
+use crate::jobs::polls::Polls;
 
 /// How long brokers may take to apply a created or removed ACL. Each broker learns of it separately.
 const APPLIED_WITHIN: Duration = Duration::from_secs(15);
 
 /// Pauses between checks whether brokers apply it.
-const POLLS: Backoff = Backoff {
+const PAUSES: Backoff = Backoff {
     first: Duration::from_millis(20),
     cap: Duration::from_millis(500),
 };
@@ -200,8 +200,7 @@ pub(crate) async fn wait_for_rules(
     let Some(first) = rules.first() else {
         return Ok(());
     };
-    let deadline = Instant::now() + APPLIED_WITHIN;
-    let mut polls = 0_u32;
+    let mut polls = Polls::new(PAUSES, APPLIED_WITHIN);
     loop {
         let there = match rules.len() {
             1 => describe_acls_like(connection, first, false, timeout).await,
@@ -211,13 +210,11 @@ pub(crate) async fn wait_for_rules(
         if is_as_it_should_be(&there) {
             return Ok(());
         }
-        if Instant::now() >= deadline {
+        if !polls.next().await {
             return Err(retriable(format!(
                 "a broker of the {} has not applied a change of ACLs yet, such as {first}",
                 cluster.side()
             )));
         }
-        polls = polls.saturating_add(1);
-        sleep(POLLS.pause(polls, random())).await;
     }
 }

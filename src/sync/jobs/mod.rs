@@ -2,6 +2,7 @@
 
 pub mod context;
 pub mod periodic;
+pub(crate) mod polls;
 pub(crate) mod rounds;
 pub mod source_topics;
 

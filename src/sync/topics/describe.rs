@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
 use truemirror_domain::types::TopicId;
-use truemirror_host::random::random;
 use truemirror_kafka::admin::Configs;
 use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::cluster::{Lane, TopicMetadata};
@@ -15,19 +13,14 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
 use super::step_error::{StepError, describe_refused};
+use crate::jobs::polls::Polls;
 use crate::jobs::source_topics::is_same;
 
 /// How long a created or widened topic may take until metadata shows all of its leaders; then the next round retries.
 const LEADERS_DEADLINE: Duration = Duration::from_secs(15);
 
-/// Pauses between polls for a change that brokers make by themselves.
-pub(super) const POLLS: Backoff = Backoff {
-    first: Duration::from_millis(50),
-    cap: Duration::from_secs(1),
-};
-
 /// Pauses between polls for the leaders of a new topic. The request is small, and the next topic waits for this step.
-const LEADER_POLLS: Backoff = Backoff {
+const LEADER_PAUSES: Backoff = Backoff {
     first: Duration::from_millis(10),
     cap: Duration::from_millis(200),
 };
@@ -48,8 +41,7 @@ pub(super) async fn wait_for_leaders(
     topic: &Arc<str>,
     partitions: i32,
 ) -> Result<TopicMetadata, StepError> {
-    let deadline = Instant::now() + LEADERS_DEADLINE;
-    let mut polls = 0_u32;
+    let mut polls = Polls::new(LEADER_PAUSES, LEADERS_DEADLINE);
     loop {
         let metadata = context
             .requests
@@ -62,13 +54,11 @@ pub(super) async fn wait_for_leaders(
         {
             return Ok(found.clone());
         }
-        if Instant::now() >= deadline {
+        if !polls.next().await {
             return Err(StepError::Waiting(format!(
                 "the destination shows no leader for some of the {partitions} partitions"
             )));
         }
-        polls = polls.saturating_add(1);
-        sleep(LEADER_POLLS.pause(polls, random())).await;
     }
 }
 

@@ -9,7 +9,6 @@ use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use truemirror_coordinator::Earlier;
 use truemirror_domain::access::acls::AclRule;
@@ -19,15 +18,14 @@ use truemirror_domain::topics::write_fence::{
     ClusterAcls, EVERYBODY, FenceChange, denial, is_taking_over, may_take_over,
 };
 use truemirror_domain::types::BrokerId;
-use truemirror_host::random::random;
 use truemirror_kafka::admin::permissions::{WRITE, allowed, lacks};
 use truemirror_kafka::cluster::Lane;
 
 use super::context::Context;
-use super::describe::POLLS;
 use super::step_error::StepError;
 use crate::access::acl_error::AclError;
 use crate::access::denials::Denials;
+use crate::jobs::polls::{PAUSES, Polls};
 
 /// How long other processes wait for the mirror's coordinator. After that, the step is retried.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -210,17 +208,14 @@ pub(super) async fn wait_for_take_over(
     context: &Context,
     topic: &Arc<str>,
 ) -> Result<(), StepError> {
-    let deadline = Instant::now() + DEADLINE;
-    let mut polls = 0_u32;
+    let mut polls = Polls::new(PAUSES, DEADLINE);
     while is_fenced(context, topic) {
-        if Instant::now() >= deadline {
+        if !polls.next().await {
             return Err(StepError::Waiting(
                 "the process that coordinates the mirror has not taken over the write fence yet"
                     .into(),
             ));
         }
-        polls = polls.saturating_add(1);
-        sleep(POLLS.pause(polls, random())).await;
     }
     Ok(())
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
 use tracing::info;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::Code;
@@ -16,7 +15,6 @@ use truemirror_domain::topics::desired::{
     Hold, Wanted, held_configs, max_message_bytes, restored_configs, tombstones_kept,
 };
 use truemirror_domain::types::{TopicId, TopicPartition};
-use truemirror_host::random::random;
 use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::admin::{AdminError, topic_configs};
 use truemirror_kafka::cluster::Lane;
@@ -26,13 +24,12 @@ use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
-use super::describe::{
-    POLLS, at_destination, at_source, count, destination_configs, source_configs,
-};
+use super::describe::{at_destination, at_source, count, destination_configs, source_configs};
 use super::hand_over::{take_over, wait_for_take_over};
 use super::restraint::note_first_ends;
 use super::restraint::note_late_start;
 use super::step_error::{StepError, describe_refused, refused};
+use crate::jobs::polls::{PAUSES, Polls};
 use crate::jobs::source_topics::is_same;
 
 /// How long the leaders may take to show configs that were set.
@@ -75,11 +72,8 @@ async fn wait_for_recorded_id(context: &Context, topic: &Arc<str>, topic_id: Top
         record.is_some_and(|one| one.destination_topic_id.is_zero() && !topic_id.is_zero())
             && context.prepared_for(topic) == DesiredState::Mirroring
     };
-    let (deadline, mut polls) = (Instant::now() + HOLD_DEADLINE, 0_u32);
-    while lacks_id() && Instant::now() < deadline {
-        polls = polls.saturating_add(1);
-        sleep(POLLS.pause(polls, random())).await;
-    }
+    let mut polls = Polls::new(PAUSES, HOLD_DEADLINE);
+    while lacks_id() && polls.next().await {}
 }
 
 /// Ends when the state topic has these partitions as STOPPED. The deadlines of [`wait_for_hold`], which runs beside it, limit the wait.
@@ -254,15 +248,12 @@ async fn wait_until_held(
     source: &SourceTopic,
     known: &[Wanted],
 ) -> Result<Result<usize, String>, StepError> {
-    let deadline = Instant::now() + HOLD_DEADLINE;
-    let mut polls = 0_u32;
+    let mut polls = Polls::new(PAUSES, HOLD_DEADLINE);
     loop {
         let shown = leaders_hold(context, topic, source, known).await?;
-        if shown.is_ok() || Instant::now() >= deadline {
+        if shown.is_ok() || !polls.next().await {
             return Ok(shown);
         }
-        polls = polls.saturating_add(1);
-        sleep(POLLS.pause(polls, random())).await;
     }
 }
 

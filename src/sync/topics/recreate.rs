@@ -4,14 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tracing::{info, warn};
 use truemirror_domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::types::TopicId;
-use truemirror_host::random::random;
 use truemirror_kafka::admin::delete_topic;
 use truemirror_kafka::cluster::Side;
 use truemirror_removal::{Extent, Subject, Verdict};
@@ -19,7 +18,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::context::Context;
 use super::create::{create, create_from_record};
-use super::describe::{POLLS, at_destination, at_source, count, wait_for_leaders};
+use super::describe::{at_destination, at_source, count, wait_for_leaders};
 use super::events::Ready;
 use super::hand_over::take_over;
 use super::own_configs;
@@ -30,6 +29,7 @@ use super::step_error::{StepError, refused};
 use super::truncate::{
     REMOVED, RepairError, check_later_steps, foresee_truncation, give_partitions_back, truncate,
 };
+use crate::jobs::polls::{PAUSES, Polls};
 
 /// After all owners have stopped, late requests may still arrive for so long, from a dead process or a lost connection.
 const DRAIN: Duration = Duration::from_secs(1);
@@ -322,19 +322,16 @@ async fn delete(context: &Context, topic: &Arc<str>, topic_id: TopicId) -> Resul
             return Err(refused(error, &tools, topic, "Delete", -1));
         }
     }
-    let deadline = Instant::now() + GONE_DEADLINE;
-    let mut polls = 0_u32;
+    let mut polls = Polls::new(PAUSES, GONE_DEADLINE);
     while at_destination(context, topic)
         .await?
         .is_some_and(|found| found.topic_id == topic_id)
     {
-        if Instant::now() >= deadline {
+        if !polls.next().await {
             return Err(StepError::Waiting(
                 "the destination still shows the topic that was deleted".into(),
             ));
         }
-        polls = polls.saturating_add(1);
-        sleep(POLLS.pause(polls, random())).await;
     }
     Ok(())
 }

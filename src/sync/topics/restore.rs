@@ -17,10 +17,11 @@ use truemirror_kafka::cluster::tools::quoted;
 use truemirror_kafka::cluster::{Lane, Topics};
 
 use super::context::Context;
-use super::describe::{POLLS, at_destination, destination_configs};
+use super::describe::{at_destination, destination_configs};
 use super::hand_over;
 use super::step_error::{StepError, refused};
 use crate::configs::alter::alter;
+use crate::jobs::polls::PAUSES;
 use crate::jobs::source_topics::is_same;
 
 /// Restores a stopped topic: sets the configs that it must have, lets other clients write to it, and writes down that this is done. This
@@ -137,7 +138,7 @@ async fn is_still_there(
     if is_there().await? {
         return Ok(true);
     }
-    sleep(POLLS.cap).await;
+    sleep(PAUSES.cap).await;
     is_there().await
 }
 
