@@ -127,6 +127,13 @@ pub fn is_recorded(restored: &[Wanted]) -> bool {
     ADDED_KEYS.iter().all(is_known)
 }
 
+/// Gives the values of a source topic the policy that it has after its bulk fill. No mirror copies the topic before.
+pub fn undo_filling(in_force: &mut Values, restored: &[Wanted]) {
+    if is_recorded(restored) && is_in_force(FillStage::Filling, in_force) {
+        in_force.insert(POLICY.into(), COMPACTED.into());
+    }
+}
+
 /// True for a config that only `sync::configs::bulk_fill` may change now.
 pub fn is_reserved(restored: &[Wanted], key: &str) -> bool {
     KEYS.contains(&key) && is_recorded(restored)

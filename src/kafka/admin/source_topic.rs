@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::topics::cleaning::undo_filling;
 use truemirror_domain::topics::desired::{SourceConfigs, Values, Wanted, held_configs};
 
 use crate::admin::{ConfigSource, Configs, effective, to_be_copied, topic_configs};
@@ -18,7 +19,8 @@ pub struct SourceTopic {
 impl SourceTopic {
     /// `restored` has the owner's values of the configs that a mirror into the source cluster holds.
     pub fn new(described: Configs, restored: &[Wanted]) -> Self {
-        let in_force = effective(&described);
+        let mut in_force = effective(&described);
+        undo_filling(&mut in_force, restored);
         let held = held_configs(&Values::new(), &in_force);
         let is_held = |key: &Arc<str>, value: &str| match &**key {
             "cleanup.policy" => value.contains("delete"),
@@ -60,8 +62,30 @@ const DEFAULT: ConfigSource = ConfigSource(5);
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::topics::cleaning::{KEYS, POLICY};
+
     use super::*;
     use crate::admin::ConfigEntry;
+
+    #[test]
+    fn a_source_counts_as_compacted_during_its_bulk_fill() {
+        let entry = |value: &str| ConfigEntry {
+            value: Some(value.into()),
+            source: ConfigSource::TOPIC,
+            default: None,
+            read_only: false,
+        };
+        let described = Configs::from([
+            (POLICY.into(), entry("delete")),
+            ("segment.ms".into(), entry(&i64::MAX.to_string())),
+        ]);
+        // Without the keys of a fill in the record, an operator has set the policy.
+        for (recorded, policy) in [(&KEYS[..], "compact,delete"), (&[POLICY], "delete")] {
+            let restored = recorded.iter().map(|key| (Arc::from(*key), None));
+            let source = SourceTopic::new(described.clone(), &Vec::from_iter(restored));
+            assert_eq!(&*source.in_force[POLICY], policy);
+        }
+    }
 
     #[test]
     fn held_values_give_way_to_the_owners_and_other_values_stay() {
