@@ -14,7 +14,7 @@ use super::server::{OperateError, Server, ServerArgs, accepted};
 use crate::selection::Selection;
 
 /// A switch takes a cluster for dead after this time.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// A stop goes on without the verdict after this time.
 const STOP_PATIENCE: Duration = Duration::from_secs(3);
 

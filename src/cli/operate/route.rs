@@ -11,12 +11,12 @@ use truemirror_host as host;
 use truemirror_readiness::{Depth, Report, Verdict};
 
 use super::change::write;
-use super::findings::report;
+use super::findings::{PATIENCE, report};
 use super::route_flags::RouteFlags;
 use super::server::{OperateError, ServerArgs};
 use crate::survey;
 
-/// The time limit of each step. A search has at most three steps that can wait.
+/// The time limit of each step of a search.
 pub(super) const STEP: Duration = Duration::from_millis(1_500);
 
 /// How a command chooses between the mirrors of a pair.
@@ -237,6 +237,10 @@ impl<'f> Route<'f> {
     }
 }
 
+fn is_only_destination_silent(verdict: &Verdict) -> bool {
+    (verdict.source.answers, verdict.destination.answers) == (Some(true), Some(false))
+}
+
 /// Names the right half of a pair. Fails if the clients would move to a dead cluster.
 fn name_other_half(verdict: &Verdict, all: &[Verdict], verb: &str) -> Result<(), OperateError> {
     let Some(back) = all
@@ -250,7 +254,7 @@ fn name_other_half(verdict: &Verdict, all: &[Verdict], verb: &str) -> Result<(),
         &verdict.destination.name,
         back.flags_for_all(),
     );
-    if (verdict.source.answers, verdict.destination.answers) == (Some(true), Some(false)) {
+    if is_only_destination_silent(verdict) {
         return Err(OperateError::Elsewhere(
             match verdict.source.active_topics > 0 && verdict.destination.active_topics == 0 {
                 true => format!("{to} does not answer, so the clients stay at {from}"),
@@ -329,16 +333,15 @@ impl RouteFlags {
                 !verdict.is_local
                     || (verdict.pair.is_some() && (verdict.stands_by() || report.is_impaired))
             };
-            if found.as_ref().is_some_and(is_in_doubt)
-                && let Ok(report) = report(
-                    server,
-                    &Depth::Contact.request(Some(mirror), STEP),
-                    2 * STEP,
-                )
-                .await
-            {
-                verdicts = report.mirrors;
-                verdict = route.choose(&verdicts, mirror, choice)?;
+            let mut asks = found.as_ref().is_some_and(is_in_doubt);
+            for patience in [STEP, PATIENCE] {
+                let request = Depth::Contact.request(Some(mirror), patience);
+                if asks && let Ok(report) = report(server, &request, 2 * patience).await {
+                    verdicts = report.mirrors;
+                    verdict = route.choose(&verdicts, mirror, choice)?;
+                }
+                // A slow destination must not get the advice to fail over in the other direction.
+                asks &= matches!(choice, Choice::Move(_)) && is_only_destination_silent(&verdict);
             }
             if let Choice::Move(verb) = choice {
                 name_other_half(&verdict, &verdicts, verb)?;
