@@ -22,7 +22,7 @@ use super::bounds::Bounds;
 use super::comparison::{Comparison, Mismatch, Rules};
 use super::read_ends;
 use super::sides::Sides;
-use super::uncompared::{Uncompared, is_replaced};
+use super::uncompared::{Uncompared, is_replaced, with_removed_stop};
 use super::zip::{DESTINATION, Step, ZipReader};
 use crate::comparer::Comparer;
 
@@ -364,16 +364,13 @@ impl Request {
 
     /// The ends without the first records of the source, if the destination had these records and its retention has removed them.
     async fn without_removed(&self, ends: Ends) -> Result<Ends, AlignError> {
-        let judged = self.shared.without_removed(ends);
-        if judged == ends {
-            return Ok(ends);
-        }
-
         let end = ends
             .destination_log_start_offset
             .min(ends.source_log_end_offset);
         let removed = ends.source_log_start_offset..end;
-        let is_replaced = is_replaced(&self.sides, self.shared, removed).await?;
+        let shared = with_removed_stop(&self.sides, self.shared, removed.clone()).await?;
+        let judged = shared.without_removed(ends);
+        let is_replaced = judged != ends && is_replaced(&self.sides, shared, removed).await?;
         Ok(if is_replaced { ends } else { judged })
     }
 

@@ -17,7 +17,7 @@ use super::cleaned::Beginning;
 use super::comparison::{Comparison, Rules};
 use super::guarantees::Guarantees;
 use super::sides::{BothTopics, Sides, Unread};
-use super::uncompared::{Uncompared, is_replaced};
+use super::uncompared::{Uncompared, is_replaced, with_removed_stop};
 use super::zip::ZipReader;
 
 /// The end of a log that only the destination has.
@@ -167,7 +167,10 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     let removed = source.log_start..destination.log_start.min(source.high_watermark);
     // Logs that part before their first equal record may also have differed at the offsets that the destination has removed.
     let is_unrelated = !shared.from_destination && !found.is_proved && surplus.from < surplus.end;
-    if destination.log_start > source.log_start.max(shared.removable_below())
+    let removable_below = with_removed_stop(sides, shared, removed.clone())
+        .await?
+        .removable_below();
+    if destination.log_start > source.log_start.max(removable_below)
         || (is_unrelated && !removed.is_empty())
         || is_replaced(sides, shared, removed).await?
     {

@@ -35,6 +35,32 @@ pub(super) async fn is_replaced(
     )
 }
 
+/// Counts the control records of the last stop at the source as shared, if the destination has `removed` their offsets. The destination
+/// lacks no record there.
+pub(super) async fn with_removed_stop(
+    sides: &Sides,
+    shared: Shared,
+    removed: Range<i64>,
+) -> Result<Shared, Unread> {
+    let unshared = removed.start.max(shared.below)..removed.end;
+    if unshared.is_empty()
+        || !shared.from_destination
+        || !shared.is_of_stop(removed.end.saturating_sub(1))
+    {
+        return Ok(shared);
+    }
+    let mut reader = sides.source.read(unshared, false).sparing();
+    while let Some(batch) = reader.next().await.map_err(Unread::source)? {
+        if !batch.records.is_empty() {
+            return Ok(shared);
+        }
+    }
+    Ok(Shared {
+        below: removed.end,
+        ..shared
+    })
+}
+
 /// Both logs, and their history.
 #[derive(Debug)]
 pub(super) struct Uncompared<'a> {

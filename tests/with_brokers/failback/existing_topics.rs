@@ -7,7 +7,26 @@ use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::{check, done, planned};
 use crate::support::producer::records;
-use crate::support::steps::{arrives, end_of, produce};
+use crate::support::status::wait_mirrored;
+use crate::support::steps::{arrives, end_of, produce, start, stop_with_control_record, trim};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_way_back_continues_a_log_that_starts_behind_the_control_record_of_the_stop() {
+    let ((old, new), topic) = (shared_pair().await, unique("expired"));
+    old.create_topic(&topic, 1, 1, &[]).await;
+    produce(old, &topic, 0, &records(1, 10)).await;
+    let mut forth = start(old, new, &[&topic]);
+    arrives(old, new, &[&topic]).await;
+    stop_with_control_record(&mut forth, (old, new), &topic).await;
+    drop(forth);
+    produce(old, &topic, 0, &records(2, 1)).await;
+    trim(old, &topic, 11).await;
+    produce(new, &topic, 0, &records(3, 5)).await;
+
+    let mut back = start(new, old, &[&topic]);
+    wait_mirrored(&mut back, &topic, 0).await;
+    assert_eq!(end_of(old, &topic).await, 16);
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_topic_is_not_deleted_by_another_mirror_until_an_operator_starts_it_there() {
