@@ -36,13 +36,15 @@ impl StopTime {
     pub fn of(partitions: usize, long_poll: Duration) -> Self {
         const WORK: Duration = Duration::from_secs(1);
         const WORK_OF_PARTITION: Duration = Duration::from_micros(500);
-        // The stop gives up a silent source only at the end of a question.
-        const LAST_QUESTION: Duration = Duration::from_secs(2);
+        // The stop gives up a silent source only at the end of a request.
+        const LAST_REQUEST: Duration = Duration::from_secs(2);
+        // The command's verdict, the listing of new partitions and the last round of groups each wait for a silent source too.
+        const OTHER_REQUESTS: Duration = Duration::from_millis(2_500);
         let work = WORK_OF_PARTITION.saturating_mul(u32::try_from(partitions).unwrap_or(u32::MAX));
         let always = long_poll.saturating_add(WORK).saturating_add(work);
         Self {
             refused: always.saturating_add(REFUSED),
-            silent: always.saturating_add(SILENT).saturating_add(LAST_QUESTION),
+            silent: always.saturating_add(SILENT + LAST_REQUEST + OTHER_REQUESTS),
         }
     }
 }

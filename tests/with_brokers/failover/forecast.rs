@@ -161,7 +161,7 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn status_and_metrics_have_the_figures_and_a_stop_takes_the_estimated_time() {
-        for (is_silent, estimate) in [(true, 14), (false, 2)] {
+        for (is_silent, estimate) in [(true, 16), (false, 2)] {
             let turn = proxied_pair().await;
             let (source, destination) = (turn.source, turn.destination);
             let topic = unique("estimate");
@@ -182,7 +182,7 @@ mod long {
             let status = daemon.wait_until("figures", has_figures).await;
             let seconds = daemon.metric("truemirror_stop_estimate_seconds", &[]).await;
             assert_eq!(status["mirrors"][0]["stop_estimate_seconds"], seconds);
-            assert_eq!(seconds.round(), 14.0);
+            assert_eq!(seconds.round(), 16.0);
             assert_eq!(
                 daemon.metric_sum("truemirror_undecided_records", &[]).await,
                 3.0
