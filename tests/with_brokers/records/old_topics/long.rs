@@ -293,6 +293,7 @@ async fn a_mirror_that_reads_a_copy_waits_for_its_bulk_fill() {
     let mut second = start(turn.destination, third, &[&topic], "append");
     wait_mirroring(&mut [&mut second], 1).await;
     assert_no_filler(third, &topic, 1, log);
+    wait_config(third, &topic, "cleanup.policy", "compact,delete").await;
     arrives(turn.source, third, &[&topic]).await;
     assert_verified(&second).await;
 }
