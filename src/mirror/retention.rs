@@ -121,15 +121,15 @@ pub(crate) fn trim(
         };
         let recorded = partition.recorded().value().state;
         if let Some(broker) = partition.destination().broker().filter(|_| is_due)
-            && let Some(start) = partition
+            && let Some(wanted) = partition
                 .state()
                 .wanted_start(partition.logs(), recorded)
                 .or_else(|| partition.start_after_gap())
             && cx.ownership.holds(partition.name())
             && !partition.takeover().is_led()
+            && let Some(start) = partition.raise_start(wanted)
         {
             partition.on(Event::Trim(Trim::InFlight), cx, effects);
-            partition.logs_mut().expect_start(start);
             removals.entry(broker).or_default().push(Removal {
                 tag: partition.tag(),
                 permit: partition.permit(cx),

@@ -28,6 +28,8 @@
 //!   The broker then takes our batch for a repetition, and would accept a second batch in its place.
 //! - A broker that does not know the producer accepts any sequence. So the first batch after "unknown producer" also asks for acks=all:
 //!   until it is replicated, another leader may not know the producer either.
+//! - After a truncation, a broker knows only the producers with a batch above the log start. So a replicated batch of ours stays in front
+//!   of all batches that an election can remove. After a resume, or the removal of the whole log, the next batch goes alone with acks=all.
 //! - A broker forgets a producer by the *record* time of its last batch. If that time is older than half of the expiration, the next batch
 //!   goes alone, as after "unknown producer". This happens with old records, and after a long pause.
 //! - Control batches (fillers) have no sequence. So nothing else is in flight during a filler request, and the first filler after a doubt
@@ -125,6 +127,8 @@ pub struct AppendMachine {
     acknowledged_end: i64,
     /// No election can remove the offsets below it.
     replicated_end: i64,
+    /// The log may have no batch of ours below this offset.
+    own_from: i64,
     in_flight: VecDeque<InFlight>,
     /// The number of waits so far.
     waits: u64,
@@ -152,6 +156,7 @@ impl AppendMachine {
             cursor: 0,
             acknowledged_end: 0,
             replicated_end: 0,
+            own_from: 0,
             in_flight: VecDeque::new(),
             waits: 0,
             refused: None,
@@ -241,6 +246,7 @@ impl AppendMachine {
             return true;
         }
         let alone = !self.confirmed
+            || !self.has_replicated_batch()
             || self.is_old(batch.max_timestamp, now_ms)
             || self.is_old(self.last_timestamp, now_ms);
         !alone && self.in_flight.len() < self.config.max_in_flight
@@ -284,7 +290,7 @@ impl AppendMachine {
         let send = Send {
             producer_epoch: self.epoch,
             base_sequence: self.next_sequence,
-            acks_all: !self.known,
+            acks_all: !self.known || !self.has_replicated_batch(),
         };
         self.next_sequence = self.next_sequence.plus(batch.count());
         self.cursor = batch.end_offset;
@@ -307,6 +313,17 @@ impl AppendMachine {
             acks_all: true,
             ..send
         })
+    }
+
+    /// Call this before DeleteRecords raises the log start. Returns the offset for the request: `wanted`, or less while the batches above
+    /// the high watermark need a replicated batch in front of them.
+    #[doc(hidden)]
+    pub fn raise_start(&mut self, wanted: i64, high_watermark: i64) -> i64 {
+        if wanted < self.cursor {
+            return wanted.min(high_watermark.saturating_sub(1));
+        }
+        self.own_from = self.own_from.max(wanted);
+        wanted
     }
 
     /// The response to the batch that began at `first_offset`.
@@ -523,6 +540,7 @@ impl AppendMachine {
                 self.cursor = end;
                 self.acknowledged_end = end;
                 self.replicated_end = end;
+                self.own_from = end;
                 self.phase = Phase::Ready;
                 Effect::Ready { cursor: end }
             }
@@ -531,6 +549,11 @@ impl AppendMachine {
             }
             Comparison::Unavailable => self.pause(),
         }
+    }
+
+    /// True if the broker knows our producer after any truncation.
+    fn has_replicated_batch(&self) -> bool {
+        self.replicated_end > self.own_from
     }
 
     fn is_old(&self, timestamp: i64, now_ms: i64) -> bool {

@@ -3,7 +3,7 @@
 //!
 //! The model has the window of five batches for each producer, unknown and expired producers, epochs, control batches without sequence,
 //! transient refusals, elections that lose the tail above the high watermark, also unnoticed by the writer, lost connections, killed processes whose requests arrive
-//! late, two writers at once, and a foreign writer. Writers join and cut the source's batches at random.
+//! late, two writers at once, a foreign writer, and a log start that rises. Writers join and cut the source's batches at random.
 //!
 //! No schedule has these combinations:
 //! - holes with several writers, or with requests that arrive late after an election: fillers have no sequence, so the broker cannot
@@ -11,7 +11,7 @@
 //! - holes with a foreign writer or a refused batch;
 //! - a foreign writer with several writers or a refused batch;
 //! - old records with late requests, several writers, a foreign writer or a refused batch;
-//! - a leader that is elected again with any other option than holes.
+//! - a leader that is elected again with any other option than holes and deletions.
 
 #![cfg(test)]
 #![expect(clippy::as_conversions, reason = "test code over small numbers")]
@@ -26,7 +26,7 @@ const OURS: ProducerId = ProducerId(1 << 62);
 const FOREIGN: ProducerId = ProducerId(-1);
 const NOW: i64 = 1_700_000_000_000;
 const DAY_MS: i64 = 86_400_000;
-/// Eleven kinds of weather make 110,000 schedules.
+/// The schedules for each set of faults.
 const SCHEDULES_EACH: u64 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +122,8 @@ struct Faults {
     late_after_election: bool,
     /// A leader is deposed and elected again. Its connections stay open, and their requests wait meanwhile.
     returning_leaders: bool,
+    /// Writers delete the replicated records.
+    deletions: bool,
 }
 
 struct World {
@@ -133,7 +135,9 @@ struct World {
     cuts: Vec<(i64, i64)>,
     now: i64,
     poison: Option<i64>,
+    /// Also the deleted batches.
     log: Vec<LogBatch>,
+    log_start: i64,
     high_watermark: i64,
     leader_epoch: i32,
     producers: HashMap<ProducerId, Entry>,
@@ -167,6 +171,7 @@ impl World {
             now: NOW,
             poison,
             log: Vec::new(),
+            log_start: 0,
             high_watermark: 0,
             leader_epoch: 0,
             producers: HashMap::new(),
@@ -438,7 +443,7 @@ impl World {
         self.log.truncate(keep);
         self.producers.clear();
         for batch in &self.log {
-            if batch.producer != FOREIGN {
+            if batch.producer != FOREIGN && batch.end() > self.log_start {
                 Self::remember(&mut self.producers, batch);
             }
         }
@@ -675,6 +680,12 @@ impl World {
         }
     }
 
+    fn delete_records(&mut self, writer: usize) {
+        let machine = &mut self.writers[writer].machine;
+        let start = machine.raise_start(self.high_watermark, self.high_watermark);
+        self.log_start = self.log_start.max(start);
+    }
+
     fn deliver_response(&mut self, writer: usize) {
         let at = self.writers[writer].connection;
         let Some(response) = self.connections[at].responses.pop_front() else {
@@ -715,6 +726,7 @@ impl World {
                 self.foreign_at =
                     Some(self.push(vec![Content::Foreign], FOREIGN, -1, None, self.now));
             }
+            97..=99 if self.faults.deletions => self.delete_records(writer),
             _ => {}
         }
     }
@@ -870,6 +882,7 @@ const CALM: Faults = Faults {
     late: true,
     late_after_election: true,
     returning_leaders: false,
+    deletions: false,
 };
 
 /// Nothing of a dead connection is handled after the drain.
@@ -949,6 +962,21 @@ fn holes_and_leaders_that_return() {
             ..PUNCTUAL
         },
     );
+}
+
+#[test]
+fn deletions_and_leaders_that_return() {
+    for holes in [false, true] {
+        schedules(
+            "deletions and leaders that return",
+            Faults {
+                holes,
+                returning_leaders: true,
+                deletions: true,
+                ..PUNCTUAL
+            },
+        );
+    }
 }
 
 #[test]

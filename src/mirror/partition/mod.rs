@@ -330,6 +330,14 @@ impl Partition {
         Ok(send)
     }
 
+    /// Takes the start of the destination's log as raised, at most to `wanted`. Returns the offset for DeleteRecords, if the start may rise.
+    pub(crate) fn raise_start(&mut self, wanted: i64) -> Option<i64> {
+        let high_watermark = self.logs.destination_high_watermark?;
+        let start = self.machine.raise_start(wanted, high_watermark);
+        self.logs.expect_start(start);
+        (start > self.logs.destination_start.unwrap_or(0)).then_some(start)
+    }
+
     /// Replaces the machine, and forgets everything that belonged to the old machine.
     fn renew(&mut self, config: AppendConfig) {
         self.machine = AppendMachine::new(config);
