@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::time::timeout;
 use tracing::warn;
 use truemirror_coordinator::messages::{refused, unavailable};
 use truemirror_domain::failover::additions::Listing;
+use truemirror_domain::failover::source_liveness::LISTING_WAIT;
 use truemirror_domain::shard::StopOptions;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{Addition, MirrorPartition, Raise};
@@ -19,9 +19,6 @@ use truemirror_wire::mirror_rpc::{
 
 use super::changes::{Failure, matcher, seen_offset, topic_result};
 use super::mirror_service::MirrorService;
-
-/// The stop of recorded topics waits this long for the listing. After that the stop begins, and the mirror's coordinator goes on listing.
-const LISTING_WAIT: Duration = Duration::from_millis(500);
 
 type Outcomes = BTreeMap<Arc<str>, Result<(), Failure>>;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_domain::failover::source_liveness::VERDICT_WAIT;
 use truemirror_domain::reasons::Code;
 use truemirror_readiness::{Depth, Finding, Report, Severity};
 use truemirror_wire::error_code::ErrorCode;
@@ -16,7 +17,7 @@ use crate::selection::Selection;
 /// A switch takes a cluster for dead after this time.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// A stop goes on without the verdict after this time.
-const STOP_PATIENCE: Duration = Duration::from_secs(3);
+const STOP_PATIENCE: Duration = VERDICT_WAIT.saturating_mul(2);
 
 /// The report of a process; empty if it has an older version.
 pub(super) async fn report(
@@ -124,7 +125,7 @@ pub(super) async fn of_stop(
 ) -> Vec<Finding> {
     let request = DescribeReadinessRequest {
         is_urgent: true,
-        ..Depth::Findings.request(Some(mirror), STOP_PATIENCE / 2)
+        ..Depth::Findings.request(Some(mirror), VERDICT_WAIT)
     };
     match report(args, &request, STOP_PATIENCE.min(args.timeout)).await {
         Ok(report) => {

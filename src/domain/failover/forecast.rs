@@ -6,7 +6,7 @@ use std::iter::Sum;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::failover::source_liveness::{REFUSED, SILENT};
+use crate::failover::source_liveness::{GROUPS_WAIT, LISTING_WAIT, REFUSED, SILENT, VERDICT_WAIT};
 use crate::types::{ProducerId, TopicPartition};
 
 /// The forecast for one mirror.
@@ -38,13 +38,12 @@ impl StopTime {
         const WORK_OF_PARTITION: Duration = Duration::from_micros(500);
         // The stop gives up a silent source only at the end of a request.
         const LAST_REQUEST: Duration = Duration::from_secs(2);
-        // The command's verdict, the listing of new partitions and the last round of groups each wait for a silent source too.
-        const OTHER_REQUESTS: Duration = Duration::from_millis(2_500);
         let work = WORK_OF_PARTITION.saturating_mul(u32::try_from(partitions).unwrap_or(u32::MAX));
         let always = long_poll.saturating_add(WORK).saturating_add(work);
         Self {
             refused: always.saturating_add(REFUSED),
-            silent: always.saturating_add(SILENT + LAST_REQUEST + OTHER_REQUESTS),
+            silent: always
+                .saturating_add(SILENT + LAST_REQUEST + VERDICT_WAIT + LISTING_WAIT + GROUPS_WAIT),
         }
     }
 }

@@ -11,6 +11,15 @@ pub const SILENT: Duration = Duration::from_secs(10);
 /// A living source has this long to name a leader for the partition, or to send its records.
 pub const RECORDS: Duration = Duration::from_secs(60);
 
+/// The report for the verdict of a `stop` command waits this long for the source.
+pub const VERDICT_WAIT: Duration = Duration::from_millis(1_500);
+
+/// The stop of recorded topics waits this long for the listing. After that the stop begins, and the mirror's coordinator goes on listing.
+pub const LISTING_WAIT: Duration = Duration::from_millis(500);
+
+/// The last round of groups waits this long for a source that has been silent.
+pub const GROUPS_WAIT: Duration = Duration::from_millis(500);
+
 /// True if the source counted as dead before the stop. `has_failed` says that the last request to the cluster failed. This alone proves
 /// nothing: a single connection can hang while fetches get their responses. The source may also be back by now, so a stop still asks it once.
 pub fn is_known_dead(has_failed: bool, silent_for: Option<Duration>, long_poll: Duration) -> bool {

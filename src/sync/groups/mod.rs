@@ -31,6 +31,7 @@ use tracing::{debug, info, warn};
 use truemirror_config::NameFilter;
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::failover::forecast::repeated;
+use truemirror_domain::failover::source_liveness::GROUPS_WAIT;
 use truemirror_domain::state_topic::group_records::{Ends, GroupKey, all_commits, commits_key};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
@@ -60,9 +61,6 @@ use crate::jobs::source_topics::unchanged;
 
 /// Time between two searches for records of groups that the destination has forgotten.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
-
-/// A last round waits this long for a source that has been silent.
-const PROBE: Duration = Duration::from_millis(500);
 
 /// Pause before a last round is repeated, because a coordinator moves or loads.
 const LAST_ROUND_PAUSE: Duration = Duration::from_millis(200);
@@ -263,13 +261,13 @@ impl OffsetCopy {
         let contact = &self.context.source_contact;
         let seen = contact.view();
         let limit = match seen.since_last_answer {
-            _ if has_failed || seen.error.is_some() => PROBE,
+            _ if has_failed || seen.error.is_some() => GROUPS_WAIT,
             Some(since) if since < LAST_ROUND => return false,
-            Some(_) => PROBE,
+            Some(_) => GROUPS_WAIT,
             // A process that has just started has no connection yet.
             None => LAST_ROUND
                 .saturating_sub(self.started_at.elapsed())
-                .max(PROBE),
+                .max(GROUPS_WAIT),
         };
         let request = async || {
             self.context
