@@ -36,6 +36,13 @@ impl Missing {
         }
     }
 
+    fn keys(&self, side: Side) -> &HashMap<u128, i64> {
+        match side {
+            Side::Source => &self.source,
+            Side::Destination => &self.destination,
+        }
+    }
+
     fn of(&mut self, side: Side) -> &mut HashMap<u128, i64> {
         match side {
             Side::Source => &mut self.source,
@@ -67,7 +74,7 @@ impl Missing {
 
     /// Notes that `side` has the record.
     pub fn has(&mut self, side: Side, record: &Record) {
-        if self.of(side).is_empty() {
+        if !self.lacks_any(side) {
             return;
         }
         if let Some(key) = &record.key {
@@ -75,13 +82,14 @@ impl Missing {
         }
     }
 
-    /// The offset of the first record that `side` lacks although it has no later record with the same key.
+    /// True if `side` lacks a record although it has no later record with the same key.
+    pub(crate) fn lacks_any(&self, side: Side) -> bool {
+        !self.keys(side).is_empty()
+    }
+
+    /// The offset of the first such record. Visits all keys, so do not call it for each batch.
     pub fn first(&self, side: Side) -> Option<i64> {
-        let lacking = match side {
-            Side::Source => &self.source,
-            Side::Destination => &self.destination,
-        };
-        lacking.values().min().copied()
+        self.keys(side).values().min().copied()
     }
 
     /// True if there were too many keys to remember. Missing records may then go unnoticed.

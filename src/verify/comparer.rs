@@ -75,7 +75,7 @@ impl Comparer {
         reader: &mut VisibleReader,
     ) -> Result<(), ReadError> {
         while let Some(missing) = &mut self.missing
-            && missing.first(side).is_some()
+            && missing.lacks_any(side)
             && let Some(batch) = reader.next().await?
         {
             for record in &batch.records {
@@ -88,7 +88,7 @@ impl Comparer {
     /// True if `side` lacks a record that no later one explains.
     pub fn lacks(&self, side: Side) -> bool {
         let missing = self.missing.as_ref();
-        missing.is_some_and(|missing| missing.first(side).is_some())
+        missing.is_some_and(|missing| missing.lacks_any(side))
     }
 
     /// The first offset at which a side lacks a record that no later one explains, and this side.
