@@ -42,13 +42,15 @@ pub(super) async fn report(
     Ok(serde_json::from_slice(&response.report).unwrap_or_default())
 }
 
+fn switch_runs(report: &Report, mirror: &str) -> bool {
+    let mut verdicts = report.mirrors.iter();
+    verdicts.any(|one| one.mirror == mirror && one.has(Code::SwitchRuns))
+}
+
 /// The findings about the selected topics of a mirror. Those of its pair are at most tasks, unless their topics have no direction.
 fn selected(report: Report, mirror: &str, selection: &Selection) -> Vec<Finding> {
     let mut all = Vec::new();
-    let runs = report
-        .mirrors
-        .iter()
-        .any(|one| one.mirror == mirror && one.has(Code::SwitchRuns));
+    let runs = switch_runs(&report, mirror);
     for verdict in report.mirrors {
         for mut finding in verdict
             .findings
@@ -78,6 +80,8 @@ pub(super) struct SwitchVerdict {
     pub(super) due: BTreeSet<Arc<str>>,
     /// False if an earlier switch can have moved the clients already.
     pub(super) is_source_active: bool,
+    /// The switch of an earlier command runs.
+    pub(super) switch_runs: bool,
 }
 
 pub(super) async fn of_switch(
@@ -102,6 +106,7 @@ pub(super) async fn of_switch(
         .map(|topic| topic.as_str().into())
         .collect();
     let is_source_active = !due.is_empty() && own.is_some_and(|one| one.source.active_topics > 0);
+    let switch_runs = switch_runs(&report, mirror);
     let mut findings = selected(report, mirror, selection);
     // A repeated command must learn that its switch is done.
     for finding in findings
@@ -114,6 +119,7 @@ pub(super) async fn of_switch(
         findings,
         due,
         is_source_active,
+        switch_runs,
     })
 }
 

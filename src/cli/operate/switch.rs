@@ -80,6 +80,10 @@ pub struct SwitchArgs {
 /// # Errors
 /// See [`OperateError`].
 pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
+    attempt(args, true).await
+}
+
+async fn attempt(args: &SwitchArgs, is_first: bool) -> Result<bool, OperateError> {
     let (mirror, needs_consent) = (&args.mirror, !args.dry_run && !args.yes);
     if needs_consent && !io::stdin().is_terminal() {
         return Err(OperateError::NoConsent);
@@ -89,6 +93,7 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
         findings: found,
         due,
         is_source_active,
+        switch_runs,
     } = Box::pin(findings::of_switch(&args.server, mirror, &selection)).await?;
     let (obstacles, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|one| {
         one.severity == Severity::Obstacle && !(args.ignore_rights && one.is(Code::RightsMissing))
@@ -132,6 +137,10 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
         result = send(args, false).await?;
     }
     if result.id == 0 {
+        // The running switch has ended since the verdict, and can have moved the topics that were due.
+        if switch_runs && is_first {
+            return Box::pin(attempt(args, false)).await;
+        }
         if !has_moved_all(mirror, due, &[])? {
             return Ok(false);
         }

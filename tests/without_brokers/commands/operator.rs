@@ -19,6 +19,8 @@ use truemirror::metrics::Metrics;
 use truemirror::server::{ListenerOptions, ListenerSecurity, Service, serve};
 use truemirror::wire::error_code::ErrorCode;
 use truemirror::wire::mirror_rpc::*;
+use truemirror_wire::mirror_rpc::{DescribeReadinessRequest, DescribeReadinessResponse};
+use truemirror_wire::switch_record::SwitchResult;
 
 /// This limit only ends a hang.
 const HANG: Duration = Duration::from_secs(300);
@@ -28,6 +30,9 @@ const HANG: Duration = Duration::from_secs(300);
 struct Script {
     list: ListClusterMirrorsResponse,
     describe: DescribeClusterMirrorsResponse,
+    /// The verdicts for the next switches. Without a verdict, the listener does not know the call.
+    verdicts: Vec<Value>,
+    switch: SwitchResult,
     /// The first answers to changes are COORDINATOR_LOAD_IN_PROGRESS, so often.
     loading: usize,
     asked: Vec<String>,
@@ -67,7 +72,7 @@ impl Scripted {
 }
 
 macro_rules! changes {
-    ($($method:ident: $request:ident => $response:ident;)+) => {$(
+    ($($method:ident: $request:ident => $response:ident $(with $field:ident)?;)+) => {$(
         async fn $method(&self, request: $request) -> $response {
             let names = request.topics.iter().map(|topic| Arc::clone(&topic.topic_name)).collect();
             if &*request.mirror_name == "nobody" {
@@ -82,6 +87,7 @@ macro_rules! changes {
                         .find(|code| !code.is_none())
                         .unwrap_or_default(),
                     topics,
+                    $($field: self.0.lock().unwrap().$field.clone(),)?
                     ..$response::default()
                 },
                 Err(code) => $response::refused(code, None),
@@ -93,7 +99,7 @@ macro_rules! changes {
 impl Service for Scripted {
     changes! {
         start_mirror_topics: StartMirrorTopicsRequest => StartMirrorTopicsResponse;
-        stop_mirror_topics: StopMirrorTopicsRequest => StopMirrorTopicsResponse;
+        stop_mirror_topics: StopMirrorTopicsRequest => StopMirrorTopicsResponse with switch;
         pause_mirror_topics: PauseMirrorTopicsRequest => PauseMirrorTopicsResponse;
         resume_mirror_topics: ResumeMirrorTopicsRequest => ResumeMirrorTopicsResponse;
         recover_mirror_topics: RecoverMirrorTopicsRequest => RecoverMirrorTopicsResponse;
@@ -115,6 +121,23 @@ impl Service for Scripted {
             answer.mirrors.retain(|mirror| mirror.mirror_name == *name);
         }
         answer
+    }
+
+    async fn describe_readiness(
+        &self,
+        request: DescribeReadinessRequest,
+    ) -> DescribeReadinessResponse {
+        const WITH_LAG: i8 = 3;
+        let verdicts = &mut self.0.lock().unwrap().verdicts;
+        if request.depth < WITH_LAG || verdicts.is_empty() {
+            return DescribeReadinessResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None);
+        }
+        DescribeReadinessResponse {
+            report: json!({ "mirrors": [verdicts.remove(0)] })
+                .to_string()
+                .into(),
+            ..DescribeReadinessResponse::default()
+        }
     }
 
     async fn read_mirror_states(&self, _: ReadMirrorStatesRequest) -> ReadMirrorStatesResponse {
@@ -766,6 +789,35 @@ async fn switch_without_a_terminal_needs_consent() {
     assert!(outcome.stderr.contains("--yes"), "{outcome:?}");
     assert!(!outcome.stderr.contains("stop"), "{outcome:?}");
     assert_eq!(service.asked(), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn a_repeated_switch_learns_that_the_running_switch_has_just_ended() {
+    let verdict = |topics: &[&str], codes: &[&str]| {
+        let finding = |code| json!({ "severity": "wait", "code": code, "topics": [], "text": "", "remedy": "" });
+        let findings: Vec<_> = codes.iter().map(finding).collect();
+        json!({ "mirror": "east", "destination": { "answers": true }, "topics": topics, "findings": findings })
+    };
+    let running = verdict(&["orders"], &["switch-runs"]);
+    let (moved, due) = (verdict(&[], &[]), verdict(&["orders"], &[]));
+    let mut listeners = Listeners::default();
+    let (server, service) = listeners.start().await;
+    service.0.lock().unwrap().switch = SwitchResult {
+        id: 0,
+        stopped: vec!["orders".into()],
+        ..SwitchResult::default()
+    };
+    for (verdicts, code, words) in [
+        ([&running, &moved], 0, "1 topic already switched"),
+        ([&running, &due], 1, "the copy has not begun: orders"),
+        ([&due, &moved], 1, "the copy has not begun: orders"),
+    ] {
+        service.0.lock().unwrap().verdicts = verdicts.map(Value::clone).into();
+        let outcome = run(server, "switch --mirror east --all --dry-run").await;
+        assert_eq!(outcome.code, code, "{outcome:?}");
+        let printed = outcome.stdout + &outcome.stderr;
+        assert!(printed.contains(words), "{printed}");
+    }
 }
 
 #[tokio::test]
