@@ -18,6 +18,10 @@ use crate::network::connect::{Address, Connect, ConnectError};
 use crate::network::connection::{Connection, ConnectionOptions, RequestError};
 use crate::network::dial::Secured;
 
+/// The longest pause after a refused connection. Such an attempt costs no broker any work, and a stop needs several of them to learn that
+/// the source is dead.
+const REFUSED_PAUSE: Duration = Duration::from_millis(250);
+
 /// The purpose of a connection. A broker handles the requests of one connection in order. A long poll, or a Produce that waits for
 /// replicas, delays all requests behind it. So different work has different connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -191,7 +195,11 @@ impl Pool {
             }
             Err(error) => {
                 dialing.failures = dialing.failures.saturating_add(1);
-                let pause = self.options.backoff.pause(dialing.failures, random());
+                let mut backoff = self.options.backoff;
+                if matches!(error, ConnectError::Tcp { .. }) {
+                    backoff.cap = backoff.cap.min(REFUSED_PAUSE);
+                }
+                let pause = backoff.pause(dialing.failures, random());
                 dialing.not_before = Some(Instant::now() + pause);
                 dialing.last = Some(error.clone());
                 debug!(%address, failures = dialing.failures, ?pause, %error, "cannot connect");

@@ -716,24 +716,33 @@ async fn a_requested_refresh_wakes_those_who_watch_and_asks_for_the_topics_of_in
     assert!(cluster.leaders().topics.is_empty());
 }
 
-/// Refuses every connection and notes when it was asked for one.
-struct Refusing(Arc<Mutex<Vec<Instant>>>);
+/// Fails each attempt with this error, and notes the time of the attempt.
+struct Failing(ConnectError, Arc<Mutex<Vec<Instant>>>);
 
-impl Connect for Refusing {
+impl Connect for Failing {
     fn connect<'a>(
         &'a self,
-        address: &'a Address,
+        _address: &'a Address,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
-        self.0.lock().unwrap().push(Instant::now());
-        let host = Arc::clone(&address.host);
-        Box::pin(async move { Err(ConnectError::NoAddress { host }) })
+        self.1.lock().unwrap().push(Instant::now());
+        Box::pin(async { Err(self.0.clone()) })
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn attempts_on_one_broker_come_with_growing_bounded_pauses() {
+    let no_address = ConnectError::NoAddress { host: "a".into() };
+    assert_pauses_grow(no_address, 2_000).await;
+    let refused = ConnectError::Tcp {
+        address: "a:1".to_owned(),
+        source: Arc::new(std::io::ErrorKind::ConnectionRefused.into()),
+    };
+    assert_pauses_grow(refused, 250).await;
+}
+
+async fn assert_pauses_grow(error: ConnectError, longest_ms: u64) {
     let attempts = Arc::default();
-    let connector = Refusing(Arc::clone(&attempts));
+    let connector = Failing(error, Arc::clone(&attempts));
     let options = options(&[SocketAddr::from((Ipv4Addr::LOCALHOST, 1))]);
     let cluster = Cluster::with_connector(options, Arc::new(connector)).unwrap();
     for _ in 0..12 {
@@ -742,7 +751,7 @@ async fn attempts_on_one_broker_come_with_growing_bounded_pauses() {
     let attempts = attempts.lock().unwrap().clone();
     assert_eq!(attempts.len(), 12);
     for (failures, pair) in attempts.windows(2).enumerate() {
-        let full = Duration::from_millis((50 << failures).min(2_000));
+        let full = Duration::from_millis((50 << failures).min(longest_ms));
         let gap = pair[1] - pair[0];
         // Timers tick in whole milliseconds.
         assert!(
