@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use truemirror_coordinator::Deletion;
 use truemirror_domain::partition::{Desired, Event};
+use truemirror_domain::state_topic::switch::SwitchStep;
 
 use super::context::Context;
 use super::effects::{Effects, Step, Timer};
@@ -51,6 +52,10 @@ impl StateReader {
             return;
         }
         let topics = model.topics(&cx.name);
+        // At these steps the source is quiet, so a partition records its round once.
+        let switch = model
+            .switch(&cx.name)
+            .filter(|switch| matches!(switch.step, SwitchStep::Commits | SwitchStep::Compare));
         let keys: Vec<_> = partitions
             .sorted()
             .map(|partition| partition.key())
@@ -76,6 +81,9 @@ impl StateReader {
                 partition.on(Event::Read, cx, effects);
             }
             effects.steps(partition.key(), has_changed.then_some(Step::Reconcile));
+            if (switch.as_ref()).is_some_and(|one| one.has(&partition.name().topic)) {
+                partition.record_round(cx, effects);
+            }
         });
         self.took = begun.elapsed();
     }

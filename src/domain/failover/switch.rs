@@ -23,6 +23,9 @@ const QUIET: Duration = Duration::from_secs(3);
 /// The same behind a write fence. A request that was authorized just before the ACL can still be appended.
 const SETTLE: Duration = Duration::from_millis(250);
 
+/// The time for the owners to record their rounds. The owner of an earlier version never does.
+const RECORD: Duration = Duration::from_secs(5);
+
 /// The ends of one partition. All are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ends {
@@ -32,6 +35,8 @@ pub struct Ends {
     pub end: i64,
     /// The high watermark of the destination.
     pub copied: i64,
+    /// The end of the copy in the state topic; `None` if the partition has no history.
+    pub recorded: Option<i64>,
 }
 
 pub type Logs = BTreeMap<TopicPartition, Ends>;
@@ -81,6 +86,8 @@ pub struct Progress {
     /// The ends that the next ones are compared with, and since when they are known.
     before: Option<(Duration, Logs)>,
     heard_at: Duration,
+    /// The switch waits for the recorded rounds until this time.
+    awaits_rounds_until: Option<Duration>,
     reason: Option<String>,
 }
 
@@ -120,6 +127,7 @@ impl Progress {
             is_fenced: false,
             before: None,
             heard_at: now,
+            awaits_rounds_until: None,
             reason: None,
         }
     }
@@ -128,7 +136,7 @@ impl Progress {
         self.step
     }
 
-    /// Why the step waits.
+    /// Why the step waits. After [`Task::Stop`], why it has waited in vain.
     pub fn reason(&self) -> Option<&str> {
         self.reason.as_deref()
     }
@@ -244,13 +252,28 @@ impl Progress {
             return self.wait(unequal(found));
         }
         if self.step == SwitchStep::Compare {
-            return Task::Stop;
+            return self.stop_when_recorded(&logs, now);
         }
         if self.step != SwitchStep::Commits {
             self.reason = None;
         }
         self.step = SwitchStep::Commits;
         Task::CopyCommits
+    }
+
+    /// The way back needs the end of each copy. If an owner and the source die at the stop, only the state topic has this end.
+    fn stop_when_recorded(&mut self, logs: &Logs, now: Duration) -> Task {
+        // This wait must not make the switch give up.
+        let patience = RECORD.min(self.timeout.saturating_sub(now) / 2);
+        let until = *self.awaits_rounds_until.get_or_insert(now + patience);
+        let lags = |ends: &Ends| ends.recorded.is_some_and(|recorded| recorded < ends.end);
+        self.reason = first(logs, |_, ends| lags(ends))
+            .map(|(names, _)| format!("the owner of {names} has not recorded the end of the copy"));
+        if self.reason.is_none() || now >= until {
+            return Task::Stop;
+        }
+        self.step = SwitchStep::Commits;
+        Task::ReadLater
     }
 }
 
@@ -273,11 +296,21 @@ mod tests {
     }
 
     /// Reads the last stable offset, the log end and the end of the copy.
-    fn read(progress: &mut Progress, at: u64, [stable, end, copied]: [i64; 3]) -> Task {
+    fn read(progress: &mut Progress, at: u64, ends: [i64; 3]) -> Task {
+        read_recorded(progress, at, ends, None)
+    }
+
+    fn read_recorded(
+        progress: &mut Progress,
+        at: u64,
+        [stable, end, copied]: [i64; 3],
+        recorded: Option<i64>,
+    ) -> Task {
         let ends = Ends {
             stable,
             end,
             copied,
+            recorded,
         };
         let logs = [(TopicPartition::new("t", 0), ends)].into();
         let asked_at = ms(at);
@@ -333,6 +366,27 @@ mod tests {
             let mut switch = at_compare();
             let found = read(&mut switch, 400, ends);
             assert_eq!((found, switch.step()), (task, step), "{ends:?}");
+        }
+    }
+
+    #[test]
+    fn the_stop_waits_a_while_for_the_recorded_end_of_the_copy() {
+        // The time of the first comparison, and of the second with its recorded end.
+        for (first_at, at, recorded, task) in [
+            (400, 500, 10, Task::Stop),
+            (400, 5_399, 9, Task::ReadLater),
+            (400, 5_400, 9, Task::Stop),
+            // The time limit is 60 s.
+            (58_000, 59_000, 9, Task::Stop),
+        ] {
+            let mut switch = at_compare();
+            let first = read_recorded(&mut switch, first_at, [10; 3], Some(9));
+            assert_eq!(first, Task::ReadLater);
+            assert_eq!(read(&mut switch, at, [10; 3]), Task::CopyCommits);
+            assert_eq!(switch.on(Event::Committed, ms(at)), Task::Read);
+            let second = read_recorded(&mut switch, at, [10; 3], Some(recorded));
+            assert_eq!(second, task, "{first_at} {at} {recorded}");
+            assert_eq!(switch.reason().is_some(), recorded < 10);
         }
     }
 

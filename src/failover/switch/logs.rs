@@ -244,10 +244,13 @@ impl Switcher {
         let all = stable.into_iter().zip(ends.into_values());
         let all = all.zip(copies.into_values());
         let logs = all.map(|(((name, stable), end), copied)| {
+            let key = MirrorPartition::new(&context.mirror, &name.topic, name.partition);
+            let round = context.states.model().history(&key);
             let ends = Ends {
                 stable,
                 end,
                 copied,
+                recorded: round.map(|round| round.copied_end),
             };
             (name, ends)
         });

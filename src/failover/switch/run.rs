@@ -131,7 +131,13 @@ impl Run<'_> {
         let (mut task, mut asked) = (Task::Read, Instant::now());
         loop {
             match &task {
-                Task::Stop => return self.stop(asked).await,
+                Task::Stop => {
+                    if let Some(reason) = progress.reason() {
+                        let mirror = &self.switcher.context().mirror;
+                        warn!(%mirror, reason, "the switch waits no longer; if the source fails during the stop, the way back can find a difference");
+                    }
+                    return self.stop(asked).await;
+                }
                 Task::GiveUp(reason) => {
                     return self.record(SwitchStep::GivingUp, Some(reason)).await;
                 }

@@ -251,6 +251,17 @@ impl Partition {
         effects.step(self.key(), Step::WriteState);
     }
 
+    /// Records the round if it has changed. Does nothing while another write is under way.
+    pub(crate) fn record_round(&mut self, cx: &Context, effects: &mut Effects) {
+        let recorded = cx.parts.states.model().history(&self.state_key(cx));
+        let rounds = recorded.zip(self.own.round(self.ids()));
+        if self.recorded.is_settled_at(PartitionState::Mirroring)
+            && rounds.is_some_and(|(recorded, own)| recorded != own)
+        {
+            self.write(PartitionWrite::default(), cx, effects);
+        }
+    }
+
     /// Warns if a stop at `end` leaves records at the source.
     fn warn_of_missing(&mut self, end: i64, cx: &Context) {
         // The control records of an earlier stop are not part of the copy.

@@ -379,6 +379,10 @@ impl<'w> Operator<'w> {
             && !story.contains("a cluster goes down")
             && !story.contains("a broker goes down")
             && !story.contains("a path is cut");
+        assert!(
+            !is_clean || !story.contains("has not recorded the end of the copy"),
+            "a switch stops before the state topic has the ends of the copies"
+        );
         self.check(self.copying(), |pair| {
             let lost = pair.missing();
             assert!(lost.is_empty(), "a switch loses records: {lost:?}");
