@@ -113,12 +113,16 @@ pub async fn align(request: Request, bounds: Result<Bounds, EndsError>) -> Align
         Ok(bounds) => request.compare(bounds).await,
         Err(error) => Err(error.into()),
     };
-    match compared {
-        Ok(agreed) => Alignment::Equal(agreed),
-        Err(AlignError::Records(mismatch)) => Alignment::Stop(mismatch.failure()),
-        Err(AlignError::Differs(failure)) => Alignment::Stop(failure),
-        Err(AlignError::InUse { offset, reason }) => Alignment::InUse { offset, reason },
-        Err(Unreadable(message)) => Alignment::Unavailable(message),
+    let failure = match compared {
+        Ok(agreed) => return Alignment::Equal(agreed),
+        Err(AlignError::Records(mismatch)) => mismatch.failure(),
+        Err(AlignError::Differs(failure)) => failure,
+        Err(AlignError::InUse { offset, reason }) => return Alignment::InUse { offset, reason },
+        Err(Unreadable(message)) => return Alignment::Unavailable(message),
+    };
+    match request.first_cause(failure).await {
+        Ok(failure) => Alignment::Stop(failure),
+        Err(error) => Alignment::Unavailable(chain(&error).to_string()),
     }
 }
 

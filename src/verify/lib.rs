@@ -8,6 +8,7 @@ mod cleaned;
 pub mod compacted;
 pub mod comparer;
 mod comparison;
+mod displaced;
 mod ends;
 mod foresight;
 mod guarantees;

@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::{DescribeProducersRequest, FetchRequest, RequestHeader, TopicName};
 use kafka_protocol::protocol::{Decodable, HeaderVersion, StrBytes};
-use truemirror::domain::types::Codec;
+use truemirror::domain::types::{Codec, ProducerEpoch, ProducerId};
 use truemirror::wire::encode::{BatchOptions, encode_batch};
 use truemirror::wire::records::Record;
 
@@ -26,6 +26,7 @@ use crate::support::process::resident_bytes;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{FETCH, on_fetch_answer, produce_raw};
+use crate::support::segments::batches;
 use crate::support::status::{is_in, reason, wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end_of, produce, start, trim, wait_in};
 
@@ -107,6 +108,50 @@ async fn a_source_that_shows_again_what_was_removed_on_both_sides_is_waited_for(
     wait_mirrored(&mut daemon, &topic, 0).await;
     arrives(source, destination, &[&topic]).await;
     assert_eq!(daemon.log_lines_with(&["FAILED"]), Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_foreign_record_is_named_although_batches_of_a_killed_process_land_behind_it() {
+    let (source, destination) = shared_pair().await;
+    // (late batches, records in each batch, new records at the source)
+    let cases = [(1, 1, 1), (5, 1_100, 6_000)];
+    let topics = [unique("ahead"), unique("beyond-the-window")];
+    for topic in &topics {
+        source.create_topic(topic, 1, 1, &[]).await;
+        produce(source, topic, 0, &records(1, 20)).await;
+    }
+    let mut daemon = start(source, destination, &[&topics[0], &topics[1]]);
+    arrives(source, destination, &[&topics[0], &topics[1]]).await;
+    daemon.kill();
+    for (topic, (late_batches, size, new_records)) in topics.iter().zip(cases) {
+        let last = batches(destination, topic, 0).await.pop().unwrap();
+        produce(source, topic, 0, &records(2, new_records)).await;
+        produce(destination, topic, 0, &records(9, 1)).await;
+        let late = (0..size).map(|offset| Record {
+            offset: offset.into(),
+            timestamp: last.max_timestamp,
+            key: None,
+            value: None,
+            headers: Vec::new(),
+        });
+        let late: Vec<Record> = late.collect();
+        for number in 0..late_batches {
+            let options = BatchOptions {
+                producer_id: ProducerId(last.producer_id),
+                producer_epoch: ProducerEpoch(last.producer_epoch),
+                base_sequence: last.base_sequence + last.count + number * size,
+                ..BatchOptions::plain(Codec::Gzip)
+            };
+            let batch = encode_batch(&late, 0, &options).unwrap().to_vec();
+            produce_raw(destination, topic, 0, batch).await.unwrap();
+        }
+    }
+    daemon.start_again();
+    for topic in &topics {
+        let reason = wait_failed(&mut daemon, topic, 0, &[]).await;
+        let writer = "another writer at offset 20: producer id -1 ";
+        assert!(reason.contains(writer), "{reason}");
+    }
 }
 
 // ---- answers
