@@ -67,7 +67,9 @@ impl Rules {
             _ if lacking == Side::Destination => Finding::Cleaned,
             _ if shared.is_behind_reverse_stop(offset) => Finding::Doubtful { by_key: false },
             Some(_) if is_unproved => Finding::Doubtful { by_key: false },
-            Some(filler) if !self.was_copied(filler) => Finding::Doubtful { by_key: true },
+            // The filler can stand for an aborted record: a source that loses the marker of a copied transaction aborts it.
+            Some(filler) if self.has_replaced_record(filler) => Finding::Different,
+            Some(_) if offset >= shared.below => Finding::Doubtful { by_key: true },
             _ => Finding::Cleaned,
         }
     }
@@ -76,14 +78,14 @@ impl Rules {
         Some(self.shared.fact?.history.source_epoch).filter(|epoch| *epoch != LeaderEpoch::NONE)
     }
 
-    /// True if the newest round has seen this filler of the source. Otherwise another mirror has replaced the source's log since: the
-    /// filler has a later epoch, or the round has copied a record from its offset.
-    fn was_copied(self, filler: &VisibleBatch) -> bool {
+    /// True if another mirror has written this filler into the source after the newest round had read its offset: the filler has a later
+    /// epoch, or the round has copied a record from there.
+    fn has_replaced_record(self, filler: &VisibleBatch) -> bool {
         let (shared, offset) = (self.shared, filler.base_offset);
+        let was_read = offset < shared.below || shared.is_of_stop(offset);
         let epoch = self.copied_epoch().filter(|_| !shared.from_destination);
-        offset < shared.below
-            && epoch.is_none_or(|epoch| filler.leader_epoch <= epoch)
-            && shared.running().is_none_or(|own| offset < own.written_from)
+        was_read && epoch.is_some_and(|epoch| filler.leader_epoch > epoch)
+            || (shared.running()).is_some_and(|own| offset >= own.written_from)
     }
 }
 

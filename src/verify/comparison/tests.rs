@@ -229,6 +229,31 @@ fn the_history_does_not_explain_a_filler_of_a_later_epoch() {
 }
 
 #[test]
+fn a_later_equal_record_does_not_explain_a_filler_in_a_replaced_source() {
+    let cut = |shared, epoch| {
+        let filler = VisibleBatch {
+            leader_epoch: LeaderEpoch(epoch),
+            ..control(0, TRUEMIRROR)
+        };
+        let compared = compare(
+            compacted(shared),
+            &[filler, record(1, "a")],
+            &[record(0, "a"), record(1, "a")],
+        );
+        assert_eq!(verdict(&compared), compared.outcome().cut);
+        compared.outcome().cut
+    };
+    // A difference at offset 0 lowers the end of the copy to 0.
+    for copied_end in [0, 2] {
+        assert_eq!(cut(round(Author::Itself, copied_end, None), 0), Some(0));
+        assert_eq!(cut(round(Author::Itself, copied_end, Some(2)), 1), Some(0));
+    }
+    assert_eq!(cut(round(Author::Itself, 2, Some(2)), 0), None);
+    assert_eq!(cut(round(Author::Itself, 0, Some(0)), 1), None);
+    assert_eq!(cut(Shared::default(), 1), None);
+}
+
+#[test]
 fn an_unproved_end_of_the_other_direction_explains_no_filler() {
     let history = History {
         copied_end: 1,
