@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tracing_subscriber::EnvFilter;
+use truemirror_domain::append::MAX_IN_FLIGHT;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::{Method, THRESHOLD};
 use truemirror_domain::partition::retry::RetryPolicy;
@@ -488,7 +489,9 @@ fn read_fetch(section: &Section<'_>, request_timeout: Duration) -> Fetch {
 }
 
 fn read_append(section: &Section<'_>) -> Append {
-    let max_in_flight = section.integer("max_in_flight", 5, 1..=5, "a whole number from 1 to 5");
+    let allowed = format!("a whole number from 1 to {MAX_IN_FLIGHT}");
+    let max_in_flight =
+        section.integer("max_in_flight", MAX_IN_FLIGHT, 1..=MAX_IN_FLIGHT, &allowed);
     Append {
         acks: section.choice(
             "acks",

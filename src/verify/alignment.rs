@@ -13,7 +13,7 @@ use truemirror_domain::types::{LeaderEpoch, ProducerId, TopicPartition};
 use truemirror_kafka::cluster::{Lane, Side};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds};
-use truemirror_kafka::records::reader::{ReadError, VisibleReader};
+use truemirror_kafka::records::reader::{ReadError, VisibleBatch, VisibleReader};
 use truemirror_kafka::records::tail::{proof_start, tail};
 use truemirror_wire::empties::is_empty;
 
@@ -109,18 +109,19 @@ impl<E: std::error::Error + 'static> From<E> for AlignError {
 /// Compares the two logs: the end of the destination's log, or all of it if that end has batches of other producers.
 #[truemirror_host::boxed]
 pub async fn align(request: Request, bounds: Result<Bounds, EndsError>) -> Alignment {
-    let compared = match bounds {
-        Ok(bounds) => request.compare(bounds).await,
-        Err(error) => Err(error.into()),
+    let bounds = match bounds {
+        Ok(bounds) => bounds,
+        Err(error) => return Alignment::Unavailable(chain(&error).to_string()),
     };
-    let failure = match compared {
+    let failure = match request.compare(bounds).await {
         Ok(agreed) => return Alignment::Equal(agreed),
         Err(AlignError::Records(mismatch)) => mismatch.failure(),
         Err(AlignError::Differs(failure)) => failure,
         Err(AlignError::InUse { offset, reason }) => return Alignment::InUse { offset, reason },
         Err(Unreadable(message)) => return Alignment::Unavailable(message),
     };
-    match request.first_cause(failure).await {
+    let [log_start, _] = bounds.destination;
+    match request.first_cause(failure, log_start).await {
         Ok(failure) => Alignment::Stop(failure),
         Err(error) => Alignment::Unavailable(chain(&error).to_string()),
     }
@@ -420,16 +421,20 @@ impl Request {
         writer.is_some_and(|writer| self.ours.contains(&writer))
     }
 
-    /// The producer of a batch. A damaged batch has none. If the broker does not respond in time, or if the log has changed since its ends
-    /// were read, the comparison ends, because the producer may still be truemirror.
-    async fn writer_at(&self, offset: i64) -> Result<Option<ProducerId>, AlignError> {
-        match self.sides.destination.writer_at(offset).await {
-            Ok(writer) => Ok(writer),
+    async fn writer_at(&self, offset: i64) -> Result<Option<ProducerId>, ReadError> {
+        Ok(self.batch_at(offset).await?.map(|batch| batch.producer_id))
+    }
+
+    /// The destination's batch, unless it is damaged. If the broker does not respond in time, or if the log has changed since its ends were
+    /// read, the comparison ends, because the producer of the batch is still unknown.
+    pub(super) async fn batch_at(&self, offset: i64) -> Result<Option<VisibleBatch>, ReadError> {
+        match self.sides.destination.batch_at(offset).await {
+            Ok(batch) => Ok(batch),
             Err(
                 error @ (ReadError::Unavailable { .. }
                 | ReadError::OutOfRange { .. }
                 | ReadError::NotYet { .. }),
-            ) => Err(error.into()),
+            ) => Err(error),
             Err(_) => Ok(None),
         }
     }

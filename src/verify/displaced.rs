@@ -2,19 +2,18 @@
 //!
 //! Batches in flight land behind this record. If their responses are lost, a comparison finds the difference only in these batches.
 
+use truemirror_domain::append::MAX_IN_FLIGHT;
 use truemirror_domain::records::align::AlignFailure;
 use truemirror_kafka::records::reader::ReadError;
 
 use super::alignment::Request;
-
-/// The highest `max_in_flight`. An owner sends no further batch before it has seen the offset of the first batch.
-const BATCHES_IN_FLIGHT: usize = 5;
 
 impl Request {
     /// Replaces a difference in a batch of the mirror with the record that has displaced the batch. Returns other failures as they are.
     pub(super) async fn first_cause(
         &self,
         failure: AlignFailure,
+        log_start: i64,
     ) -> Result<AlignFailure, ReadError> {
         let (AlignFailure::Differs { offset: found, .. }
         | AlignFailure::Ahead {
@@ -24,23 +23,23 @@ impl Request {
             return Ok(failure);
         };
         let (mut offset, written_from) = (found, self.shared.adopted_below.unwrap_or(i64::MAX));
-        for _ in 0..=BATCHES_IN_FLIGHT {
-            if offset < written_from {
+        // An owner sends no further batch before it has seen the offset of the first batch in flight.
+        for _ in 0..=MAX_IN_FLIGHT {
+            if offset < written_from.max(log_start) {
                 break;
             }
-            match self.sides.destination.batch_at(offset).await {
-                Ok(Some(batch)) if self.ours.contains(&batch.producer_id) => {
+            match self.batch_at(offset).await? {
+                Some(batch) if self.ours.contains(&batch.producer_id) => {
                     offset = batch.base_offset.saturating_sub(1);
                 }
-                Ok(Some(batch)) if offset < found => {
+                Some(batch) if offset < found => {
                     return Ok(AlignFailure::ForeignWriter {
                         offset: batch.base_offset,
                         producer_id: batch.producer_id,
                     });
                 }
-                Err(error @ ReadError::Unavailable { .. }) => return Err(error),
                 // The failure names the other producer already, or the log has no readable batch there.
-                Ok(_) | Err(_) => break,
+                _ => break,
             }
         }
         Ok(failure)

@@ -15,12 +15,15 @@ pub const PRODUCER_EXPIRATION: Duration = Duration::from_secs(24 * 60 * 60);
 /// Kafka's error code for a request that the broker does not support.
 const UNSUPPORTED_VERSION: i16 = 35;
 
+/// The highest [`AppendConfig::max_in_flight`]. A broker remembers the last five batches of a producer.
+pub const MAX_IN_FLIGHT: usize = 5;
+
 /// The configuration of one partition's machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendConfig {
     /// Our producer id on this partition.
     pub producer_id: ProducerId,
-    /// The maximum number of Produce requests in flight, 1 to 5. A broker remembers the last five batches of a producer.
+    /// The maximum number of Produce requests in flight, 1 to 5.
     pub max_in_flight: usize,
     /// How long the log end must stand still after requests may have been left behind.
     pub drain: Duration,

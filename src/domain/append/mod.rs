@@ -50,7 +50,7 @@ mod recovery;
 use std::collections::VecDeque;
 
 pub use exchange::{
-    AppendConfig, AppendFailure, Comparison, DRAIN, Effect, EndRead, FillResponse,
+    AppendConfig, AppendFailure, Comparison, DRAIN, Effect, EndRead, FillResponse, MAX_IN_FLIGHT,
     PRODUCER_EXPIRATION, ProducerEntry, Response, ResumeCause, Send, Span,
 };
 pub use producer::{is_of_truemirror, producer_id};
