@@ -493,7 +493,7 @@ mod tests {
         for line in [
             "orders 12 60.0 1",
             "quiet 0 0.0 0",
-            "time until the copies are writable: about 2 s if the source refuses connections, about 16 s if it is silent (estimate); truemirror drill measures a failover",
+            "time until the copies are writable: about 3 s if the source refuses connections, about 16 s if it is silent (estimate); truemirror drill measures a failover",
             "total 12 60.0 1",
             "orders, partition 0: producer id 9 has a transaction open from offset 40, 3 records; a failover drops it",
             "group billing reads 12 records again; auto.offset.reset decides in 2 partitions, because its offsets are not copied yet",

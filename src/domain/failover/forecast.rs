@@ -39,11 +39,13 @@ impl StopTime {
         // The stop gives up a silent source only at the end of a request.
         const LAST_REQUEST: Duration = Duration::from_secs(2);
         let work = WORK_OF_PARTITION.saturating_mul(u32::try_from(partitions).unwrap_or(u32::MAX));
-        let always = long_poll.saturating_add(WORK).saturating_add(work);
+        // The listing and the last round of groups wait for a new connection, also if the source has refused the last one.
+        let always = long_poll
+            .saturating_add(LISTING_WAIT + GROUPS_WAIT + WORK)
+            .saturating_add(work);
         Self {
             refused: always.saturating_add(REFUSED),
-            silent: always
-                .saturating_add(SILENT + LAST_REQUEST + VERDICT_WAIT + LISTING_WAIT + GROUPS_WAIT),
+            silent: always.saturating_add(SILENT + LAST_REQUEST + VERDICT_WAIT),
         }
     }
 }

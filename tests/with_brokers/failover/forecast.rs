@@ -161,7 +161,7 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn status_and_metrics_have_the_figures_and_a_stop_takes_the_estimated_time() {
-        for (is_silent, estimate) in [(true, 16), (false, 2)] {
+        for (is_silent, estimate) in [(true, 16), (false, 3)] {
             let turn = proxied_pair().await;
             let (source, destination) = (turn.source, turn.destination);
             let topic = unique("estimate");
