@@ -13,7 +13,7 @@ use truemirror_domain::types::{LeaderEpoch, ProducerId, TopicPartition};
 use truemirror_kafka::cluster::{Lane, Side};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds};
-use truemirror_kafka::records::reader::{ReadError, VisibleBatch, VisibleReader};
+use truemirror_kafka::records::reader::{ReadError, VisibleReader};
 use truemirror_kafka::records::tail::{proof_start, tail};
 use truemirror_wire::empties::is_empty;
 
@@ -422,21 +422,8 @@ impl Request {
     }
 
     async fn writer_at(&self, offset: i64) -> Result<Option<ProducerId>, ReadError> {
-        Ok(self.batch_at(offset).await?.map(|batch| batch.producer_id))
-    }
-
-    /// The destination's batch, unless it is damaged. If the broker does not respond in time, or if the log has changed since its ends were
-    /// read, the comparison ends, because the producer of the batch is still unknown.
-    pub(super) async fn batch_at(&self, offset: i64) -> Result<Option<VisibleBatch>, ReadError> {
-        match self.sides.destination.batch_at(offset).await {
-            Ok(batch) => Ok(batch),
-            Err(
-                error @ (ReadError::Unavailable { .. }
-                | ReadError::OutOfRange { .. }
-                | ReadError::NotYet { .. }),
-            ) => Err(error),
-            Err(_) => Ok(None),
-        }
+        let batch = self.sides.destination_batch(offset).await?;
+        Ok(batch.map(|batch| batch.producer_id))
     }
 
     async fn source_last_stable_offset(&self) -> Result<i64, AlignError> {

@@ -28,7 +28,7 @@ impl Request {
             if offset < written_from.max(log_start) {
                 break;
             }
-            match self.batch_at(offset).await? {
+            match self.sides.destination_batch(offset).await? {
                 Some(batch) if self.ours.contains(&batch.producer_id) => {
                     offset = batch.base_offset.saturating_sub(1);
                 }

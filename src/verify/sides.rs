@@ -123,6 +123,23 @@ impl Sides {
         }
     }
 
+    /// The destination's batch, unless it is damaged. If the broker does not respond in time, or if the log has changed since its ends were
+    /// read, the comparison ends, because the producer of the batch is still unknown.
+    pub(super) async fn destination_batch(
+        &self,
+        offset: i64,
+    ) -> Result<Option<VisibleBatch>, ReadError> {
+        match self.destination.batch_at(offset).await {
+            Ok(batch) => Ok(batch),
+            Err(
+                error @ (ReadError::Unavailable { .. }
+                | ReadError::OutOfRange { .. }
+                | ReadError::NotYet { .. }),
+            ) => Err(error),
+            Err(_) => Ok(None),
+        }
+    }
+
     /// The ends at the source and at the destination. Reads the destination first: a mirror at work then never seems to be ahead.
     pub(super) async fn both_ends(&self) -> Result<(Ends, Ends), String> {
         let destination = self.ends(Side::Destination).await?;
