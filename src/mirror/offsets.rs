@@ -7,7 +7,7 @@ use std::time::Duration;
 use truemirror_domain::partition::SourceEnds;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
-use truemirror_kafka::network::connect::ConnectError;
+use truemirror_kafka::network::errors::is_connection_refused;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::{EndsError, Found, LogEnds};
 
@@ -90,7 +90,9 @@ pub(crate) async fn read_source_ends<K>(
             last_stable_offset,
             high_watermark,
         }),
-        Some(Err(EndsError::Connect(_, _, ConnectError::Tcp { .. }))) => Err(NoEnds::Refused),
+        Some(Err(EndsError::Connect(_, _, error))) if is_connection_refused(&error) => {
+            Err(NoEnds::Refused)
+        }
         _ => Err(NoEnds::Silent),
     };
     wanted.into_iter().map(|(key, _)| (key, next())).collect()

@@ -281,6 +281,16 @@ pub enum ConnectError {
     Closed,
 }
 
+/// True if the host has refused the connection. An unreachable network, or a process without free descriptors, says nothing about the
+/// broker.
+pub fn is_connection_refused(error: &ConnectError) -> bool {
+    match error {
+        ConnectError::Tcp { source, .. } => source.kind() == io::ErrorKind::ConnectionRefused,
+        ConnectError::Nobody { last, .. } => last.as_deref().is_some_and(is_connection_refused),
+        _ => false,
+    }
+}
+
 /// Why a login failed.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]

@@ -17,6 +17,7 @@ use crate::network::backoff::Backoff;
 use crate::network::connect::{Address, Connect, ConnectError};
 use crate::network::connection::{Connection, ConnectionOptions, RequestError};
 use crate::network::dial::Secured;
+use crate::network::errors::is_connection_refused;
 
 /// The longest pause after a refused connection. Such an attempt costs no broker any work, and a stop needs several of them to learn that
 /// the source is dead.
@@ -196,7 +197,7 @@ impl Pool {
             Err(error) => {
                 dialing.failures = dialing.failures.saturating_add(1);
                 let mut backoff = self.options.backoff;
-                if matches!(error, ConnectError::Tcp { .. }) {
+                if is_connection_refused(error) {
                     backoff.cap = backoff.cap.min(REFUSED_PAUSE);
                 }
                 let pause = backoff.pause(dialing.failures, random());

@@ -9,7 +9,7 @@ use truemirror_domain::failover::source_liveness::{Silence, is_known_dead};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{Cluster, Lane};
-use truemirror_kafka::network::connect::ConnectError;
+use truemirror_kafka::network::errors::is_connection_refused;
 
 use crate::context::Context;
 use crate::keys::Tag;
@@ -98,9 +98,56 @@ async fn connect_to_any(cluster: &Cluster, contact: &Contact) -> NoEnds {
             connection.close();
             NoEnds::Silent
         }
-        Ok(Err(ConnectError::Nobody {
-            last: Some(last), ..
-        })) if matches!(*last, ConnectError::Tcp { .. }) => NoEnds::Refused,
+        Ok(Err(error)) if is_connection_refused(&error) => NoEnds::Refused,
         Ok(Err(_)) | Err(_) => NoEnds::Silent,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{self, ErrorKind};
+
+    use futures::future::BoxFuture;
+    use truemirror_kafka::cluster::{ClusterOptions, Side};
+    use truemirror_kafka::network::connect::{Address, BoxStream, Connect, ConnectError};
+
+    use super::*;
+
+    struct Failing(Arc<io::Error>);
+
+    impl Connect for Failing {
+        fn connect<'a>(
+            &'a self,
+            address: &'a Address,
+        ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
+            Box::pin(async {
+                Err(ConnectError::Tcp {
+                    address: address.to_string(),
+                    source: Arc::clone(&self.0),
+                })
+            })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_refused_connection_shortens_the_wait_for_the_source() {
+        const TOO_MANY_OPEN_FILES: i32 = 24;
+        for (error, wanted) in [
+            (ErrorKind::ConnectionRefused.into(), NoEnds::Refused),
+            (ErrorKind::NetworkUnreachable.into(), NoEnds::Silent),
+            (ErrorKind::HostUnreachable.into(), NoEnds::Silent),
+            (ErrorKind::AddrNotAvailable.into(), NoEnds::Silent),
+            (
+                io::Error::from_raw_os_error(TOO_MANY_OPEN_FILES),
+                NoEnds::Silent,
+            ),
+        ] {
+            let error = Arc::new(error);
+            let options = ClusterOptions::new(Side::Source, vec!["source:9092".into()]);
+            let connector = Arc::new(Failing(Arc::clone(&error)));
+            let cluster = Cluster::with_connector(options, connector).unwrap();
+            let found = connect_to_any(&cluster, &Contact::new("east", Side::Source)).await;
+            assert_eq!(found, wanted, "{error}");
+        }
     }
 }
