@@ -228,6 +228,7 @@ impl Progress {
         };
         if let Some((names, _)) = first(&logs, has_moved) {
             (self.step, self.before) = (SwitchStep::Quiet, Some((now, logs)));
+            self.awaits_rounds_until = None;
             let remedy = match self.fence {
                 true => "the write fence does not stop super users",
                 false => "stop its producers, or add --fence",
@@ -251,8 +252,17 @@ impl Progress {
             self.step = SwitchStep::Records;
             return self.wait(unequal(found));
         }
+        let lags = |ends: &Ends| ends.recorded.is_some_and(|recorded| recorded < ends.end);
+        let unrecorded = first(&logs, |_, ends| lags(ends))
+            .map(|(names, _)| format!("the owner of {names} has not recorded the end of the copy"));
+        if unrecorded.is_some() && self.awaits_rounds(now) {
+            // Groups can commit during the wait.
+            (self.step, self.reason) = (SwitchStep::Commits, unrecorded);
+            return Task::ReadLater;
+        }
         if self.step == SwitchStep::Compare {
-            return self.stop_when_recorded(&logs, now);
+            self.reason = unrecorded;
+            return Task::Stop;
         }
         if self.step != SwitchStep::Commits {
             self.reason = None;
@@ -262,18 +272,14 @@ impl Progress {
     }
 
     /// The way back needs the end of each copy. If an owner and the source die at the stop, only the state topic has this end.
-    fn stop_when_recorded(&mut self, logs: &Logs, now: Duration) -> Task {
-        // This wait must not make the switch give up.
-        let patience = RECORD.min(self.timeout.saturating_sub(now) / 2);
-        let until = *self.awaits_rounds_until.get_or_insert(now + patience);
-        let lags = |ends: &Ends| ends.recorded.is_some_and(|recorded| recorded < ends.end);
-        self.reason = first(logs, |_, ends| lags(ends))
-            .map(|(names, _)| format!("the owner of {names} has not recorded the end of the copy"));
-        if self.reason.is_none() || now >= until {
-            return Task::Stop;
+    /// The wait begins after the first copy of the commits: most owners have recorded their ends by then.
+    fn awaits_rounds(&mut self, now: Duration) -> bool {
+        if self.step == SwitchStep::Compare {
+            // This wait must not make the switch give up.
+            let patience = RECORD.min(self.timeout.saturating_sub(now) / 2);
+            self.awaits_rounds_until.get_or_insert(now + patience);
         }
-        self.step = SwitchStep::Commits;
-        Task::ReadLater
+        self.awaits_rounds_until.is_some_and(|until| now < until)
     }
 }
 
@@ -388,6 +394,39 @@ mod tests {
             assert_eq!(second, task, "{first_at} {at} {recorded}");
             assert_eq!(switch.reason().is_some(), recorded < 10);
         }
+    }
+
+    /// A change of the step is a write to the state topic, and removes the reason that the command shows.
+    #[test]
+    fn the_wait_for_the_recorded_end_keeps_its_step_and_its_reason() {
+        let mut switch = at_compare();
+        for at in [400, 450, 5_399] {
+            let task = read_recorded(&mut switch, at, [10; 3], Some(9));
+            assert_eq!((task, switch.step()), (Task::ReadLater, Commits), "{at}");
+            let wanted = "the owner of t-0 has not recorded the end of the copy";
+            assert_eq!(switch.reason(), Some(wanted));
+        }
+        let task = read_recorded(&mut switch, 5_400, [10; 3], Some(9));
+        assert_eq!(task, Task::CopyCommits);
+    }
+
+    #[test]
+    fn a_new_end_of_the_source_gets_its_own_wait_for_the_recorded_end() {
+        let mut switch = at_compare();
+        assert_eq!(
+            read_recorded(&mut switch, 400, [10; 3], Some(9)),
+            Task::ReadLater
+        );
+        assert_eq!(read(&mut switch, 6_000, [11; 3]), Task::ReadLater);
+        assert_eq!(
+            read_recorded(&mut switch, 6_250, [11; 3], Some(10)),
+            Task::CopyCommits
+        );
+        assert_eq!(switch.on(Event::Committed, ms(6_300)), Task::Read);
+        assert_eq!(
+            read_recorded(&mut switch, 6_300, [11; 3], Some(10)),
+            Task::ReadLater
+        );
     }
 
     #[test]
