@@ -38,6 +38,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const READ_PAUSE: Duration = Duration::from_millis(25);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
+/// The pause before the next verdict, if the process has not read the end of a switch yet.
+const VERDICT_PAUSE: Duration = Duration::from_millis(250);
+
 /// The command ends if the record does not change for `--timeout` and this time. A new coordinator needs a session timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -80,21 +83,38 @@ pub struct SwitchArgs {
 /// # Errors
 /// See [`OperateError`].
 pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
-    attempt(args, true).await
-}
-
-async fn attempt(args: &SwitchArgs, is_first: bool) -> Result<bool, OperateError> {
     let (mirror, needs_consent) = (&args.mirror, !args.dry_run && !args.yes);
     if needs_consent && !io::stdin().is_terminal() {
         return Err(OperateError::NoConsent);
     }
     let selection = Selection::new(&args.topics.topics, args.topics.all);
+    let mut ended_at = None;
     let findings::SwitchVerdict {
         findings: found,
         due,
         is_source_active,
-        switch_runs,
-    } = Box::pin(findings::of_switch(&args.server, mirror, &selection)).await?;
+        ..
+    } = loop {
+        let verdict = Box::pin(findings::of_switch(&args.server, mirror, &selection)).await?;
+        if !verdict.switch_runs {
+            break verdict;
+        }
+        // This verdict has waived all obstacles, so the request must not begin a switch.
+        let result = send(args, true).await?;
+        if result.id != 0 {
+            write(host::stderr(), &findings::warnings(&verdict.findings))?;
+            return announce(args, &result, verdict.due).await;
+        }
+        if ended_at.get_or_insert_with(Instant::now).elapsed() >= findings::PATIENCE {
+            let line = format!(
+                "mirror {mirror}: the last switch has ended, but the process at {} still shows it as running. Nothing was changed. \
+                 Read the log of that process, and repeat the command.\n",
+                args.server.server
+            );
+            return write(host::stderr(), &line).map(|()| false);
+        }
+        sleep(VERDICT_PAUSE).await;
+    };
     let (obstacles, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|one| {
         one.severity == Severity::Obstacle && !(args.ignore_rights && one.is(Code::RightsMissing))
     });
@@ -137,10 +157,6 @@ async fn attempt(args: &SwitchArgs, is_first: bool) -> Result<bool, OperateError
         result = send(args, false).await?;
     }
     if result.id == 0 {
-        // The running switch has ended since the verdict, and can have moved the topics that were due.
-        if switch_runs && is_first {
-            return Box::pin(attempt(args, false)).await;
-        }
         if !has_moved_all(mirror, due, &[])? {
             return Ok(false);
         }
@@ -150,6 +166,16 @@ async fn attempt(args: &SwitchArgs, is_first: bool) -> Result<bool, OperateError
         write(host::stdout(), &line)?;
         return Ok(args.dry_run || until_writable(&args.server, mirror, result.stopped).await?);
     }
+    announce(args, &result, due).await
+}
+
+/// Names the switch that runs now, and follows it unless the command is a dry run.
+async fn announce(
+    args: &SwitchArgs,
+    result: &SwitchResult,
+    due: BTreeSet<Arc<str>>,
+) -> Result<bool, OperateError> {
+    let mirror = &args.mirror;
     let line = match (result.was_running, args.dry_run) {
         (true, true) => "this switch is running (dry run, nothing was changed)".to_owned(),
         (true, false) => "following the running switch, with the flags of its start".to_owned(),

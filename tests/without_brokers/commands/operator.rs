@@ -821,6 +821,31 @@ async fn a_repeated_switch_learns_that_the_running_switch_has_just_ended() {
 }
 
 #[tokio::test]
+async fn the_end_of_a_running_switch_waives_no_obstacle_of_the_next() {
+    let finding = |severity, code, text| json!({ "severity": severity, "code": code, "topics": [], "text": text, "remedy": "" });
+    let verdict = |findings: Value| json!({ "mirror": "east", "destination": { "answers": true }, "topics": ["orders"], "findings": findings });
+    let obstacle = finding("obstacle", "rights-missing", "User:billing lacks Read");
+    let running = verdict(json!([finding("wait", "switch-runs", ""), obstacle]));
+    let mut listeners = Listeners::default();
+    let (server, service) = listeners.start().await;
+    service.0.lock().unwrap().switch = SwitchResult {
+        id: 0,
+        topics: vec!["orders".into()],
+        ..SwitchResult::default()
+    };
+    // The process reads the end of the switch late.
+    service.0.lock().unwrap().verdicts = vec![running.clone(), running, verdict(json!([obstacle]))];
+    let outcome = run(server, "switch --mirror east --all --yes").await;
+    assert_eq!(outcome.code, 1, "{outcome:?}");
+    let refusal = "the switch is refused: User:billing lacks Read";
+    assert!(outcome.stderr.contains(refusal), "{outcome:?}");
+    assert_eq!(outcome.stderr.matches("billing").count(), 1, "{outcome:?}");
+    let asked = service.asked();
+    let dry_runs = asked.iter().filter(|one| one.contains("dry_run: true"));
+    assert_eq!((dry_runs.count(), asked.len()), (2, 2), "{asked:?}");
+}
+
+#[tokio::test]
 async fn stop_asks_at_a_terminal() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
