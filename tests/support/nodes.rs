@@ -49,6 +49,8 @@ impl Installation {
         // The archive lacks the classes that the first requests load. Their verification costs processor time.
         args.push("-XX:+UnlockDiagnosticVMOptions".into());
         args.push("-XX:-BytecodeVerificationRemote".into());
+        // Page faults are expensive in a virtual machine. A system without huge pages only gets a warning in the node's log.
+        args.push("-XX:+UseTransparentHugePages".into());
         args.push(format!(
             "-XX:SharedArchiveFile={}",
             self.directory.join("broker.jsa").display()
