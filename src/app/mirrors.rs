@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use truemirror_config::{self as config, Changes, FullConfig, NameFilter};
+use truemirror_coordinator::TopicSelector;
 use truemirror_coordinator::{Handle, MirrorWork, Pairing, Upstream};
 use truemirror_domain::address::Address;
 use truemirror_domain::append::DRAIN;
@@ -335,12 +336,14 @@ impl Mirrors {
             stop: stop.clone(),
         };
         let copied_groups = mirror.groups.sync.then(|| mirror.groups.filter.clone());
+        let upstream = Upstream::default();
+        let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter)
+            .with_origins(&upstream, &destination);
         let lister = Lister {
             context: context.clone(),
-            filter: mirror.topics.filter.clone(),
+            selector: selector.clone(),
             on_divergence: mirror.policy.on_divergence,
         };
-        let upstream = Upstream::default();
         // A drill copies the table of its mirror, but runs in one direction.
         let pair = mirror
             .pair
@@ -447,11 +450,7 @@ impl Mirrors {
             // Runs also with read_only = "detect", to remove ACLs of an earlier configuration.
             read_only::run(read_only),
             write_fence.run(),
-            source_watch::run(
-                context.clone(),
-                mirror.topics.filter.clone(),
-                upstream.clone(),
-            ),
+            source_watch::run(context.clone(), selector, upstream.clone()),
         ]);
         let start = config.added_keys(&mirror.name).start;
         if start != Start::Earliest {

@@ -9,6 +9,7 @@ use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use truemirror_config::{Config, are_known_to_differ};
+use truemirror_coordinator::TopicSelector;
 use truemirror_coordinator::{Handle, LastRounds, MirrorWork, ReadModel};
 use truemirror_domain::address::Address;
 use truemirror_domain::error_chain::chain;
@@ -110,6 +111,10 @@ impl Sources for View {
             &self.this.sidecar_id,
             mirror,
         )
+    }
+
+    fn selector(&self, mirror: &str) -> Option<TopicSelector> {
+        Some(self.of(mirror)?.lister.selector)
     }
 
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>> {

@@ -37,9 +37,9 @@ impl ReadModel {
             .collect()
     }
 
-    /// True if a mirror with a prefix leaves this topic of its source out, because the original is at `destination`.
-    #[doc(hidden)]
-    pub fn is_copy_from(&self, destination: &Cluster, topic: &Arc<str>) -> bool {
+    /// True if this topic of a source with a prefix has its original at `destination`. The name decides, not the topic id: a mirror
+    /// creates a copy before it can record the id.
+    pub(crate) fn is_copy_from(&self, destination: &Cluster, topic: &Arc<str>) -> bool {
         self.opposite_mirrors(destination)
             .iter()
             .any(|mirror| self.topic(mirror, topic).is_some())

@@ -17,7 +17,6 @@ use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::status::PairStatus;
-use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::topics::read_only::is_probe;
 use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
 use truemirror_kafka::offsets::OffsetKind;
@@ -174,7 +173,7 @@ impl Pairing {
     ) -> BTreeMap<Arc<str>, Listed> {
         let (mut all, mut open) = (BTreeMap::new(), Vec::new());
         for (name, found) in &source.topics {
-            if is_selected(name) && may_be_mirrored(name, found.is_internal) {
+            if is_selected(name) {
                 let listed = Listed {
                     source: found.topic_id,
                     destination: destination.id_of(name),

@@ -111,12 +111,6 @@ impl Upstream {
         each.collect()
     }
 
-    /// See [`ReadModel::is_copy_from`].
-    pub fn is_copy_from(&self, destination: &Cluster, topic: &Arc<str>) -> bool {
-        self.model()
-            .is_some_and(|model| model.is_copy_from(destination, topic))
-    }
-
     /// On the way back of a late start: the offset below which only the destination has records; else 0. `ids` has the source first.
     pub fn only_original_below(
         &self,

@@ -11,6 +11,7 @@ use futures::{StreamExt, stream};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 use truemirror_config::NameFilter;
+use truemirror_coordinator::TopicSelector;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failover::forecast::{
@@ -74,8 +75,8 @@ impl Forecaster {
     /// `groups` selects the consumer groups whose offsets are copied. `long_poll` is `mirror.fetch.max_wait`.
     pub fn new(context: MirrorContext, groups: Option<NameFilter>, long_poll: Duration) -> Self {
         let lister = Lister {
+            selector: TopicSelector::new(&context.mirror, &NameFilter::default()),
             context,
-            filter: NameFilter::default(),
             on_divergence: OnDivergence::Fail,
         };
         Self::listing(lister, groups, long_poll)
@@ -108,6 +109,7 @@ impl Forecaster {
         };
         match self.list().await {
             Ok((source, destination)) => {
+                self.lister.selector.catch_up(&context.source).await;
                 let partitions = self.partitions(self.lister.selected(&source));
                 let names = partitions.keys().cloned();
                 let (copies, _) = logs(&context.destination, names, TIMEOUT).await;

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use truemirror_config::NameFilter;
+use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failover::additions::{Listing, UNHEARD};
-use truemirror_domain::topics::desired::{TopicGate, another_source, may_be_mirrored};
-use truemirror_domain::topics::drill::is_own_canary;
+use truemirror_domain::topics::desired::{TopicGate, another_source};
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_sync::jobs::context::MirrorContext;
 
@@ -23,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct Lister {
     pub context: MirrorContext,
-    pub filter: NameFilter,
+    pub selector: TopicSelector,
     pub on_divergence: OnDivergence,
 }
 
@@ -37,6 +36,7 @@ impl Lister {
             Ok(Ok(source)) if self.is_another_cluster(&source) => Listing::Gone,
             Ok(Ok(source)) => {
                 self.context.source_contact.answered();
+                self.selector.catch_up(&self.context.source).await;
                 Listing::Topics(self.selected(&source))
             }
             _ if was_gone => Listing::Gone,
@@ -71,8 +71,8 @@ impl Lister {
                 || (self.on_divergence != OnDivergence::Fail && is_left())
         };
         let selected = source.topics.iter().filter(|(name, topic)| {
-            let may_be = may_be_mirrored(name, topic.is_internal) || is_own_canary(mirror, name);
-            let would_begin = || may_be && self.filter.matches(name) && !is_refused(name);
+            let would_begin =
+                || self.selector.selection(name, source).is_selected() && !is_refused(name);
             !topic.partitions.is_empty() && (model.topic(mirror, name).is_some() || would_begin())
         });
         selected

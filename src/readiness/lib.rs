@@ -23,6 +23,7 @@ use std::time::Duration;
 use truemirror_config::{FullConfig, Mirror, NamePatterns};
 use truemirror_coordinator::Pairing;
 use truemirror_coordinator::ReadModel;
+use truemirror_coordinator::TopicSelector;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_kafka::cluster::Cluster;
@@ -77,7 +78,7 @@ pub struct Inspector {
     names: [String; 2],
     clusters: [Cluster; 2],
     states: ReadModel,
-    upstream: Upstream,
+    selector: TopicSelector,
     pairing: Option<Arc<Pairing>>,
 }
 
@@ -90,7 +91,10 @@ impl Inspector {
         (states, upstream): (&ReadModel, &Upstream),
         pairing: Option<Arc<Pairing>>,
     ) -> Self {
+        let [_, destination] = clusters;
         Self {
+            selector: TopicSelector::new(&mirror.name, &mirror.topics.filter)
+                .with_origins(upstream, destination),
             mirror: mirror.clone(),
             ignored_principals: config.added_keys(&mirror.name).ignore_principals,
             group: config.group.id.as_str().into(),
@@ -98,7 +102,6 @@ impl Inspector {
             names: config.cluster_names(mirror),
             clusters: clusters.map(Cluster::clone),
             states: states.clone(),
-            upstream: upstream.clone(),
             pairing,
         }
     }

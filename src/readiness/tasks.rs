@@ -90,11 +90,11 @@ impl Direction<'_> {
             KEEP_FENCE,
         );
 
-        let filter = &self.inspector.mirror.topics.filter;
+        let selector = &self.inspector.selector;
         let prefixes: BTreeSet<_> = records.keys().map(|name| rescue_prefix(name)).collect();
         let is_ours = |name: &str| {
             name.rsplitn(3, '.').last().is_some_and(|topic| {
-                filter.matches(topic) || prefixes.contains(&rescue_prefix(topic))
+                selector.selects_name(topic) || prefixes.contains(&rescue_prefix(topic))
             })
         };
         let listed = self

@@ -14,7 +14,6 @@ use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::status::with_command;
-use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::topics::ending::has_ended;
 use truemirror_domain::topics::ending::is_gone;
 use truemirror_kafka::cluster::Cluster;
@@ -44,7 +43,7 @@ type Partitions = BTreeMap<MirrorPartition, PartitionValue>;
 impl Direction<'_> {
     /// Also returns the topics that would move with a switch.
     pub(crate) async fn of_topics(&self) -> (Vec<Finding>, BTreeSet<Arc<str>>) {
-        let filter = &self.inspector.mirror.topics.filter;
+        let selector = &self.inspector.selector;
         let (mut used, mut causes) = (
             self.active.clone(),
             BTreeMap::<Cause, (String, Vec<Arc<str>>)>::new(),
@@ -69,7 +68,7 @@ impl Direction<'_> {
             {
                 for (name, listed) in pairing
                     .list(source, destination, &|name| {
-                        filter.matches(name) && !ended.contains(name)
+                        selector.selection(name, source).is_selected() && !ended.contains(name)
                     })
                     .await
                 {
@@ -113,14 +112,7 @@ impl Direction<'_> {
                 }
             }
             (Some((source, _)), None) if self.leads() => {
-                let selected = source.topics.iter().filter(|(name, found)| {
-                    filter.matches(name)
-                        && may_be_mirrored(name, found.is_internal)
-                        && !self
-                            .inspector
-                            .upstream
-                            .is_copy_from(self.destination.cluster, name)
-                });
+                let selected = selector.selected(source).into_iter();
                 let is_new = |name: &Arc<str>| {
                     self.states
                         .mirrors()

@@ -11,6 +11,7 @@ use truemirror_coordinator::messages::{refused, unavailable};
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::shard::{Refusal, TopicChange};
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     DeleteClusterMirrorRequest, MirrorResponse, MirrorTopicName, MirrorTopicResult,
@@ -202,12 +203,8 @@ impl MirrorService {
         let refused = refused.map(|error| Arc::clone(&error.topic));
         let mut topics = model.left_topics(mirror);
         topics.extend(refused.filter(|topic| self.is_given_up(mirror, topic)));
-        let configured = self.configured(mirror);
-        topics.retain(|topic| {
-            configured
-                .as_ref()
-                .is_some_and(|one| one.filter.matches(topic))
-        });
+        let selector = self.selector(mirror);
+        topics.retain(|topic| selector.as_ref().is_some_and(|one| one.selects_name(topic)));
         topics
     }
 
@@ -325,15 +322,26 @@ impl MirrorService {
 
     /// Checks that the mirror selects the topic, and that no other mirror has it.
     fn may_start(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Result<(), Failure> {
-        if self
-            .configured(mirror)
-            .is_some_and(|one| !one.filter.matches(topic))
-        {
-            let message = format!(
+        let selection = self
+            .selector(mirror)
+            .map(|one| one.selection_of_name(topic));
+        let obstacle = match selection {
+            Some(TopicSelection::NotConfigured) => Some(format!(
                 "topic {topic} is outside mirror.topics of mirror {mirror} in the configuration file; add it there first"
-            );
+            )),
+            Some(TopicSelection::NeverMirrored) => Some(format!(
+                "topic {topic} is an internal topic, a rescue topic or the topic of a drill, which no mirror.topics can select; leave it out"
+            )),
+            Some(TopicSelection::CopyOfDestination) => Some(format!(
+                "topic {topic} would be a copy of a copy: the source of mirror {mirror} has it from the destination; use the original there"
+            )),
+            // A process without the mirror in its file cannot know, and the mirror never begins with a topic that it does not select.
+            Some(TopicSelection::Selected | TopicSelection::OriginUnknown) | None => None,
+        };
+        if let Some(message) = obstacle {
             return Err(failure(ErrorCode::INVALID_REQUEST, message));
         }
+
         let model = self.states.model();
         let mut others = model.mirrors().into_keys().filter(|other| other != mirror);
         let other = others.find(|other| {

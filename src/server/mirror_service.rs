@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use truemirror_config::NameFilter;
-use truemirror_coordinator::Handle;
+use truemirror_coordinator::{Handle, TopicSelector};
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::status::Status;
@@ -26,6 +26,9 @@ pub trait Sources: Send + Sync {
 
     /// Why this process cannot forward a command for the mirror.
     fn blocked_command(&self, mirror: &str) -> Option<String>;
+
+    /// Says which topics a mirror selects; `None` if this process does not have the mirror.
+    fn selector(&self, mirror: &str) -> Option<TopicSelector>;
 
     /// Lists the source of a mirror, within seconds; `None` if this process does not have the mirror.
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>>;
@@ -125,6 +128,13 @@ impl MirrorService {
     pub fn in_group(self, group_id: &str) -> Self {
         let group_id = Some(group_id.into());
         Self { group_id, ..self }
+    }
+
+    /// `None` if the file of this process does not have the mirror.
+    pub(super) fn selector(&self, mirror: &str) -> Option<TopicSelector> {
+        let configured = self.configured(mirror)?;
+        let running = self.sources.as_ref().and_then(|all| all.selector(mirror));
+        Some(running.unwrap_or_else(|| TopicSelector::new(mirror, &configured.filter)))
     }
 
     pub(super) fn configured(&self, mirror: &str) -> Option<ConfiguredMirror> {

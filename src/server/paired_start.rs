@@ -20,12 +20,8 @@ impl MirrorService {
     pub(super) fn left_to_pair(&self, pairing: &Pairing) -> Vec<Arc<str>> {
         let mut topics: Vec<Arc<str>> = pairing.their_topics().into_keys().collect();
         topics.extend(pairing.waiting().keys().cloned());
-        let configured = self.configured(&pairing.names.mirror);
-        topics.retain(|topic| {
-            configured
-                .as_ref()
-                .is_some_and(|one| one.filter.matches(topic))
-        });
+        let selector = self.selector(&pairing.names.mirror);
+        topics.retain(|topic| selector.as_ref().is_some_and(|one| one.selects_name(topic)));
         topics
     }
 

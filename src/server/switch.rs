@@ -69,8 +69,7 @@ impl MirrorService {
         mirror: &Arc<str>,
         is_meant: &(impl Fn(&Arc<str>) -> bool + Sync),
     ) -> Result<(), Failure> {
-        let (Some(pairing), Some(configured)) =
-            (self.states.pairing(mirror), self.configured(mirror))
+        let (Some(pairing), Some(selector)) = (self.states.pairing(mirror), self.selector(mirror))
         else {
             return Ok(());
         };
@@ -79,7 +78,7 @@ impl MirrorService {
             ours.is_none_or(|ours| !ours.is_unfinished())
         };
         let mut idle: Vec<_> = pairing.their_topics().into_keys().collect();
-        idle.retain(|name| is_meant(name) && configured.filter.matches(name) && is_idle(name));
+        idle.retain(|name| is_meant(name) && selector.selects_name(name) && is_idle(name));
         if idle.is_empty() {
             return Ok(());
         }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use truemirror_domain::state_topic::late_start::Start;
-use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::topics::desired::tombstones_kept;
 use truemirror_kafka::admin::effective;
 use truemirror_kafka::offsets::OffsetKind;
@@ -22,12 +21,13 @@ pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckRepor
         Arc::clone(&source.metadata),
         Arc::clone(&pair.destination.metadata),
     );
-    let is_new = |name: &&Arc<str>| {
-        may_be_mirrored(name, false)
-            && pair.mirror.topics.filter.matches(name)
-            && !here.topics.contains_key(*name)
-    };
-    let names: Vec<_> = there.topics.keys().filter(is_new).cloned().collect();
+    let selected = pair
+        .selected()
+        .into_iter()
+        .map(|(name, _)| Arc::clone(name));
+    let names: Vec<_> = selected
+        .filter(|name| !here.topics.contains_key(name))
+        .collect();
     if start == Start::Earliest || names.is_empty() {
         return;
     }

@@ -1,18 +1,16 @@
 //! Says how much memory a process needs. Must not know the rule: [`container_bytes`] does.
 
-use truemirror_config::{Config, Mirror};
+use truemirror_config::Config;
+use truemirror_coordinator::TopicSelector;
 use truemirror_domain::memory::container_bytes;
-use truemirror_domain::topics::desired::may_be_mirrored;
 
 use super::report::CheckReport;
 use crate::output::counted;
 use crate::survey::Connected;
 
 /// The number of partitions that the mirror selects at its source.
-pub(super) fn partitions(mirror: &Mirror, source: &Connected) -> usize {
-    let topics = source.metadata.topics.iter().filter(|(name, topic)| {
-        mirror.topics.filter.matches(name) && may_be_mirrored(name, topic.is_internal)
-    });
+pub(super) fn partitions(selector: &TopicSelector, source: &Connected) -> usize {
+    let topics = selector.selected(&source.metadata).into_iter();
     topics.map(|(_, topic)| topic.partitions.len()).sum()
 }
 

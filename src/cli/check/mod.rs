@@ -11,6 +11,7 @@ mod groups;
 mod late_start;
 mod literals;
 mod memory;
+mod old_copies;
 mod ports;
 mod read_only;
 mod readiness;
@@ -30,6 +31,7 @@ use truemirror_config::ConfigErrors;
 use truemirror_config::FullConfig;
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::ReadModel;
+use truemirror_coordinator::TopicSelector;
 use truemirror_domain::error_chain::chain;
 use truemirror_kafka::admin::{describe_broker_configs, permissions};
 
@@ -130,13 +132,10 @@ async fn check_clusters<'c>(
         let there = destination
             .as_ref()
             .map(|destination| (destination, &states));
-        let source = check_mirror(config, mirror, there, &mut taken, &mut report).await;
-        partitions.extend(
-            source
-                .as_ref()
-                .map(|source| memory::partitions(mirror, source)),
-        );
-        reached.extend(source.map(|source| (Endpoint::source(config, mirror), source)));
+        if let Some(checked) = check_mirror(config, mirror, there, &mut taken, &mut report).await {
+            partitions.push(checked.partitions);
+            reached.push((Endpoint::source(config, mirror), checked.source));
+        }
         rows.insert(place, report.rows);
     }
     report.rows.extend(rows.into_values().flatten());
@@ -159,14 +158,21 @@ async fn check_clusters<'c>(
     reached
 }
 
-/// Checks one mirror, and returns its source if it responds. `taken` maps topics to the earlier mirrors that would begin with them.
+/// A mirror whose source responds.
+struct CheckedMirror {
+    source: Connected,
+    /// The partitions of the selected topics.
+    partitions: usize,
+}
+
+/// Checks one mirror; `None` if its source does not respond. `taken` maps topics to the earlier mirrors that would begin with them.
 async fn check_mirror(
     config: &FullConfig,
     mirror: &Mirror,
     there: Option<(&Connected, &ReadModel)>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
     report: &mut CheckReport,
-) -> Option<Connected> {
+) -> Option<CheckedMirror> {
     let source = connect(Endpoint::source(config, mirror), &mirror.name, report).await?;
     identity(
         mirror,
@@ -177,14 +183,18 @@ async fn check_mirror(
     if let Some(need) = survey::distance::measure(config, mirror, &source).await {
         report.warn("distance", &mirror.name, need.found, need.remedy);
     }
+    let mut selector = TopicSelector::new(&mirror.name, &mirror.topics.filter);
     if let Some((destination, states)) = there {
+        let upstream = survey::state::of_source(&config.state, &source).await;
         let pair = Pair {
             config,
             mirror,
             source: &source,
             destination,
             states,
+            upstream: &upstream,
         };
+        selector = pair.selector();
         Box::pin(late_start::check(
             &pair,
             config.added_keys(&mirror.name).start,
@@ -193,6 +203,7 @@ async fn check_mirror(
         .await;
         let planned = plan_topics(&pair, taken).await;
         topics::check(&pair, &planned, report).await;
+        old_copies::check(config, &pair, report);
         for row in plan::unselected::rows(&pair) {
             let found = format!("{}: {}", row.name, row.remark);
             report.warn("unselected topic", &row.mirror, found, SEE_FOUND);
@@ -211,7 +222,9 @@ async fn check_mirror(
             fill::check(&pair, &planned, &existing.restarts.deleted, report).await;
         }
     }
-    Some(source)
+
+    let partitions = memory::partitions(&selector, &source);
+    Some(CheckedMirror { source, partitions })
 }
 
 /// Topics that already exist at the destination: `run` may refuse or delete them.

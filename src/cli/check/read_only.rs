@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_domain::access::acls::AclRule;
-use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::topics::read_only::{ReadOnlyPolicy, probe_group, topic_of};
 use truemirror_kafka::admin::acls::no_super_user;
 use truemirror_kafka::cluster::Side;
@@ -85,16 +84,15 @@ async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
 
 /// Warns about topics without ACLs: the first ACL of a topic can lock out its readers.
 fn warn_of_lockout(pair: &Pair<'_>, rules: &BTreeSet<AclRule>, report: &mut CheckReport) {
-    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
+    let mirror = pair.mirror;
+    let destination = pair.destination;
     let rules: Vec<&AclRule> = rules
         .iter()
         .filter(|rule| topic_of(rule).is_none())
         .collect();
-    let topics = source.metadata.topics.iter();
-    let mirrored = topics.filter(|(name, topic)| {
-        mirror.topics.filter.matches(name) && may_be_mirrored(name, topic.is_internal)
-    });
-    let without: Vec<&Arc<str>> = mirrored
+    let without: Vec<&Arc<str>> = pair
+        .selected()
+        .into_iter()
         .map(|(name, _)| name)
         .filter(|name| !rules.iter().any(|rule| rule.is_about_topic(name)))
         .collect();

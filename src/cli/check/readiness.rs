@@ -7,7 +7,6 @@ use futures::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use truemirror_config::FullConfig;
-use truemirror_coordinator::Upstream;
 use truemirror_domain::failback::turns::Link;
 use truemirror_domain::reasons::Code;
 use truemirror_readiness::{Depth, Inspector, Process, Severity};
@@ -20,11 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) async fn check(config: &FullConfig, pair: &Pair<'_>, report: &mut CheckReport) {
     let (mirror, is_one_file) = (pair.mirror, config.other_site.is_some());
-    let (upstream, pairing) =
-        match mirror.pair.is_some() || !mirror.topics.filter.prefix().is_empty() {
-            true => source_states(pair).await,
-            false => (Upstream::default(), None),
-        };
+    let (upstream, pairing) = source_states(pair).await;
     let pairing = pairing.map(|pairing| Arc::new(pairing.with_names(config.cluster_names(mirror))));
     let is_new = pair.states.mirror(&mirror.name.as_str().into()).is_none();
     if let Some(pairing) = &pairing {

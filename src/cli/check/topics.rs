@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use truemirror_config::Mirror;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::topics::desired::{Step, may_be_mirrored, next_step};
+use truemirror_domain::topics::desired::{Step, next_step};
+use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Lane, TopicMetadata};
 
@@ -19,12 +20,11 @@ use super::report::{CheckReport, some};
 use crate::survey::topics::{MirrorTopics, Topic, TopicPlan, count};
 use crate::survey::{Connected, Pair, SurveyError};
 
-/// Checks every topic that the mirror's filter matches.
+/// Checks every topic that the mirror selects.
 pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
     let (mirror, destination) = (pair.mirror, pair.destination);
     let label = mirror.name.as_str();
-    let mut matched = matching(pair, report);
-    matched.retain(|name, _| planned.contains_key(name));
+    let matched = matching(pair, report);
     let names: Vec<Arc<str>> = matched.keys().cloned().collect();
     report.ok(
         "topics",
@@ -184,25 +184,41 @@ fn matching(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, Top
             "add its name to mirror.topics.include or to mirror.topics.exclude",
         );
     }
-    let named = source
-        .topics
-        .iter()
-        .filter(|(name, _)| filter.matches(name));
+
+    let selector = pair.selector();
     let mut matched = BTreeMap::new();
-    for (name, topic) in named {
-        if !may_be_mirrored(name, topic.is_internal) {
+    for (name, topic) in &source.topics {
+        let selection = selector.selection(name, source);
+        if selection == TopicSelection::NeverMirrored && filter.matches(name) {
             report.warn(
                 "topics",
                 label,
                 format!("{name} is an internal topic, truemirror does not mirror it"),
                 "nothing; to remove this row, add the topic to mirror.topics.exclude",
             );
-        } else if !topic.error.is_none() {
+        }
+        if !selection.is_selected() {
+            continue;
+        }
+
+        if !topic.error.is_none() {
             let remedy = format!("look at the topic with {}", tools.describe_topic(name));
             report.fail("topics", label, format!("{name}: {}", topic.error), remedy);
         } else {
             matched.insert(Arc::clone(name), topic.clone());
         }
+    }
+
+    let is_unknown =
+        |name: &Arc<str>| selector.selection(name, source) == TopicSelection::OriginUnknown;
+    if matched.keys().any(is_unknown) {
+        let state_topic = pair.config.state.topic.as_str();
+        report.warn(
+            "topics",
+            label,
+            format!("cannot read {state_topic} at the source, so truemirror would also copy the topics that the source has from the destination"),
+            format!("if a right is missing: {}", tools.grant(&["Read", "Describe"], &["--topic", state_topic])),
+        );
     }
     matched
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use truemirror_config::{Config, Mirror};
+use truemirror_coordinator::TopicSelector;
 
 use super::text::{Detected, Draft, shortened, usual};
 use super::{InitError, print};
@@ -25,7 +26,7 @@ pub(super) async fn report(
     draft: &Draft,
     destination: &Detected,
 ) -> Result<(), InitError> {
-    let copies = copies(mirror, draft);
+    let copies = names(mirror, draft);
     let selected: Vec<&str> = copies.iter().map(|name| &**name).collect();
     let is_dropped = |name: &&str| {
         draft.settings.copied_today.matches(name)
@@ -135,12 +136,13 @@ fn verdicts(topics: &[&str], rows: &[Row]) -> Vec<String> {
 }
 
 /// The names that the topics of a mirror have at the destination.
-fn copies(mirror: &Mirror, draft: &Draft) -> BTreeSet<Arc<str>> {
+pub(super) fn names(mirror: &Mirror, draft: &Draft) -> BTreeSet<Arc<str>> {
     let filter = &mirror.topics.filter;
+    let selector = TopicSelector::new(&mirror.name, filter);
     usual(&draft.source.metadata)
         .into_keys()
         .map(|name| filter.prefix().copy(name))
-        .filter(|name| filter.matches(name))
+        .filter(|name| selector.selects_name(name))
         .collect()
 }
 
@@ -150,7 +152,7 @@ pub(super) fn report_rivals(config: &Config, drafts: &[Draft]) -> Result<(), Ini
         .mirrors
         .iter()
         .zip(drafts)
-        .map(|(mirror, draft)| (&mirror.name, copies(mirror, draft)))
+        .map(|(mirror, draft)| (&mirror.name, names(mirror, draft)))
         .collect();
     for (one, topics) in &all {
         for (other, theirs) in all.iter().filter(|(other, _)| one < other) {

@@ -8,12 +8,11 @@ use std::time::Duration;
 use tokio::time::timeout;
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::ReadModel;
-use truemirror_domain::topics::desired::may_be_mirrored;
 
 use super::{InitError, print};
 use crate::mirrors::Endpoint;
 use crate::survey::cost::{Costs, estimate};
-use crate::survey::{Pair, connect};
+use crate::survey::{Pair, connect, state};
 
 /// Time limit for the estimate of one mirror.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -44,19 +43,17 @@ async fn read(config: &Config, mirror: &Mirror) -> Option<Costs> {
         source.cluster.close().await;
         return None;
     };
-    let mut topics = Vec::new();
-    for (name, topic) in &source.metadata.topics {
-        if may_be_mirrored(name, topic.is_internal) && mirror.topics.filter.matches(name) {
-            topics.push(Arc::clone(name));
-        }
-    }
+    let upstream = state::of_source(&config.state, &source).await;
     let pair = Pair {
         config,
         mirror,
         source: &source,
         destination: &destination,
         states: &ReadModel::default(),
+        upstream: &upstream,
     };
+    let selected = pair.selected().into_iter();
+    let topics: Vec<_> = selected.map(|(name, _)| Arc::clone(name)).collect();
     let costs = estimate(&pair, &topics, &BTreeSet::new()).await;
     source.cluster.close().await;
     destination.cluster.close().await;

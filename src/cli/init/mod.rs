@@ -9,6 +9,7 @@ mod files;
 mod fill;
 mod missing;
 mod mm2;
+mod old_copies;
 mod prompt;
 mod request;
 mod security;
@@ -155,14 +156,7 @@ pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, 
 
     let shown = path.display();
     for (mirror, draft) in config.mirrors.iter().zip(&drafts) {
-        let names = usual(&draft.source.metadata).into_keys();
-        let included = names.filter(|name| {
-            mirror
-                .topics
-                .filter
-                .matches(&mirror.topics.filter.prefix().copy(name))
-        });
-        let topics = counted(included.count(), "topic");
+        let topics = counted(copies::names(mirror, draft).len(), "topic");
         print(&format!(
             "wrote {shown}: mirror {}, {topics}\n",
             mirror.name
@@ -315,6 +309,18 @@ async fn complete(
             .name
             .clone()
             .or_else(|| settings.pair.as_ref().map(|names| names.join("-to-")));
+        if settings.pair.is_some()
+            && let Some(prefix) = &mirror.prefix
+        {
+            let patterns = old_copies::patterns(prefix, &source.metadata, &destination.metadata);
+            if !patterns.is_empty() {
+                print(&format!(
+                    "mirror.topics.exclude gets {}: a pair would copy MirrorMaker 2's copies back to the source\n",
+                    shortened(&patterns)
+                ))?;
+            }
+            settings.exclude.extend(patterns);
+        }
         drafts.push(Draft {
             topics,
             name: name(given.as_deref(), prompt)?,

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use truemirror_config::{NameFilter, NamePatterns};
+use truemirror_coordinator::TopicSelector;
 use truemirror_domain::address::Address;
 use truemirror_domain::topics::desired::may_be_mirrored;
+use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 
 use super::security::Keys;
@@ -298,11 +300,9 @@ fn included(draft: &Draft) -> String {
     let all = filter(&draft.topics, &draft.settings.exclude);
     // A map of topics for each pattern, because a pattern can be listed twice.
     let mut by_pattern: BTreeMap<&str, BTreeMap<_, _>> = BTreeMap::new();
-    for (name, topic) in &source.topics {
-        if all.matches(name) && may_be_mirrored(name, topic.is_internal) {
-            for text in all.include.matching(name) {
-                by_pattern.entry(text).or_default().insert(name, topic);
-            }
+    for (name, topic) in TopicSelector::new(&draft.name, &all).selected(source) {
+        for text in all.include.matching(name) {
+            by_pattern.entry(text).or_default().insert(name, topic);
         }
     }
     let mut lines = String::new();
@@ -324,15 +324,13 @@ fn included(draft: &Draft) -> String {
 
 /// A comment with the topics of the source that no pattern matches.
 fn left_out(draft: &Draft) -> String {
-    let (source, all) = (
-        &draft.source.metadata,
-        filter(&draft.topics, &draft.settings.exclude),
-    );
+    let source = &draft.source.metadata;
+    let selector = TopicSelector::new(&draft.name, &filter(&draft.topics, &draft.settings.exclude));
     let names: Vec<&str> = source
         .topics
-        .iter()
-        .filter(|(name, topic)| may_be_mirrored(name, topic.is_internal) && !all.matches(name))
-        .map(|(name, _)| &**name)
+        .keys()
+        .map(|name| &**name)
+        .filter(|name| selector.selection(name, source) == TopicSelection::NotConfigured)
         .collect();
     if names.is_empty() {
         return String::new();

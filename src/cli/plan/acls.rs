@@ -5,7 +5,7 @@ use truemirror_domain::access::acls::{AclChanges, AclRule};
 use truemirror_domain::topics::write_fence::is_denial;
 
 use super::rows::{Action, Row};
-use crate::survey::{Pair, state};
+use crate::survey::Pair;
 
 const WHAT: &str = "acl";
 
@@ -20,7 +20,12 @@ pub(super) async fn rows(pair: &Pair<'_>, pairing: Option<&Pairing>) -> Vec<Row>
     let note = |action, remark: &str| vec![pair.note(WHAT, action, remark)];
     match (source, destination) {
         (Ok(Some(source)), Ok(Some(destination))) => {
-            let is_meant = |rule: &AclRule| pair.mirror.acls.matches(rule);
+            let there = pair.upstream.model();
+            let returning = there
+                .map(|there| there.acls_from(&pair.destination.cluster))
+                .unwrap_or_default();
+            let is_meant =
+                |rule: &AclRule| pair.mirror.acls.matches(rule) && !returning.contains(rule);
             let mut changes = match pairing
                 .filter(|pairing| !pairing.sides().is_empty())
                 .and_then(Pairing::acls)
@@ -29,8 +34,7 @@ pub(super) async fn rows(pair: &Pair<'_>, pairing: Option<&Pairing>) -> Vec<Row>
                 None => AclChanges::between(&source, &destination, &owned, is_meant),
             };
             if changes.create.iter().any(is_denial) {
-                let there = state::read(&pair.config.state, pair.source).await.ok();
-                changes.create = &changes.create - &pair.states.fence_rules(there.as_ref());
+                changes.create = &changes.create - &pair.states.fence_rules(there);
             }
             let row = |action| move |rule: &AclRule| pair.row(WHAT, rule.to_string(), action);
             let created = changes.create.iter().map(row(Action::Create));

@@ -83,12 +83,14 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
     for mirror in mirrors {
         match connect(Endpoint::source(config, mirror)).await {
             Ok(source) => {
+                let upstream = survey::state::of_source(&config.state, &source).await;
                 let pair = Pair {
                     config,
                     mirror,
                     source: &source,
                     destination: &destination,
                     states: &states,
+                    upstream: &upstream,
                 };
                 plan.rows.extend(mirror_rows(&pair, &mut taken).await);
                 source.cluster.close().await;

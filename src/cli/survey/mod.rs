@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use truemirror_config::{Config, Mirror};
-use truemirror_coordinator::ReadModel;
+use truemirror_coordinator::{ReadModel, TopicSelector, Upstream};
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::quotas::Quotas;
 use truemirror_domain::error_chain::chain;
@@ -24,7 +24,9 @@ use truemirror_kafka::admin::acls::describe_acls;
 use truemirror_kafka::admin::quotas::describe_quotas;
 use truemirror_kafka::admin::{AdminError, describe_cluster};
 use truemirror_kafka::cluster::tools::Tools;
-use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Metadata, Side, Topics};
+use truemirror_kafka::cluster::{
+    Cluster, ClusterOptions, Lane, Metadata, Side, TopicMetadata, Topics,
+};
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_removal as removal;
@@ -189,9 +191,21 @@ pub(super) struct Pair<'p> {
     pub(super) destination: &'p Connected,
     /// The content of the state topic; empty if the topic does not exist.
     pub(super) states: &'p ReadModel,
+    /// The state topic of the source. See [`state::of_source`].
+    pub(super) upstream: &'p Upstream,
 }
 
 impl Pair<'_> {
+    pub(super) fn selector(&self) -> TopicSelector {
+        TopicSelector::new(&self.mirror.name, &self.mirror.topics.filter)
+            .with_origins(self.upstream, &self.destination.cluster)
+    }
+
+    /// The topics of the source that the mirror selects.
+    pub(super) fn selected(&self) -> Vec<(&Arc<str>, &TopicMetadata)> {
+        self.selector().selected(&self.source.metadata)
+    }
+
     /// An obstacle to a deletion or a cut, with the command that removes it.
     pub(super) fn explain(&self, error: &removal::Obstacle) -> String {
         error.message(&self.source.cluster, &self.destination.cluster)

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use truemirror_config as config;
+use truemirror_coordinator::Upstream;
 use truemirror_coordinator::{ReadModel, read_elsewhere};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
@@ -37,6 +38,17 @@ pub(crate) async fn read(
             destination.tools.grant(&rights, &["--topic", name])
         ),
     ))
+}
+
+/// The state topic of a source. It has no model if the source has no such topic, or if the topic cannot be read.
+pub(crate) async fn of_source(state: &config::State, source: &Connected) -> Upstream {
+    let upstream = Upstream::default();
+    if let Ok(states) = read(state, source).await
+        && states.is_loaded()
+    {
+        upstream.set(&state.topic, &states);
+    }
+    upstream
 }
 
 /// The content of a cluster's state topic; empty if `metadata` has no such topic. `None` if it cannot be read in time.

@@ -12,8 +12,8 @@ use truemirror_domain::failback::pair_words::mirror_loop;
 use truemirror_domain::failback::turns::Turn;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{
-    Creation, Policy, SourceConfigs, Step, Wanted, belongs_to_its_owner, creation, may_be_mirrored,
-    next_step, refused_for,
+    Creation, Policy, SourceConfigs, Step, Wanted, belongs_to_its_owner, creation, next_step,
+    refused_for,
 };
 use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::admin::{
@@ -22,7 +22,7 @@ use truemirror_kafka::admin::{
 use truemirror_kafka::cluster::{Side, TopicMetadata};
 use truemirror_wire::error_code::ErrorCode;
 
-use super::{Connected, POLICY, Pair, SurveyError, state};
+use super::{Connected, POLICY, Pair, SurveyError};
 
 /// Topics of one DescribeConfigs.
 const DESCRIBED_AT_ONCE: usize = 100;
@@ -97,17 +97,14 @@ pub(crate) fn to_be_copied(topics: &MirrorTopics) -> Vec<Arc<str>> {
     copied.map(|(name, _)| Arc::clone(name)).collect()
 }
 
-/// Plans every topic that the mirror's filter matches.
+/// Plans every topic that the mirror selects.
 pub(crate) async fn plan_topics(
     pair: &Pair<'_>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
 ) -> MirrorTopics {
     let mut topics = MirrorTopics::new();
     let mut wanted: BTreeMap<Arc<str>, i32> = BTreeMap::new();
-    for (name, found) in &pair.source.metadata.topics {
-        if !may_be_mirrored(name, found.is_internal) || !pair.mirror.topics.filter.matches(name) {
-            continue;
-        }
+    for (name, found) in pair.selected() {
         if found.error.is_none() && !found.partitions.is_empty() {
             wanted.insert(Arc::clone(name), count(found));
         } else {
@@ -128,7 +125,6 @@ pub(crate) async fn plan_topics(
     let (upstream, pairing) = source_states(pair).await;
     pair.states
         .show_late_starts(&pair.source.cluster, &pair.destination.cluster);
-    wanted.retain(|name, _| !upstream.is_copy_from(&pair.destination.cluster, name));
     let other_prefix = pair.states.other_prefix(
         &pair.mirror.name.as_str().into(),
         pair.mirror.topics.filter.prefix(),
@@ -232,12 +228,8 @@ pub(crate) async fn plan_topics(
 
 /// The state topic of the source, and the mirror's pair in it.
 pub(crate) async fn source_states(pair: &Pair<'_>) -> (Upstream, Option<Pairing>) {
-    let (upstream, topic) = (Upstream::default(), pair.config.state.topic.as_str());
-    if let Ok(states) = state::read(&pair.config.state, pair.source).await
-        && states.is_loaded()
-    {
-        upstream.set(topic, &states);
-    }
+    let upstream = pair.upstream.clone();
+    let topic = pair.config.state.topic.as_str();
     let Some(other) = pair.mirror.pair.as_deref() else {
         return (upstream, None);
     };

@@ -11,9 +11,8 @@ use clap::Args;
 use indicatif::{HumanCount, ProgressBar, ProgressStyle};
 use tokio::time::{MissedTickBehavior, interval};
 use truemirror_config::{Config, Mirror};
-use truemirror_coordinator::{Earlier, ReadModel};
+use truemirror_coordinator::{Earlier, ReadModel, TopicSelector, Upstream};
 use truemirror_domain::records::align::Shared;
-use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, ClusterError, Topics};
 use truemirror_kafka::network::connect::BadAddress;
@@ -140,7 +139,6 @@ async fn verify_mirror(
     let source = Cluster::new(Endpoint::source(config, mirror).options())?;
     check_clusters(mirror, &source, destination).await?;
     let selection = Selection::new(&args.topics, args.topics.is_empty());
-    let filter = &mirror.topics.filter;
 
     let options = VerifyOptions {
         last: args.last,
@@ -151,17 +149,15 @@ async fn verify_mirror(
     let is_unread = here.is_none() || there.is_none();
     let (here, cluster_id) = (here.unwrap_or_default(), destination.cluster_id());
     here.show_late_starts(&source, destination);
-    let is_returning = |name: &str| {
-        there
-            .as_ref()
-            .is_some_and(|there| there.is_copy_from(destination, &name.into()))
-    };
-    let wanted = |name: &str| {
-        may_be_mirrored(name, false)
-            && filter.matches(name)
-            && selection.means(name)
-            && !is_returning(name)
-    };
+
+    let upstream = Upstream::default();
+    if let Some(there) = &there {
+        upstream.set(&config.state.topic, there);
+    }
+    let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter)
+        .with_origins(&upstream, destination);
+    let wanted = |name: &str| selector.selects_name(name) && selection.means(name);
+
     let earlier = Earlier {
         mirror: &mirror.name.as_str().into(),
         here: &here,

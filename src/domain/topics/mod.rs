@@ -8,4 +8,5 @@ pub mod ending;
 pub mod prefix;
 pub mod read_only;
 pub mod rescue;
+pub mod selection;
 pub mod write_fence;

@@ -34,6 +34,11 @@ impl TopicPrefix {
         &self.text
     }
 
+    /// The name of the state topic, which no prefix changes.
+    pub fn state_topic(&self) -> &str {
+        &self.state_topic
+    }
+
     pub fn is_empty(&self) -> bool {
         self.text.is_empty()
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info, warn};
-use truemirror_config::NameFilter;
+use truemirror_coordinator::TopicSelector;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::forgotten_producers::{
@@ -43,13 +43,13 @@ const READ_AT_ONCE: usize = 8;
 /// The most characters of a `transactional.id` that are recorded.
 const NAME_CHARS: usize = 200;
 
-/// Runs until the mirror stops. Topics outside of `filter` are not watched: their stop was no failover.
+/// Runs until the mirror stops. Topics that the mirror does not select are not watched: their stop was no failover.
 #[truemirror_host::boxed]
-pub async fn run(context: MirrorContext, filter: NameFilter, upstream: Upstream) {
+pub async fn run(context: MirrorContext, selector: TopicSelector, upstream: Upstream) {
     let job = WatchJob {
         context: context.clone(),
         next: Instant::now(),
-        filter,
+        selector,
         upstream,
         since: BTreeMap::new(),
         missing: BTreeSet::new(),
@@ -62,7 +62,7 @@ struct WatchJob {
     context: MirrorContext,
     /// The next look at all topics.
     next: Instant,
-    filter: NameFilter,
+    selector: TopicSelector,
     upstream: Upstream,
     /// Since when this process runs each watch.
     since: BTreeMap<Arc<str>, Instant>,
@@ -111,7 +111,7 @@ impl WatchJob {
         }
         records.retain(|name, record| match &record.source_watch {
             Some(watch) => !watch.is_over,
-            None => self.filter.matches(name) && !is_of_drill(name),
+            None => self.selector.selects_name(name) && !is_of_drill(name),
         });
         self.since.retain(|name, _| {
             records

@@ -16,6 +16,7 @@ use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::desired::TopicGate;
+use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::offsets::OffsetKind;
@@ -83,10 +84,19 @@ impl Switcher {
         };
         let source = of_source(listing).await?;
         context.source_contact.answered();
-        let mut listed = Listed {
-            added: self.added(topics, patterns, &source)?,
-            ..Listed::default()
-        };
+        self.lister.selector.catch_up(&context.source).await;
+
+        let mut listed = Listed::default();
+        for name in self.added(topics, patterns, &source)? {
+            let selection = self.lister.selector.selection(&name, &source);
+            let record = context.states.model().topic(&context.mirror, &name);
+            // A switch never gives up a topic, so it waits until it is known whether the mirror begins with this one.
+            if selection == TopicSelection::OriginUnknown && record.is_none() {
+                listed.lacking.push(TopicPartition::of(&name, 0));
+            } else {
+                listed.added.push(name);
+            }
+        }
         for topic in topics {
             self.check_partitions(topic, &source, &mut listed)?;
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use truemirror_config::NameFilter;
+use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failback::turns::Link;
 use truemirror_kafka::cluster::Topics;
 
@@ -12,14 +12,13 @@ use super::context::Context;
 use super::events::{Event, Listing, ListingError};
 
 /// `limit` is the time limit for the source.
-pub(super) async fn list(context: Arc<Context>, filter: NameFilter, limit: Duration) -> Event {
+pub(super) async fn list(context: Arc<Context>, selector: TopicSelector, limit: Duration) -> Event {
     let source = timeout(limit, context.source.refresh(Topics::All)).await;
     if let (Ok(Ok(listing)), Some(pairing)) = (&source, &context.pairing) {
         pairing.look(listing).await;
     }
-    // A mirror records a copy before it creates it. So these records tell each listed copy from an original.
-    if matches!(source, Ok(Ok(_))) && !filter.prefix().is_empty() {
-        context.upstream.catch_up(&context.source).await;
+    if matches!(source, Ok(Ok(_))) {
+        selector.catch_up(&context.source).await;
     }
     // The destination comes last. A source that returns after a failover responds late, and clients create topics meanwhile.
     let destination = context.destination.refresh(Topics::All).await;
@@ -33,7 +32,9 @@ pub(super) async fn list(context: Arc<Context>, filter: NameFilter, limit: Durat
         {
             Some(
                 pairing
-                    .list(source, destination, &|name| filter.matches(name))
+                    .list(source, destination, &|name| {
+                        selector.selection(name, source).is_selected()
+                    })
                     .await,
             )
         }

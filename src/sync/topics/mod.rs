@@ -48,13 +48,13 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 use truemirror_config::{NameFilter, NamePatterns, OnUnselected};
+use truemirror_coordinator::TopicSelector;
 use truemirror_coordinator::{Deletion, Upstream};
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::turns::{Link, Listed};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::SwitchStep;
-use truemirror_domain::topics::desired::{TopicGate, TopicSet, may_be_mirrored};
-use truemirror_domain::topics::drill::is_own_canary;
+use truemirror_domain::topics::desired::{TopicGate, TopicSet};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 use truemirror_removal::Settings;
@@ -207,6 +207,8 @@ impl TopicReconciler {
             upstream,
             pairing: mirror.states.pairing(&mirror.mirror),
         });
+        let selector = TopicSelector::new(&context.mirror, &options.filter)
+            .with_origins(&context.upstream, &context.destination);
         Self {
             source_id: SourceId::new(mirror.source_cluster_id.clone(), options.fingerprint),
             mirror,
@@ -214,7 +216,7 @@ impl TopicReconciler {
             compared: options.compared,
             sets,
             topics: TopicTable::default(),
-            selection: Selection::new(options.filter, options.earlier, on_unselected),
+            selection: Selection::new(selector, options.earlier, on_unselected),
             source_states: SourceStates::default(),
             additions: Additions::default(),
             failed_over: FailedOver::default(),
@@ -328,9 +330,10 @@ impl TopicReconciler {
         self.schedule.round_started();
         self.additions.listing_started();
         let limit = source_timeout(self.known, &self.mirror.source_contact.view());
-        let (context, filter) = (Arc::clone(&self.context), self.selection.filter().clone());
+        let context = Arc::clone(&self.context);
+        let selector = self.selection.selector().clone();
         self.effects
-            .push(Effect::run(listing::list(context, filter, limit)));
+            .push(Effect::run(listing::list(context, selector, limit)));
     }
 
     fn handle(&mut self, event: Event) -> Result<(), TopicsError> {
@@ -489,10 +492,8 @@ impl TopicReconciler {
         self.take_destination(Some(source), destination);
         self.turns.round_started();
         for (name, found) in &source.topics {
-            if (may_be_mirrored(name, found.is_internal) || is_own_canary(&context.mirror, name))
-                && self.selection.includes(context, name)
+            if self.selection.reconciles(context, name, source)
                 && !self.endings.has(context, name)
-                && !context.upstream.is_copy_from(&context.destination, name)
                 && found.error.is_none()
                 && !found.partitions.is_empty()
             {

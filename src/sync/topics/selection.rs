@@ -4,16 +4,19 @@ use std::sync::Arc;
 
 use tracing::{info, warn};
 use truemirror_config::{NameFilter, OnUnselected};
+use truemirror_coordinator::TopicSelector;
 use truemirror_domain::shard::TopicChange;
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::topics::selection::TopicSelection;
+use truemirror_kafka::cluster::Metadata;
 
 use super::context::Context;
 use super::events::{Effect, Event};
 
-/// The current filter of topics, and the filters of earlier configurations.
+/// The current selection of topics, and the filters of earlier configurations.
 #[derive(Debug)]
 pub(super) struct Selection {
-    filter: NameFilter,
+    selector: TopicSelector,
     earlier: Vec<NameFilter>,
     on_unselected: OnUnselected,
     /// The log says already which topics outside of the configuration stay as they are.
@@ -22,12 +25,12 @@ pub(super) struct Selection {
 
 impl Selection {
     pub(super) fn new(
-        filter: NameFilter,
+        selector: TopicSelector,
         earlier: Vec<NameFilter>,
         on_unselected: OnUnselected,
     ) -> Self {
         Self {
-            filter,
+            selector,
             earlier,
             on_unselected,
             logged: false,
@@ -35,29 +38,45 @@ impl Selection {
     }
 
     pub(super) fn filter(&self) -> &NameFilter {
-        &self.filter
+        self.selector.filter()
     }
 
-    /// True for a topic that the configuration includes. An excluded topic also counts until it is STOPPED.
+    pub(super) fn selector(&self) -> &TopicSelector {
+        &self.selector
+    }
+
+    /// True for a topic of the `source` that a round must compare with the destination.
+    pub(super) fn reconciles(&self, context: &Context, name: &Arc<str>, source: &Metadata) -> bool {
+        match self.selector.selection(name, source) {
+            TopicSelection::NotConfigured => self.awaits_stop(context, name),
+            selection => selection.is_selected(),
+        }
+    }
+
+    /// True for a recorded topic that this process looks after. Its origin does not matter: whatever has a record must be able to stop.
     pub(super) fn includes(&self, context: &Context, name: &Arc<str>) -> bool {
-        self.filter.matches(name)
-            || context
-                .record(name)
-                .is_some_and(|topic| match topic.desired {
-                    DesiredState::Stopped => topic.is_unfinished(),
-                    DesiredState::Mirroring | DesiredState::Paused => self.is_excluded(name),
-                })
+        self.filter().matches(name) || self.awaits_stop(context, name)
+    }
+
+    /// A topic outside of the configuration belongs to the mirror until it is STOPPED.
+    fn awaits_stop(&self, context: &Context, name: &Arc<str>) -> bool {
+        context
+            .record(name)
+            .is_some_and(|topic| match topic.desired {
+                DesiredState::Stopped => topic.is_unfinished(),
+                DesiredState::Mirroring | DesiredState::Paused => self.is_excluded(name),
+            })
     }
 
     /// True for a topic that an earlier configuration of this process included, and the current one does not. A topic that neither
     /// included may belong to another process with another file. Never true with `on_unselected = "keep"`.
     fn is_excluded(&self, name: &str) -> bool {
         self.on_unselected == OnUnselected::Stop
-            && !self.filter.matches(name)
+            && !self.filter().matches(name)
             && self
                 .earlier
                 .iter()
-                .any(|filter| filter.matches(name) && filter.prefix() == self.filter.prefix())
+                .any(|filter| filter.matches(name) && filter.prefix() == self.filter().prefix())
     }
 
     /// Stops topics that the configuration does not include any more, as an operator would.
@@ -67,7 +86,7 @@ impl Selection {
         }
         let mut outside = context.records();
         outside.retain(|name, topic| {
-            topic.desired != DesiredState::Stopped && !self.filter.matches(name)
+            topic.desired != DesiredState::Stopped && !self.filter().matches(name)
         });
         let (excluded, left): (Vec<_>, Vec<_>) =
             outside.into_keys().partition(|name| self.is_excluded(name));

@@ -62,6 +62,45 @@ async fn settings_without_an_equivalent_and_existing_copies_are_named() {
     assert!(groups.matches(&format!("{equal}-1")) && !groups.matches("other"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pair_leaves_the_renamed_copies_of_mirrormaker_at_the_standby() {
+    let (eu, us) = shared_pair().await;
+    let topic = unique("mm2-old-copy");
+    let old_copy = format!("eu.{topic}");
+    eu.create_topic(&topic, 1, 1, &[]).await;
+    us.create_topic(&old_copy, 1, 1, &[]).await;
+
+    let directory = tempfile::tempdir().unwrap();
+    let from = directory.path().join("mm2.properties");
+    let file = directory.path().join("truemirror.toml");
+    let properties = format!(
+        "clusters = eu, us\neu.bootstrap.servers = {}\nus.bootstrap.servers = {}\neu->us.enabled = true\ntopics = .*{topic}\n",
+        eu.bootstrap(),
+        us.bootstrap()
+    );
+    std::fs::write(&from, properties).unwrap();
+    let arguments = ["--from", from.to_str().unwrap(), "--pair", "eu,us"];
+    let (code, printed) = offline("init", &file, &arguments).await;
+    assert_eq!(code, Some(0), "{printed}");
+
+    let (_, way_back) = offline("plan", &file, &["--site", "eu"]).await;
+    assert!(
+        way_back.contains("us-to-eu") && !way_back.contains(&old_copy),
+        "{way_back}"
+    );
+
+    // Earlier versions wrote files without this pattern.
+    let text = std::fs::read_to_string(&file).unwrap();
+    let pattern = r"'eu\..*'";
+    assert!(text.contains(pattern), "{text}");
+    std::fs::write(&file, text.replace(pattern, "'other'")).unwrap();
+    let (_, printed) = offline("check", &file, &[]).await;
+    assert!(
+        printed.contains(&format!("would copy them back: {old_copy}")),
+        "{printed}"
+    );
+}
+
 /// For `tests/run full`: the test starts two secured clusters.
 mod long {
     use std::time::Duration;

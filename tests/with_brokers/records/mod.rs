@@ -2,6 +2,7 @@
 
 mod backlog;
 pub(crate) mod batches;
+mod both_active;
 mod consumers;
 mod copy;
 mod deleted_records;

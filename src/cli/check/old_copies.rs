@@ -1,0 +1,40 @@
+//! Warns if a pair would copy the renamed copies of MirrorMaker 2 back to the cluster of their originals. Must not leave them out: only
+//! their names suggest what they are.
+
+use std::sync::Arc;
+
+use truemirror_config::FullConfig;
+
+use super::report::{CheckReport, some};
+use crate::survey::Pair;
+
+pub(super) fn check(config: &FullConfig, pair: &Pair<'_>, report: &mut CheckReport) {
+    if pair.mirror.pair.is_none() {
+        return;
+    }
+    let [source, destination] = config.cluster_names(pair.mirror);
+    let prefix = format!("{destination}.");
+
+    let at_destination = &pair.destination.metadata.topics;
+    let would_return = |name: &&Arc<str>| {
+        let has_original = name
+            .strip_prefix(&prefix)
+            .is_some_and(|original| at_destination.contains_key(original));
+        has_original && !at_destination.contains_key(*name)
+    };
+    let selected = pair.selected().into_iter().map(|(name, _)| name);
+    let copies: Vec<_> = selected.filter(would_return).collect();
+    if copies.is_empty() {
+        return;
+    }
+
+    report.warn(
+        "topics",
+        &pair.mirror.name,
+        format!(
+            "these topics of {source} look like MirrorMaker 2's copies from {destination}, and the pair would copy them back: {}",
+            some(&copies)
+        ),
+        "add them to mirror.topics.exclude",
+    );
+}

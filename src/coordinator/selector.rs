@@ -1,0 +1,116 @@
+//! Gathers the facts by which a mirror selects its topics. Must not judge them: `domain::topics::selection` does.
+
+use std::sync::Arc;
+
+use truemirror_config::NameFilter;
+use truemirror_domain::topics::selection::{Candidate, Origin, TopicSelection, select};
+use truemirror_kafka::cluster::{Cluster, Metadata, TopicMetadata};
+
+use crate::Upstream;
+
+/// Says which topics one mirror selects. All names have the prefix of the mirror. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct TopicSelector {
+    mirror: Arc<str>,
+    filter: NameFilter,
+    origins: Option<Origins>,
+}
+
+/// The source's state topic names its copies, and the ids of the clusters that have their originals.
+#[derive(Clone, Debug)]
+struct Origins {
+    source_states: Upstream,
+    destination: Cluster,
+}
+
+impl TopicSelector {
+    /// A selector that knows only the configuration. With a prefix, the origin of each topic is unknown to it.
+    pub fn new(mirror: &str, filter: &NameFilter) -> Self {
+        Self {
+            mirror: mirror.into(),
+            filter: filter.clone(),
+            origins: None,
+        }
+    }
+
+    /// Lets the selector recognise the copies that the source has from `destination`.
+    #[must_use]
+    pub fn with_origins(self, source_states: &Upstream, destination: &Cluster) -> Self {
+        let origins = Origins {
+            source_states: source_states.clone(),
+            destination: destination.clone(),
+        };
+        Self {
+            origins: Some(origins),
+            ..self
+        }
+    }
+
+    /// The patterns of `mirror.topics`.
+    pub fn filter(&self) -> &NameFilter {
+        &self.filter
+    }
+
+    /// Call this after a listing of `source`. A mirror records a copy before it creates it, so the state topic then has each listed copy.
+    pub async fn catch_up(&self, source: &Cluster) {
+        if let Some(origins) = &self.origins
+            && !self.filter.prefix().is_empty()
+        {
+            origins.source_states.catch_up(source).await;
+        }
+    }
+
+    /// The selection of a topic, with the facts of a listing of all topics of the `source`.
+    pub fn selection(&self, name: &str, source: &Metadata) -> TopicSelection {
+        let is_internal = source.topics.get(name).is_some_and(|one| one.is_internal);
+        select(Candidate {
+            mirror: &self.mirror,
+            name,
+            is_internal,
+            is_configured: self.filter.matches(name),
+            origin: self.origin(name, source),
+        })
+    }
+
+    /// The selection of a name from a command or a record, for a caller without a listing.
+    pub fn selection_of_name(&self, name: &str) -> TopicSelection {
+        self.selection(name, &Metadata::default())
+    }
+
+    pub fn selects_name(&self, name: &str) -> bool {
+        self.selection_of_name(name).is_selected()
+    }
+
+    /// The selected topics of a listing of all topics of the `source`.
+    pub fn selected<'s>(&self, source: &'s Metadata) -> Vec<(&'s Arc<str>, &'s TopicMetadata)> {
+        let topics = source.topics.iter();
+        topics
+            .filter(|(name, _)| self.selection(name, source).is_selected())
+            .collect()
+    }
+
+    fn origin(&self, name: &str, source: &Metadata) -> Origin {
+        let prefix = self.filter.prefix();
+        if prefix.is_empty() {
+            return Origin::Elsewhere;
+        }
+        let Some(origins) = &self.origins else {
+            return Origin::Unknown;
+        };
+        let Some(states) = origins.source_states.model() else {
+            // No mirror has copied into a cluster without a state topic.
+            return match source.topics.contains_key(prefix.state_topic()) {
+                true => Origin::Unknown,
+                false => Origin::Elsewhere,
+            };
+        };
+
+        if states.is_copy_from(&origins.destination, &name.into()) {
+            Origin::Destination
+        } else if states.is_loaded() && origins.destination.cluster_id().is_some() {
+            Origin::Elsewhere
+        } else {
+            Origin::Unknown
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Decides whether a mirror selects a topic of its source. Every command and job gets its answer from [`select`]. Must not decide
+//! whether the mirror may copy a selected topic now: another mirror, a pair or an operator can still hold it.
+
+use crate::topics::desired::may_be_mirrored;
+use crate::topics::drill::is_own_canary;
+
+/// The facts about one topic of the source.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidate<'c> {
+    pub mirror: &'c str,
+    /// With the prefix of the mirror.
+    pub name: &'c str,
+    /// The source's metadata calls the topic internal.
+    pub is_internal: bool,
+    /// `mirror.topics` includes the name, does not exclude it, and does not take it for a copy that went round a ring.
+    pub is_configured: bool,
+    pub origin: Origin,
+}
+
+/// Where the records of a source topic come from. It matters only for a mirror with a prefix. Without one, a copy has the name of its
+/// original, and the mirror in the other direction is a way back or a loop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// Clients of the source, or a third cluster.
+    Elsewhere,
+    /// A mirror in the other direction has copied the topic from the destination.
+    Destination,
+    /// The source's state topic would say it, but is not read.
+    Unknown,
+}
+
+/// Whether a mirror selects a topic, and why not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicSelection {
+    Selected,
+    /// Selected, unless the source's state topic turns out to have it as a copy.
+    OriginUnknown,
+    /// An internal topic, a rescue topic or the topic of a drill.
+    NeverMirrored,
+    NotConfigured,
+    /// The destination has the original.
+    CopyOfDestination,
+}
+
+impl TopicSelection {
+    /// A topic of unknown origin counts: a needless copy loses nothing, but a forecast without an original would hide a loss.
+    pub fn is_selected(self) -> bool {
+        matches!(self, Self::Selected | Self::OriginUnknown)
+    }
+}
+
+pub fn select(topic: Candidate<'_>) -> TopicSelection {
+    if !may_be_mirrored(topic.name, topic.is_internal) && !is_own_canary(topic.mirror, topic.name) {
+        return TopicSelection::NeverMirrored;
+    }
+    if !topic.is_configured {
+        return TopicSelection::NotConfigured;
+    }
+
+    match topic.origin {
+        Origin::Elsewhere => TopicSelection::Selected,
+        Origin::Destination => TopicSelection::CopyOfDestination,
+        Origin::Unknown => TopicSelection::OriginUnknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::topics::drill::canary_topic;
+
+    const ORDERS: Candidate<'static> = Candidate {
+        mirror: "a-to-b",
+        name: "a.orders",
+        is_internal: false,
+        is_configured: true,
+        origin: Origin::Elsewhere,
+    };
+
+    #[test]
+    fn only_a_known_copy_of_the_destination_is_left_out() {
+        for (origin, wanted, is_selected) in [
+            (Origin::Elsewhere, TopicSelection::Selected, true),
+            (Origin::Unknown, TopicSelection::OriginUnknown, true),
+            (
+                Origin::Destination,
+                TopicSelection::CopyOfDestination,
+                false,
+            ),
+        ] {
+            let found = select(Candidate { origin, ..ORDERS });
+            assert_eq!(found, wanted);
+            assert_eq!(found.is_selected(), is_selected);
+
+            let outside = Candidate {
+                origin,
+                is_configured: false,
+                ..ORDERS
+            };
+            assert_eq!(select(outside), TopicSelection::NotConfigured);
+        }
+    }
+
+    #[test]
+    fn no_pattern_selects_an_internal_topic_or_the_canary_of_another_mirror() {
+        let canary = canary_topic("a-to-b");
+        for name in ["__mirror_state", "t.diverged.20260101T000000Z", &canary] {
+            let found = select(Candidate { name, ..ORDERS });
+            assert_eq!(found, TopicSelection::NeverMirrored, "{name}");
+        }
+
+        let internal = Candidate {
+            is_internal: true,
+            ..ORDERS
+        };
+        assert_eq!(select(internal), TopicSelection::NeverMirrored);
+
+        let own_canary = Candidate {
+            mirror: &canary,
+            name: &canary,
+            ..ORDERS
+        };
+        assert_eq!(select(own_canary), TopicSelection::Selected);
+    }
+}
