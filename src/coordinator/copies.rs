@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::acls::ResourceType;
+use truemirror_domain::state_topic::late_start;
+use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::topics::prefix::TopicPrefix;
+use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{Cluster, Metadata};
 
 use crate::ReadModel;
@@ -23,6 +26,13 @@ impl ReadModel {
                     .map(|one| one.borrow().topic_id(&name.topic)),
             )
         }));
+    }
+
+    /// True if the start of this copy is recorded. `ids` has the source first.
+    #[doc(hidden)]
+    pub fn has_late_start(&self, mirror: &Arc<str>, topic: &Arc<str>, ids: [TopicId; 2]) -> bool {
+        self.note(&Note::LateStart.of(mirror, topic))
+            .is_some_and(|note| late_start::is_about(&note, ids))
     }
 
     /// For the state topic of a source with a prefix: its mirrors from `destination`. Their copies must not go back there.

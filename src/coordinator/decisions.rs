@@ -7,6 +7,7 @@ use std::sync::Arc;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::shard::{EpochChange, Refusal, Selected, StopOptions};
 use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
+use truemirror_domain::state_topic::late_start;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::source_watch::SourceWatch;
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
@@ -189,13 +190,13 @@ decisions! {
         draft.note(&note.of(mirror, &topic)).cloned()
     }
 
-    /// Writes a note unless it exists. True if it is new.
+    /// Records the start of the copy with these `ids`, unless it has one. Replaces the note of an earlier copy. True if the note is new.
     #[doc(hidden)]
-    fn add_note(draft, mirror: &Arc<str>, note: Note, topic: Arc<str>, ends: Ends) -> bool {
-        let key = note.of(mirror, &topic);
-        let is_new = draft.note(&key).is_none();
+    fn note_late_start(draft, mirror: &Arc<str>, topic: Arc<str>, ids: [TopicId; 2], offsets: Ends) -> bool {
+        let key = Note::LateStart.of(mirror, &topic);
+        let is_new = !draft.note(&key).is_some_and(|note| late_start::is_about(note, ids));
         if is_new {
-            draft.set_note(key, Some(ends));
+            draft.set_note(key, Some(late_start::note(offsets, ids)));
         }
         is_new
     }

@@ -1,15 +1,17 @@
-//! Records for each topic of a mirror with `mirror.topics.start` where its copy begins. The partitions wait for this note. Must not copy.
+//! Records for each copy of a mirror with `mirror.topics.start` where it begins. The partitions wait for this note. Must not copy.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::sleep;
 use tracing::warn;
-use truemirror_domain::state_topic::late_start::{Start, note};
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::desired::TopicGate;
+use truemirror_domain::topics::ending::is_gone;
+use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::Topics;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::late_start::first_offsets;
@@ -42,19 +44,8 @@ async fn round(context: &MirrorContext, start: Start) -> Option<()> {
         destination,
         ..
     } = context;
-    let set = Arc::clone(&context.topics.borrow());
-    let is_open = |name: &Arc<str>| {
-        states
-            .model()
-            .note(&Note::LateStart.of(mirror, name))
-            .is_none()
-    };
-    let names: Vec<_> = set
-        .topics
-        .iter()
-        .filter(|(name, entry)| !matches!(entry.gate, TopicGate::Failed { .. }) && is_open(name))
-        .map(|(name, _)| Arc::clone(name))
-        .collect();
+    let open = without_start(context);
+    let names: Vec<_> = open.keys().cloned().collect();
     names.first()?;
     let listed = Topics::Named(names.clone());
     let (there, here) =
@@ -64,25 +55,32 @@ async fn round(context: &MirrorContext, start: Start) -> Option<()> {
         Vec::new(),
     );
     for (topic, mut offsets) in first_offsets(source, &there, &names, start).await {
-        let Some(ends) = copied.get(&topic) else {
+        let (Some(ends), Some(prepared)) = (copied.get(&topic), open.get(&topic)) else {
             continue;
         };
-        let has_begun = |index: &i32| {
-            states
-                .model()
-                .partition(&MirrorPartition::new(mirror, &topic, *index))
-                .is_some_and(|value| value.adopted_below >= 0)
-        };
-        let is_first_copy = ends
+        // A lagging broker can still list the earlier copy, whose note must not replace that of the new one. The next round asks again.
+        let ids = [there.topic_id(&topic), here.topic_id(&topic)];
+        if prepared
             .iter()
-            .all(|(index, end)| *end == 0 && !has_begun(index));
+            .zip(ids)
+            .any(|(known, listed)| is_gone(*known, Some(listed)))
+        {
+            continue;
+        }
+
+        let copy_id = here.topic_id(&topic);
+        let is_first_copy = ends.iter().all(|(index, end)| {
+            *end == 0
+                && !has_begun(
+                    context,
+                    &MirrorPartition::new(mirror, &topic, *index),
+                    copy_id,
+                )
+        });
         offsets.retain(|_, offset| is_first_copy && *offset > 0);
-        let value = note(
-            offsets.clone(),
-            [there.topic_id(&topic), here.topic_id(&topic)],
-        );
+
         writes.push(async move {
-            let is_new = states.add_note(mirror, Note::LateStart, Arc::clone(&topic), value).await;
+            let is_new = states.note_late_start(mirror, Arc::clone(&topic), ids, offsets.clone()).await;
             if is_new.is_ok_and(|is_new| is_new) && !offsets.is_empty() {
                 warn!(%mirror, %topic, ?offsets, "the copy begins at these offsets and never gets older records (mirror.topics.start)");
             }
@@ -90,4 +88,34 @@ async fn round(context: &MirrorContext, start: Start) -> Option<()> {
     }
     join_all(writes).await;
     Some(())
+}
+
+/// The topics whose copies have no recorded start, each with the ids of the original and of the copy.
+fn without_start(context: &MirrorContext) -> BTreeMap<Arc<str>, [TopicId; 2]> {
+    let prepared = Arc::clone(&context.topics.borrow());
+    let model = context.states.model();
+
+    let mut open = BTreeMap::new();
+    for (name, entry) in &prepared.topics {
+        let ids = [entry.source_topic_id, entry.destination_topic_id];
+        if !matches!(entry.gate, TopicGate::Failed { .. })
+            && !model.has_late_start(&context.mirror, name, ids)
+        {
+            open.insert(Arc::clone(name), ids);
+        }
+    }
+    open
+}
+
+/// True if the mirror has begun to copy into the topic with the id `copy_id`, even if that is still empty. The state of a partition
+/// outlasts the deletion of its copy, and only its history names the topic. Without a history the copy counts as begun, so it loses nothing.
+fn has_begun(context: &MirrorContext, partition: &MirrorPartition, copy_id: TopicId) -> bool {
+    let model = context.states.model();
+    let is_adopted = model
+        .partition(partition)
+        .is_some_and(|value| value.adopted_below >= 0);
+    let is_of_earlier_copy = model
+        .history(partition)
+        .is_some_and(|history| is_gone(history.destination_topic_id, Some(copy_id)));
+    is_adopted && !is_of_earlier_copy
 }

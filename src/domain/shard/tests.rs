@@ -9,6 +9,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::access::acls::example_rule as rule;
+use crate::state_topic::notes::Note;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::state::PartitionState::{
     self, Failed, LogTruncation, Mirroring, Paused, Pausing, Stopped, Stopping, Unknown,
@@ -401,6 +402,35 @@ fn a_log_without_a_coordinator_gets_the_missing_records_of_a_lost_log() {
     for (log, written) in table {
         assert_eq!(shard(&log).restored_from(&shard(&lost)), written, "{log:?}");
     }
+}
+
+#[test]
+fn the_notes_of_a_repair_end_with_the_copy() {
+    let mirror: Arc<str> = "m".into();
+    let topic: Arc<str> = "t".into();
+    let with_copy = |byte| TopicValue {
+        destination_topic_id: TopicId([byte; 16]),
+        first_partitions: Some(1),
+        ..TopicValue::default()
+    };
+    let notes = [Note::Repaired, Note::RepairAllowed].map(|note| note.of(&mirror, &topic));
+    let shard = Shard::default();
+    let mut draft = Draft::new(&shard);
+    draft.remember_topic(&mirror, &topic, with_copy(1));
+    for note in &notes {
+        draft.set_note(note.clone(), Some([].into()));
+    }
+
+    // truemirror recreates the topic itself, and must remember that it has done so.
+    let source_id = TopicId::default();
+    draft.mark_topic(&mirror, &topic, source_id, TopicId([1; 16]), true);
+    draft.remember_topic(&mirror, &topic, with_copy(0));
+    draft.mark_topic(&mirror, &topic, source_id, TopicId([2; 16]), false);
+    draft.remember_topic(&mirror, &topic, with_copy(2));
+    assert!(notes.iter().all(|note| draft.note(note).is_some()));
+
+    draft.remember_topic(&mirror, &topic, with_copy(3));
+    assert!(notes.iter().all(|note| draft.note(note).is_none()));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Draft, Refusal};
+use crate::state_topic::notes::Note;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Raise, StateKey, StateValue, TopicValue};
 use crate::topics::cleaning;
@@ -135,9 +136,18 @@ impl Draft<'_> {
                 .unwrap_or(seen.destination_topic_id),
             ..seen
         };
-        if old != Some(&new) {
-            self.put_topic(mirror, topic, new);
+        if old == Some(&new) {
+            return;
         }
+
+        // A recreation by truemirror keeps the id until `mark_topic`, so somebody else has replaced the copy. The new topic has had no
+        // repair, and no operator has seen what a repair would remove from it.
+        let old_id = old.map(|old| old.destination_topic_id).unwrap_or_default();
+        if !old_id.is_zero() && old_id != new.destination_topic_id {
+            self.set_note(Note::Repaired.of(mirror, topic), None);
+            self.set_note(Note::RepairAllowed.of(mirror, topic), None);
+        }
+        self.put_topic(mirror, topic, new);
     }
 
     /// Gives a topic to the mirror, unless the mirror has begun with the topic.

@@ -26,16 +26,26 @@ pub fn note(mut offsets: Ends, ids: [TopicId; 2]) -> Ends {
     offsets
 }
 
+/// A cluster that shows no topic id can have any.
+fn has_ids(note: &Ends, ids: [TopicId; 2]) -> bool {
+    IDS.iter()
+        .zip(ids)
+        .all(|(place, id)| id.is_zero() || note.get(place) == Some(&half(id)))
+}
+
+/// True if the note is about these two topics, and not about earlier topics of their name. The order does not matter: on a way back, the
+/// note has the destination as the original.
+pub fn is_about(note: &Ends, ids: [TopicId; 2]) -> bool {
+    let [source, destination] = ids;
+    has_ids(note, ids) || has_ids(note, [destination, source])
+}
+
 /// The first offset of the copy of a partition. 0 if one of the topics has been replaced, so that no record is left out by mistake.
 pub fn first_offset(note: &Ends, partition: i32, ids: [TopicId; 2]) -> i64 {
-    let are_same = IDS
-        .iter()
-        .zip(ids)
-        .all(|(place, id)| id.is_zero() || note.get(place) == Some(&half(id)));
-    note.get(&partition)
-        .copied()
-        .filter(|_| are_same)
-        .unwrap_or(0)
+    match note.get(&partition) {
+        Some(offset) if has_ids(note, ids) => *offset,
+        _ => 0,
+    }
 }
 
 #[cfg(test)]
@@ -55,5 +65,16 @@ mod tests {
         ] {
             assert_eq!(first_offset(&note, partition, ids), wanted);
         }
+    }
+
+    #[test]
+    fn the_note_of_an_earlier_copy_is_not_about_a_new_one() {
+        let [original, copy, other] = [1, 2, 3].map(|byte| TopicId([byte; 16]));
+        let note = note(Ends::new(), [original, copy]);
+
+        assert!(is_about(&note, [original, copy]));
+        assert!(is_about(&note, [copy, original]));
+        assert!(!is_about(&note, [original, other]));
+        assert!(!is_about(&note, [other, copy]));
     }
 }

@@ -11,7 +11,6 @@ use truemirror_domain::append::{Comparison, producer_id};
 use truemirror_domain::partition::{Event, Incomparable};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::late_start::Start;
-use truemirror_domain::state_topic::notes::Note;
 use truemirror_verify::BothTopics;
 use truemirror_verify::alignment::{Alignment, Request, align};
 use truemirror_verify::bounds::read_bounds;
@@ -135,13 +134,13 @@ fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
     if cx.topics.outdated.contains(&partition.name().topic) {
         return Some(NOT_LISTED.to_owned());
     }
+    let ids = [
+        partition.source_topic_id(),
+        partition.destination_topic_id(),
+    ];
+    let model = cx.parts.states.model();
     if cx.added.start != Start::Earliest
-        && cx
-            .parts
-            .states
-            .model()
-            .note(&Note::LateStart.of(&cx.name, &partition.name().topic))
-            .is_none()
+        && !model.has_late_start(&cx.name, &partition.name().topic, ids)
     {
         return Some("the offsets of mirror.topics.start are not recorded yet".to_owned());
     }

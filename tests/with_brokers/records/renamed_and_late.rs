@@ -8,7 +8,7 @@ use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, done, offline, operate, text};
 use crate::support::poll_until;
 use crate::support::producer::records;
-use crate::support::status::wait_mirrored;
+use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::steps::{produce, reconfigure};
 
 fn start_with(
@@ -124,4 +124,34 @@ async fn a_late_start_names_its_groups_and_the_way_back_keeps_older_records() {
     wait_mirrored(&mut back, &topic, 0).await;
     done(&mut back, &["stop", "--all", "--yes", "--wait"]).await;
     assert_eq!(lines(source, &topic).await.len(), 25);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_copy_begins_where_the_file_says_now() {
+    let (source, destination) = shared_pair().await;
+    let topic = unique("late-again");
+    source.create_topic(&topic, 1, 1, &[]).await;
+    produce(source, &topic, 0, &records(1, 20)).await;
+    let mut daemon = start_with(source, destination, &topic, "start = 'latest'", "");
+    wait_mirrored(&mut daemon, &topic, 0).await;
+    produce(source, &topic, 0, &records(2, 5)).await;
+    wait_for_lines(destination, &topic, 5).await;
+
+    destination.delete_topic(&topic).await;
+    wait_failed(&mut daemon, &topic, 0, &["deleted"]).await;
+    done(&mut daemon, &["recover", "--topics", &topic, "--yes"]).await;
+    wait_mirrored(&mut daemon, &topic, 0).await;
+
+    produce(source, &topic, 0, &records(3, 2)).await;
+    wait_for_lines(destination, &topic, 2).await;
+}
+
+async fn wait_for_lines(cluster: &KafkaCluster, topic: &str, count: usize) {
+    poll_until("the copy has only the new records", async || {
+        let found = lines(cluster, topic).await;
+        (found.len() == count)
+            .then_some(())
+            .ok_or_else(|| format!("{found:#?}"))
+    })
+    .await;
 }
