@@ -468,6 +468,8 @@ impl Mirrors {
                 context.clone(),
                 connection.client_id.as_str().into(),
             ));
+        } else {
+            sync_jobs.push(quotas::withdraw_claims(context.clone()));
         }
         let more = (upstream.clone(), mirror.topics.on_unselected);
         let preparing = topics::run(context, options, more, sets, hold_wanted);

@@ -201,6 +201,14 @@ decisions! {
         is_new
     }
 
+    /// Sets the notes of these quotas; `None` removes a note.
+    #[doc(hidden)]
+    fn note_quotas(draft, mirror: &Arc<str>, notes: Vec<(Arc<str>, Option<Ends>)>) -> () {
+        for (name, value) in notes {
+            draft.set_note(Note::Quota.of(mirror, &name), value);
+        }
+    }
+
     /// Ends each topic whose record is still at its state epoch.
     #[doc(hidden)]
     fn end_topics(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32)>) -> () {

@@ -15,6 +15,7 @@ use truemirror_domain::state_topic::route;
 use truemirror_domain::state_topic::values::StateRecord;
 use truemirror_domain::state_topic::values::{LastMirrorEpochsValue, PartitionValue};
 use truemirror_domain::types::TopicId;
+use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::membership::Membership;
 use truemirror_kafka::network::connect::Address;
 use truemirror_kafka::network::peer::Peers;
@@ -24,6 +25,7 @@ use truemirror_wire::schema::Request;
 use super::actor::Decision;
 use super::model::ReadModel;
 use super::pairing::Pairings;
+use super::upstream::read_to_end;
 
 /// Time limit of a call to another process. The caller retries later.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,6 +73,14 @@ pub struct Handle {
     pub(super) pairings: Pairings,
     pub(super) incarnation: Arc<str>,
     pub(super) metrics: Metrics,
+    /// `None` in tests without a cluster.
+    pub(super) place: Option<Arc<StateTopicPlace>>,
+}
+
+/// The cluster and the name of the state topic.
+pub(super) struct StateTopicPlace {
+    pub(super) cluster: Cluster,
+    pub(super) topic: Arc<str>,
 }
 
 impl fmt::Debug for Handle {
@@ -83,6 +93,15 @@ impl Handle {
     /// The content of the state topic, as far as this process has read it.
     pub fn model(&self) -> &ReadModel {
         &self.model
+    }
+
+    /// Waits until the model has the records that all coordinators have written by now. False if that is not certain within `limit`.
+    #[doc(hidden)]
+    pub async fn read_to_end(&self, limit: Duration) -> bool {
+        match &self.place {
+            Some(place) => read_to_end(&place.cluster, &place.topic, &self.model, limit).await,
+            None => false,
+        }
     }
 
     /// State partitions of this process that are not loaded yet.
@@ -302,6 +321,7 @@ impl Handle {
             membership: watch::Sender::default().subscribe(),
             peers: Arc::default(),
             pairings: Pairings::default(),
+            place: None,
             incarnation: "i".into(),
             metrics,
         }

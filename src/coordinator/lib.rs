@@ -24,6 +24,7 @@
 //!   their logs, operators must repeat their commands, and the mirror records the source cluster id again.
 
 mod actor;
+mod claims;
 pub mod copies;
 mod decisions;
 mod earlier;
@@ -75,8 +76,8 @@ use self::actor::{Actor, Decision, Identity};
 pub use self::earlier::Earlier;
 use self::forgetting::FORGET_PAUSE;
 pub use self::groups::LastRounds;
-use self::handle::ShardHandle;
 pub use self::handle::{Handle, ReadResponse, Unavailable, WriteResponse};
+use self::handle::{ShardHandle, StateTopicPlace};
 #[cfg(any(test, feature = "testing"))]
 pub use self::in_memory::InMemory;
 use self::log::StateLog;
@@ -198,6 +199,10 @@ impl Coordinators {
             pairings: Pairings::default(),
             incarnation: Arc::clone(&parts.incarnation),
             metrics: parts.metrics.clone(),
+            place: Some(Arc::new(StateTopicPlace {
+                cluster: parts.cluster.clone(),
+                topic: Arc::clone(&parts.topic.name),
+            })),
         };
         let coordinators = Self {
             parts,

@@ -56,26 +56,7 @@ impl Upstream {
         let Some(SourceStateTopic { name, model }) = self.0.get() else {
             return false;
         };
-        let reading = async {
-            let partitions: Vec<_> = (0..model.partitions())
-                .map(|index| TopicPartition::new(name, index))
-                .collect();
-            let count = partitions.len();
-            let (logs, _) = logs(source, partitions, limit).await;
-            let is_complete = logs.len() >= count;
-            if !is_complete {
-                source.request_refresh();
-            }
-            while !model.is_loaded()
-                || logs
-                    .iter()
-                    .any(|(name, log)| model.end(name.partition) < *log.end())
-            {
-                sleep(READ_PAUSE).await;
-            }
-            is_complete
-        };
-        timeout(limit, Box::pin(reading)).await == Ok(true)
+        read_to_end(source, name, model, limit).await
     }
 
     /// By partition: what later mirrors do with a topic that `mirror` has stopped. `here` is the state topic of its destination, the
@@ -174,4 +155,33 @@ impl Upstream {
             .flat_map(|record| record.restored_configs)
             .collect()
     }
+}
+
+/// Waits until `model` has the records that the state topic `name` of `cluster` has now. False if that is not certain within `limit`.
+pub(super) async fn read_to_end(
+    cluster: &Cluster,
+    name: &str,
+    model: &ReadModel,
+    limit: Duration,
+) -> bool {
+    let reading = async {
+        let partitions: Vec<_> = (0..model.partitions())
+            .map(|index| TopicPartition::new(name, index))
+            .collect();
+        let count = partitions.len();
+        let (logs, _) = logs(cluster, partitions, limit).await;
+        let is_complete = logs.len() >= count;
+        if !is_complete {
+            cluster.request_refresh();
+        }
+        while !model.is_loaded()
+            || logs
+                .iter()
+                .any(|(name, log)| model.end(name.partition) < *log.end())
+        {
+            sleep(READ_PAUSE).await;
+        }
+        is_complete
+    };
+    timeout(limit, Box::pin(reading)).await == Ok(true)
 }

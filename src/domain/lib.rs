@@ -4,6 +4,7 @@ pub mod access;
 pub mod address;
 pub mod append;
 pub mod assign;
+pub mod claims;
 pub mod error_chain;
 pub mod failback;
 pub mod failover;

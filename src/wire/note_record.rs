@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn notes_come_back_and_released_versions_leave_them_alone() {
-        for (note, type_id) in Note::ALL.into_iter().zip(30_u8..) {
+        for (note, type_id) in Note::ALL.into_iter().zip((30_u8..=37).chain([50])) {
             for ends in [None, Some([].into()), Some([(2, 7)].into())] {
                 let record = AnyRecord::Note(note.of(&"m".into(), &"t".into()), ends);
                 let (key, value) = encode(&record).unwrap();

@@ -36,6 +36,8 @@ pub(super) async fn rows(pair: &Pair<'_>, pairing: Option<&Pairing>) -> Vec<Row>
             if changes.create.iter().any(is_denial) {
                 changes.create = &changes.create - &pair.states.fence_rules(there);
             }
+            let claims = pair.states.acl_claims(&pair.mirror.name.as_str().into());
+            changes.remove.retain(|rule| !claims.has(rule));
             let row = |action| move |rule: &AclRule| pair.row(WHAT, rule.to_string(), action);
             let created = changes.create.iter().map(row(Action::Create));
             let removed = changes.remove.iter().map(row(Action::Remove));

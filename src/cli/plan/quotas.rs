@@ -1,6 +1,7 @@
 //! The client quotas that `run` would set. Must not choose them: `domain::access::quotas` does.
 
 use truemirror_domain::access::quotas::{QuotaChange, quota_changes};
+use truemirror_domain::claims::with_highest_quotas;
 
 use super::rows::{Action, Row};
 use crate::survey::Pair;
@@ -14,6 +15,8 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
     match (source, destination) {
         (Ok(Some(source)), Ok(Some(destination))) => {
             let client_id = &pair.config.destination.connection.client_id;
+            let others = pair.states.quota_claims(&pair.mirror.name.as_str().into());
+            let source = with_highest_quotas(source, &others);
             let changes = quota_changes(&source, &destination, client_id);
             changes.iter().map(|change| row(pair, change)).collect()
         }

@@ -24,10 +24,12 @@ pub enum Note {
     LateStart,
     /// An operator has started a topic that both clusters have. So the records that the destination had then are not the original.
     Chosen,
+    /// The source has this [quota](crate::claims::QuotaNotes). The note has the name of the quota in place of a topic.
+    Quota,
 }
 
 impl Note {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Ended,
         Self::FirstEnds,
         Self::Repaired,
@@ -36,6 +38,7 @@ impl Note {
         Self::Acknowledged,
         Self::LateStart,
         Self::Chosen,
+        Self::Quota,
     ];
 
     /// The type of its record.
@@ -49,6 +52,7 @@ impl Note {
             Self::Acknowledged => 35,
             Self::LateStart => 36,
             Self::Chosen => 37,
+            Self::Quota => 50,
         }
     }
 

@@ -4,6 +4,8 @@
 //! A round compares the ACLs of both clusters with those that the state topic lists as the mirror's. An ACL is listed before it is
 //! created, and taken off the list after it is removed. After a crash in between, the list has an ACL that does not exist: the next round
 //! creates it or forgets it. If all topics of a mirror are stopped, it has failed over, and its ACLs stay as they are.
+//!
+//! Each mirror of a destination that wants a copied ACL lists it. The last one that gives it up removes it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,6 +16,7 @@ use tracing::{debug, info};
 use truemirror_config::AclFilter;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
+use truemirror_domain::claims::AclClaims;
 use truemirror_domain::failback::turns::Link;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
@@ -141,6 +144,7 @@ impl AclCopy {
         let returning = self.returning().await?;
         let is_meant = |rule: &AclRule| self.filter.matches(rule) && !returning.contains(rule);
         let pairing = self.context.states.pairing(&self.context.mirror);
+        let claims = self.context.states.model().acl_claims(&self.context.mirror);
         let mut changes = match pairing.as_ref().and_then(|pairing| pairing.acls()) {
             Some(paired) => paired.changes(&source, &destination, &owned, is_meant),
             // A process that has just started does not know yet which cluster decides.
@@ -151,7 +155,14 @@ impl AclCopy {
                     "the state topic of the source".to_owned(),
                 )));
             }
-            None => AclChanges::between(&source, &destination, &owned, is_meant),
+            None => {
+                let mut changes = AclChanges::between(&source, &destination, &owned, is_meant);
+                let existing = source
+                    .intersection(&destination)
+                    .filter(|rule| is_meant(rule));
+                claims.join(existing, &owned, &mut changes);
+                changes
+            }
         };
         self.own(changes.own.difference(&changes.create).cloned().collect())
             .await?;
@@ -169,6 +180,7 @@ impl AclCopy {
         if changes.is_empty() || !self.is_due() {
             return Ok(());
         }
+        self.leave_to_others(&claims, &mut changes.remove).await?;
         if !(changes.create.is_empty() && changes.remove.is_empty()) {
             may_alter(&self.context.destination, &to, limit).await?;
         }
@@ -185,6 +197,41 @@ impl AclCopy {
                 "the destination refused {refused} changes of ACLs, the first: {first}"
             )))),
         }
+    }
+
+    /// Takes the ACLs that another mirror wants out of `unwanted`, and off the list of this mirror.
+    async fn leave_to_others(
+        &self,
+        claims: &AclClaims,
+        unwanted: &mut BTreeSet<AclRule>,
+    ) -> Result<(), AclError> {
+        let shared: Vec<_> = unwanted
+            .iter()
+            .filter(|rule| claims.has(rule))
+            .cloned()
+            .collect();
+        if shared.is_empty() {
+            return Ok(());
+        }
+        self.forget(shared.clone()).await?;
+
+        // Two mirrors can give up an ACL at the same moment, and then nobody would remove it. Each reads the lists again after its own
+        // write, so at least one of them finds the ACL on no list.
+        let states = &self.context.states;
+        if !states.read_to_end(self.context.request_timeout).await {
+            self.own(shared).await?;
+            let unread = "the state topic of the destination".to_owned();
+            return Err(AclError::Round(RoundError::Unreached(unread)));
+        }
+        let claims = states.model().acl_claims(&self.context.mirror);
+        let (left, unclaimed): (Vec<_>, Vec<_>) =
+            shared.into_iter().partition(|rule| claims.has(rule));
+
+        for rule in &left {
+            unwanted.remove(rule);
+        }
+        self.own(unclaimed).await?;
+        Ok(())
     }
 
     fn awaits_source_states(&self) -> bool {

@@ -5,9 +5,13 @@
 
 use std::sync::Arc;
 
+use tokio::time::sleep;
 use tracing::info;
+use truemirror_coordinator::Unavailable;
 use truemirror_domain::access::quotas::quota_changes;
+use truemirror_domain::claims::{QuotaNotes, quota_notes, with_highest_quotas};
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_kafka::admin::AdminError;
@@ -35,6 +39,38 @@ pub async fn run(context: MirrorContext, client_id: Arc<str>) {
         logged_unsupported: false,
     };
     rounds(&context, JobName::Quotas, schedule, job).await;
+}
+
+/// For a mirror that copies no quotas: removes the claims of an earlier configuration, which would keep the quotas of other mirrors high.
+#[truemirror_host::boxed]
+pub async fn withdraw_claims(context: MirrorContext) {
+    let rounds = async {
+        loop {
+            sleep(context.refresh_interval).await;
+            if context.states.coordinates(&context.mirror) {
+                // The next round tries again.
+                record_claims(&context, QuotaNotes::new()).await.ok();
+            }
+        }
+    };
+    context.stop.run_until_cancelled(rounds).await;
+}
+
+/// Makes `claimed` the mirror's notes of quotas. Writes only the differences.
+async fn record_claims(context: &MirrorContext, claimed: QuotaNotes) -> Result<(), Unavailable> {
+    let mut recorded = context.states.model().notes(Note::Quota, &context.mirror);
+    let mut changes = Vec::new();
+    for (name, value) in claimed {
+        if recorded.remove(&name).as_ref() != Some(&value) {
+            changes.push((name, Some(value)));
+        }
+    }
+    changes.extend(recorded.into_keys().map(|name| (name, None)));
+
+    if changes.is_empty() {
+        return Ok(());
+    }
+    context.states.note_quotas(&context.mirror, changes).await
 }
 
 struct QuotaCopy {
@@ -88,6 +124,22 @@ impl QuotaCopy {
             .map_err(|error| {
                 round_error(&error, &self.context.destination.tools(), "DescribeConfigs")
             })?;
+
+        // A mirror that is alone at its destination needs no claims.
+        let others = self
+            .context
+            .states
+            .model()
+            .quota_claims(&self.context.mirror);
+        let claimed = match others.is_empty() {
+            true => QuotaNotes::new(),
+            false => quota_notes(&wanted),
+        };
+        record_claims(&self.context, claimed)
+            .await
+            .map_err(RoundError::unreached)?;
+
+        let wanted = with_highest_quotas(wanted, &others);
         let changes = quota_changes(&wanted, &here, &self.client_id);
         if changes.is_empty() {
             return Ok(true);

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::info;
+use tracing::{info, warn};
 use truemirror_config::NameFilter;
+use truemirror_domain::claims::GroupConfigClaims;
 use truemirror_domain::groups::config_changes;
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupValue, copied_configs};
 use truemirror_domain::state_topic::state::DesiredState;
@@ -38,6 +39,7 @@ pub async fn run(context: MirrorContext, filter: NameFilter, interval: Duration)
         context: context.clone(),
         filter,
         logged_denied: false,
+        logged_conflicts: BTreeSet::new(),
         failure: None,
     };
     rounds(&context, JobName::GroupConfigs, schedule, job).await;
@@ -48,6 +50,8 @@ struct GroupConfigCopy {
     filter: NameFilter,
     /// The log says already that the source does not show the configs of a group.
     logged_denied: bool,
+    /// The groups of which the log says already that another mirror sets other values.
+    logged_conflicts: BTreeSet<Arc<str>>,
     /// The first refusal of the round.
     failure: Option<RoundError>,
 }
@@ -100,6 +104,7 @@ impl GroupConfigCopy {
                          mirror.groups.exclude";
             RoundError::Failed(message.to_owned())
         })?;
+        let mut claims = context.states.model().group_config_claims(&context.mirror);
         for (group, values) in source {
             let found = match here.remove(&group) {
                 Some(Ok(found)) => found,
@@ -118,7 +123,17 @@ impl GroupConfigCopy {
                     .await
                     .map_err(RoundError::unreached)?;
             }
-            let changes = config_changes(&values, &found, &known);
+
+            if known.difference(&keys).any(|key| claims.has(&group, key)) {
+                claims = self
+                    .give_up_keys(&mut records, &group, &keys, &known)
+                    .await?;
+            }
+            let (changes, contested): (Vec<_>, Vec<_>) = config_changes(&values, &found, &known)
+                .into_iter()
+                .partition(|change| claims.allows(&group, change, &found));
+            self.log_conflict(&group, &contested);
+
             if self.alter(&group, &changes).await? && !known.is_subset(&keys) {
                 let rest = record(&group, keys);
                 records
@@ -128,6 +143,57 @@ impl GroupConfigCopy {
             }
         }
         Ok(true)
+    }
+
+    /// Records only the `wanted` keys of a group, and returns the claims of the other mirrors after that. If two mirrors give up a key at
+    /// the same moment, at least one of them finds it unclaimed and removes the config.
+    async fn give_up_keys(
+        &self,
+        records: &mut Recorded,
+        group: &Arc<str>,
+        wanted: &BTreeSet<Arc<str>>,
+        known: &BTreeSet<Arc<str>>,
+    ) -> Result<GroupConfigClaims, RoundError> {
+        let states = &self.context.states;
+        let without = record(group, wanted.clone());
+        records
+            .write(vec![without])
+            .await
+            .map_err(RoundError::unreached)?;
+
+        let is_read = states.read_to_end(self.context.request_timeout).await;
+        let claims = states.model().group_config_claims(&self.context.mirror);
+
+        // A key keeps its record until its config is removed, so that a later round can repeat the removal.
+        let to_remove = known
+            .iter()
+            .filter(|key| !is_read || !claims.has(group, key));
+        let kept = record(group, wanted.iter().chain(to_remove).cloned().collect());
+        records
+            .write(vec![kept])
+            .await
+            .map_err(RoundError::unreached)?;
+        match is_read {
+            true => Ok(claims),
+            false => Err(RoundError::Unreached(
+                "the state topic of the destination".to_owned(),
+            )),
+        }
+    }
+
+    /// `contested` has the changes that another mirror would undo. A config that only stays for another mirror is no conflict.
+    fn log_conflict(&mut self, group: &Arc<str>, contested: &[Wanted]) {
+        let Some((key, _)) = contested.iter().find(|(_, value)| value.is_some()) else {
+            self.logged_conflicts.remove(group);
+            return;
+        };
+        if self.logged_conflicts.insert(Arc::clone(group)) {
+            warn!(
+                mirror = %self.context.mirror, %group, %key,
+                "another mirror copies another value of this group config, and the destination keeps that value; give the group the same \
+                 value at both sources, or name it in mirror.groups.exclude of one mirror"
+            );
+        }
     }
 
     /// The configs at the source, of the groups that have any and of the groups whose configs were `copied`.

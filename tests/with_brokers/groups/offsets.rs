@@ -516,7 +516,9 @@ mod long {
     use kafka_protocol::messages::ListGroupsRequest;
 
     use super::*;
+    use crate::configs::quotas::{set_quota, wait_quotas};
     use crate::support::checker::read_all;
+    use crate::support::daemon::another_mirror;
     use crate::support::kafka::ClusterOptions;
     use crate::support::producer::TestRecord;
     use crate::support::streams::Count;
@@ -569,6 +571,55 @@ mod long {
         assert_eq!(rows, [(&*format!("{group} {RESET}"), "remove")]);
         daemon.start_again();
         wait_configs(destination, &group, &[OWN]).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn two_sources_do_not_undo_each_others_group_configs_and_quotas() {
+        const RESET: &str = "share.auto.offset.reset";
+        const RATE: &str = "producer_byte_rate";
+        const USER: (&str, &str) = ("user", "app");
+        let start_cluster = |name| KafkaCluster::start(ClusterOptions::version(name, "4.4.0"));
+        let (a, b, hub) = &tokio::join!(
+            start_cluster("region-a"),
+            start_cluster("region-b"),
+            start_cluster("hub")
+        );
+        for (region, topic, reset, rate) in [(a, "a", "earliest", 1e9), (b, "b", "latest", 2e9)] {
+            region.create_topic(topic, 1, 1, &[]).await;
+            configure(region, "g", RESET, Some(reset)).await;
+            set_quota(region, USER, RATE, Some(rate)).await;
+        }
+        let keys = "[mirror.quotas]\nsync = true\n[mirror.groups]\ninterval = '1s'\n";
+        let from_b = another_mirror("z", &b.direct_bootstrap(), &["b"]);
+        let more = format!("{keys}{from_b}{keys}");
+        let mut daemon = Daemon::start(&config(
+            &a.direct_bootstrap(),
+            &hub.direct_bootstrap(),
+            &["a"],
+            &more,
+        ));
+
+        daemon
+            .wait_logged(&["WARN", "another value of this group config"])
+            .await;
+        wait_rounds(&mut daemon, "quotas", 6).await;
+        wait_configs(hub, "g", &["share.auto.offset.reset=earliest"]).await;
+        wait_quotas(hub, USER, &[(RATE, 2e9)]).await;
+        let changes = |daemon: &Daemon| {
+            ["client quota set", "group config changed"]
+                .map(|words| daemon.log_lines_with(&[words]).len())
+        };
+        let settled = changes(&daemon);
+        wait_rounds(&mut daemon, "quotas", 6).await;
+        assert_eq!(changes(&daemon), settled);
+
+        configure(a, "g", RESET, None).await;
+        set_quota(b, USER, RATE, None).await;
+        wait_configs(hub, "g", &["share.auto.offset.reset=latest"]).await;
+        wait_quotas(hub, USER, &[(RATE, 1e9)]).await;
+
+        configure(b, "g", RESET, None).await;
+        wait_configs(hub, "g", &[]).await;
     }
 
     /// Runs `tests/kafka/streams/Count.java` until its group has committed the end of `in`.

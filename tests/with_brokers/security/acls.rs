@@ -8,7 +8,7 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::support::daemon::{Daemon, config};
+use crate::support::daemon::{Daemon, another_mirror, config};
 use crate::support::kafka::{ClusterOptions, KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, delete_when_restored, done, planned};
 use crate::support::pairs::{Kind, Turn, take_turn};
@@ -221,6 +221,78 @@ async fn mirrored(
     arrives(source, destination, &[&topic]).await;
     wait_mirrored(&mut daemon, &topic, 0).await;
     (daemon, topic)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_acl_stays_until_the_last_mirror_gives_it_up() {
+    let turn = guarded_pair().await;
+    let (source, destination) = (turn.source, turn.destination);
+    let [first, second] = ["acls-first", "acls-second"].map(unique);
+    for topic in [&first, &second] {
+        source.create_topic(topic, 1, 1, &[]).await;
+    }
+    let shared = read("shared", "app");
+    let revoked = read("revoked", "app");
+    let only_first = read("only-first", "app");
+    let only_second = read("only-second", "app");
+    create(
+        source,
+        &[
+            shared.clone(),
+            revoked.clone(),
+            only_first.clone(),
+            only_second.clone(),
+        ],
+    )
+    .await;
+
+    // The first mirror creates the ACLs that both select.
+    let of_first = "[mirror.acls]\ninclude = ['TOPIC;revoked', 'TOPIC;shared|only-first']";
+    let file = config(
+        &source.direct_bootstrap(),
+        &destination.direct_bootstrap(),
+        &[&first],
+        &format!("{of_first}\n# more"),
+    );
+    let mut daemon = Daemon::start(&file);
+    wait_rules(
+        destination,
+        &[shared.clone(), revoked.clone(), only_first.clone()],
+    )
+    .await;
+    let second_mirror = another_mirror("second", &source.direct_bootstrap(), &[&second]);
+    reconfigure(
+        &daemon,
+        "# more",
+        &format!("{second_mirror}[mirror.acls]\ninclude = ['TOPIC;revoked|shared|only-second']"),
+    );
+    wait_rules(
+        destination,
+        &[
+            shared.clone(),
+            revoked.clone(),
+            only_first,
+            only_second.clone(),
+        ],
+    )
+    .await;
+
+    reconfigure(&daemon, ", 'TOPIC;shared|only-first'", "");
+    wait_rules(
+        destination,
+        &[shared.clone(), revoked.clone(), only_second.clone()],
+    )
+    .await;
+    wait_rounds(&mut daemon, "acls", 4).await;
+    let removed = daemon
+        .metric_sum("truemirror_acls_removed_total", &[])
+        .await;
+    assert_eq!(removed, 1.0);
+
+    // Both mirrors give up one of these at the same time, and the second mirror has not created the other.
+    delete(source, Some(&revoked)).await;
+    delete(source, Some(&shared)).await;
+    wait_rules(destination, &[only_second]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

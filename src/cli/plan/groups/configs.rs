@@ -35,6 +35,9 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
     let groups: Vec<Arc<str>> = found.keys().cloned().collect();
     let here = read_group_configs(&destination.cluster, &groups, destination.timeout).await;
     let here = here.map_err(|error| format!("the destination: {}", chain(&error)))?;
+    let claims = pair
+        .states
+        .group_config_claims(&pair.mirror.name.as_str().into());
     let mut rows = Vec::new();
     for (group, values) in found {
         match (values, here.as_ref().and_then(|here| here.get(&group))) {
@@ -48,6 +51,7 @@ async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
             (Ok(values), Some(Ok(here))) => {
                 let known = copied.get(&group).cloned().unwrap_or_default();
                 let changes = config_changes(&values, here, &known).into_iter();
+                let changes = changes.filter(|change| claims.allows(&group, change, here));
                 rows.extend(changes.map(|(key, value)| {
                     let row = pair.row(WHAT, format!("{group} {key}"), Action::Set);
                     row.config_change(here.get(&key), value.as_deref())

@@ -1,0 +1,71 @@
+//! Reads which ACLs, quotas and configs of groups the other mirrors of a destination want. Must not choose changes:
+//! `domain::claims` does.
+
+use std::sync::Arc;
+
+use truemirror_domain::claims::{AclClaims, GroupConfigClaims, QuotaNotes};
+use truemirror_domain::state_topic::group_records::copied_configs;
+use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::state::DesiredState;
+
+use crate::ReadModel;
+
+impl ReadModel {
+    #[doc(hidden)]
+    pub fn acl_claims(&self, mirror: &Arc<str>) -> AclClaims {
+        let ours = self.mirror(mirror).unwrap_or_default();
+        let mut claims = AclClaims::default();
+        for (other, theirs) in self.mirrors().iter().filter(|(other, _)| *other != mirror) {
+            // A pair keeps the ACLs of its two clusters equal, also those that an earlier mirror between them has left.
+            let is_replaced_by_pair =
+                ours.pair.is_some() && theirs.source_cluster_id == ours.source_cluster_id;
+            if !self.are_all_stopped(other) {
+                claims.following.extend(self.copied_acls(other));
+            } else if !is_replaced_by_pair {
+                claims.failed_over.extend(self.copied_acls(other));
+            }
+        }
+        claims
+    }
+
+    #[doc(hidden)]
+    pub fn group_config_claims(&self, mirror: &Arc<str>) -> GroupConfigClaims {
+        let mut claims = GroupConfigClaims::default();
+        for other in self.mirrors_of_other_sources(mirror) {
+            let is_preferred = other < *mirror && self.is_copying(&other);
+            for (group, keys) in copied_configs(&self.group_records(&other, |_| true)) {
+                if is_preferred {
+                    let preferred = claims.preferred.entry(Arc::clone(&group)).or_default();
+                    preferred.extend(keys.iter().cloned());
+                }
+                claims.all.entry(group).or_default().extend(keys);
+            }
+        }
+        claims
+    }
+
+    /// One entry for each mirror that copies from another source now.
+    #[doc(hidden)]
+    pub fn quota_claims(&self, mirror: &Arc<str>) -> Vec<QuotaNotes> {
+        let others = self.mirrors_of_other_sources(mirror).into_iter();
+        others
+            .filter(|other| self.is_copying(other))
+            .map(|other| self.notes(Note::Quota, &other))
+            .collect()
+    }
+
+    /// Mirrors with the same source read the same values, so they never undo each other's changes.
+    fn mirrors_of_other_sources(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
+        let source = self.mirror(mirror).unwrap_or_default().source_cluster_id;
+        let mut mirrors = self.mirrors();
+        mirrors.retain(|_, other| other.source_cluster_id != source);
+        mirrors.into_keys().collect()
+    }
+
+    fn is_copying(&self, mirror: &Arc<str>) -> bool {
+        let desired = self.pick_topics(mirror, |topic| Some(topic.desired));
+        desired
+            .into_values()
+            .any(|one| one == DesiredState::Mirroring)
+    }
+}

@@ -1,0 +1,184 @@
+//! ACLs, quotas and configs of groups have no prefix, so several mirrors of one destination can want the same one. Each mirror records
+//! what it wants: its claims. These functions fit the changes of one mirror to the claims of the others. Must not read the state topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::access::acls::{AclChanges, AclRule};
+use crate::access::quotas::{QuotaEntity, QuotaValue, Quotas};
+use crate::state_topic::group_records::Ends;
+use crate::topics::desired::{Values, Wanted};
+
+/// The ACLs that the other mirrors have recorded.
+#[derive(Clone, Debug, Default)]
+pub struct AclClaims {
+    /// These mirrors remove an ACL when their source revokes it.
+    pub following: BTreeSet<AclRule>,
+    /// All topics of these mirrors are stopped. Their ACLs stay for their clients.
+    pub failed_over: BTreeSet<AclRule>,
+}
+
+impl AclClaims {
+    pub fn has(&self, rule: &AclRule) -> bool {
+        self.following.contains(rule) || self.failed_over.contains(rule)
+    }
+
+    /// Adjusts the records of the `existing` ACLs: those that the mirror wants and the destination has.
+    pub fn join<'r>(
+        &self,
+        existing: impl IntoIterator<Item = &'r AclRule>,
+        owned: &BTreeSet<AclRule>,
+        changes: &mut AclChanges,
+    ) {
+        for rule in existing {
+            if self.failed_over.contains(rule) {
+                // The ACL must also outlast the deletion of that mirror and its records. No mirror removes an ACL without a record.
+                if owned.contains(rule) {
+                    changes.forget.insert(rule.clone());
+                }
+            } else if self.following.contains(rule) && !owned.contains(rule) {
+                changes.own.insert(rule.clone());
+            }
+        }
+    }
+}
+
+/// The keys of group configs that the mirrors from other sources have recorded, by group.
+#[derive(Clone, Debug, Default)]
+pub struct GroupConfigClaims {
+    pub all: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
+    /// The keys of the mirrors that copy now and whose names sort before ours. Their values win.
+    pub preferred: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
+}
+
+impl GroupConfigClaims {
+    pub fn has(&self, group: &str, key: &str) -> bool {
+        self.all.get(group).is_some_and(|keys| keys.contains(key))
+    }
+
+    /// False for a change that another mirror would undo. `here` has the configs of the group at the destination.
+    pub fn allows(&self, group: &str, change: &Wanted, here: &Values) -> bool {
+        let (key, value) = change;
+        if value.is_none() {
+            return !self.has(group, key);
+        }
+
+        let is_preferred = self
+            .preferred
+            .get(group)
+            .is_some_and(|keys| keys.contains(key));
+        !(is_preferred && here.contains_key(key))
+    }
+}
+
+/// Quotas as notes. The name of a note has the entity and the key, and its only number has the bits of the value.
+pub type QuotaNotes = BTreeMap<Arc<str>, Ends>;
+
+fn note_name(entity: &QuotaEntity, key: &str) -> Arc<str> {
+    format!("{entity} {key}").into()
+}
+
+/// The claims of a mirror whose source has these quotas.
+pub fn quota_notes(source: &Quotas) -> QuotaNotes {
+    let mut notes = QuotaNotes::new();
+    for (entity, values) in source {
+        for (key, value) in values {
+            let bits = i64::from_be_bytes(value.0.to_be_bytes());
+            notes.insert(note_name(entity, key), Ends::from([(0, bits)]));
+        }
+    }
+    notes
+}
+
+/// Raises each quota of the `source` to the highest value that one of the `others` claims. So all mirrors set the same value, and no
+/// client gets less than at its own cluster.
+pub fn with_highest_quotas(mut source: Quotas, others: &[QuotaNotes]) -> Quotas {
+    for (entity, values) in &mut source {
+        for (key, value) in values {
+            let name = note_name(entity, key);
+            let claimed = others.iter().filter_map(|notes| notes.get(&name)?.get(&0));
+            let claimed = claimed.map(|bits| f64::from_be_bytes(bits.to_be_bytes()));
+            *value = QuotaValue(claimed.fold(value.0, f64::max));
+        }
+    }
+    source
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::acls::example_rule;
+
+    fn rules(topics: &[&str]) -> BTreeSet<AclRule> {
+        topics.iter().map(|topic| example_rule(topic)).collect()
+    }
+
+    #[test]
+    fn a_mirror_shares_the_acls_of_running_mirrors_and_leaves_those_of_a_failover() {
+        let claims = AclClaims {
+            following: rules(&["new", "shared", "switched"]),
+            failed_over: rules(&["switched", "switched-earlier"]),
+        };
+        let existing = rules(&["by-hand", "new", "shared", "switched", "switched-earlier"]);
+
+        let mut changes = AclChanges::default();
+        claims.join(&existing, &rules(&["shared", "switched"]), &mut changes);
+
+        let wanted = AclChanges {
+            own: rules(&["new"]),
+            forget: rules(&["switched"]),
+            ..AclChanges::default()
+        };
+        assert_eq!(changes, wanted);
+    }
+
+    #[test]
+    fn no_mirror_undoes_a_group_config_of_another() {
+        let of_group =
+            |keys: &[&str]| [("g".into(), keys.iter().map(|key| (*key).into()).collect())].into();
+        let claims = GroupConfigClaims {
+            all: of_group(&["earlier", "later", "missing"]),
+            preferred: of_group(&["earlier", "missing"]),
+        };
+        let here: Values = ["earlier", "later", "ours"]
+            .map(|key| (key.into(), "1".into()))
+            .into();
+
+        for (key, value, is_allowed) in [
+            ("ours", None, true),
+            ("later", None, false),
+            ("earlier", None, false),
+            ("later", Some("2"), true),
+            ("earlier", Some("2"), false),
+            ("missing", Some("2"), true),
+        ] {
+            let change = (key.into(), value.map(Arc::from));
+            assert_eq!(claims.allows("g", &change, &here), is_allowed, "{change:?}");
+            assert!(claims.allows("other", &change, &here));
+        }
+    }
+
+    #[test]
+    fn two_mirrors_set_the_same_quota() {
+        let quotas = |user: &str, value| {
+            let entity = QuotaEntity([("user".into(), Some(user.into()))].into());
+            Quotas::from([(
+                entity,
+                [("producer_byte_rate".into(), QuotaValue(value))].into(),
+            )])
+        };
+        let low = quotas("app", 1e6);
+        let high = quotas("app", 2e6);
+
+        assert_eq!(
+            with_highest_quotas(low.clone(), &[quota_notes(&high)]),
+            high
+        );
+        assert_eq!(
+            with_highest_quotas(high.clone(), &[quota_notes(&low)]),
+            high
+        );
+        let of_another_user = quota_notes(&quotas("other", 3e6));
+        assert_eq!(with_highest_quotas(low.clone(), &[of_another_user]), low);
+    }
+}
