@@ -37,7 +37,9 @@ pub mod operate {
 }
 
 pub mod plan {
-    pub use truemirror_cli::plan::{Action, Plan, PlanArgs, Row, plan};
+    pub use truemirror_cli::plan::{Action, Plan, PlanArgs, Row};
+
+    pub use crate::legacy::cli::plan;
 }
 
 pub mod reverse {

@@ -345,15 +345,16 @@ impl Mirrors {
             on_divergence: mirror.policy.on_divergence,
         };
         // A drill copies the table of its mirror, but runs in one direction.
-        let pair = mirror
-            .pair
-            .as_deref()
-            .filter(|_| !is_of_drill(&mirror.name));
-        let pairing = pair.map(|pair| {
-            let names = (mirror.name.as_str(), pair, config.state.topic.as_str());
-            Pairing::new(names, (&source, &destination), states.model(), &upstream)
-                .with_names(config.cluster_names(mirror))
-        });
+        let pairing = match is_of_drill(&mirror.name) {
+            true => None,
+            false => Pairing::of(
+                config,
+                mirror,
+                [&source, &destination],
+                states.model(),
+                &upstream,
+            ),
+        };
         states.set_pairing(&mirror.name, pairing);
         let write_fence = WriteFence::new(context.clone(), upstream.clone());
         let configs = ConfigSync {

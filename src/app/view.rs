@@ -39,6 +39,7 @@ use truemirror_metrics::Metrics;
 use truemirror_mirror::status::cluster_status;
 use truemirror_readiness::Inspector;
 use truemirror_server::{ConfiguredMirror, Sources};
+use truemirror_sync::access::left_fences;
 use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::jobs::Jobs;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
@@ -140,6 +141,20 @@ impl Sources for View {
     fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>> {
         let previews = self.of(&query.mirror_name)?.previews;
         Some(async move { previews.answer(&query).await }.boxed())
+    }
+
+    fn lift_left_fences(
+        &self,
+        mirror: &str,
+        topics: Vec<Arc<str>>,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let context = self.of(mirror).map(|view| view.lister.context);
+        Box::pin(async move {
+            match context {
+                Some(context) => left_fences::lift(&context, topics).await,
+                None => Ok(()),
+            }
+        })
     }
 
     fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()> {

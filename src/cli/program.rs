@@ -216,7 +216,7 @@ fn report(sites: &Sites, runtime: &Runtime, flags: &Flags, json: bool) -> u8 {
 
 /// The work of `plan`, compiled once for the program and the journeys.
 pub fn planning<'a>(
-    config: &'a Config,
+    config: &'a FullConfig,
     mirror: Option<&'a str>,
 ) -> LocalBoxFuture<'a, Result<Plan, UnknownMirror>> {
     crate::plan::plan(config, mirror).boxed_local()

@@ -18,6 +18,8 @@ pub struct FullConfig {
     pub released: Config,
     /// In the file of a pair: the name of the source.
     pub other_site: Option<String>,
+    /// In the file of a pair: the name of the cluster that clients use at the first start. The file calls it the source.
+    pub first_active: Option<String>,
     /// By the name of the mirror.
     pub(crate) added: BTreeMap<String, AddedMirrorKeys>,
 }
@@ -60,8 +62,10 @@ impl FullConfig {
     /// The same for this site of a pair.
     pub fn parse_site(file: &str, text: &str, site: Option<&str>) -> Result<Self, ConfigErrors> {
         let (document, mut root) = Document::parse(file, text)?;
+        let source_in_file = sites::source_name(root.get_mut());
         let other_site = resolve(file, &mut root, site)?;
         Ok(Self {
+            first_active: other_site.as_ref().and(source_in_file),
             other_site,
             ..read_document(document, &root, keys::read)?
         })
@@ -109,6 +113,7 @@ impl From<Config> for FullConfig {
             released,
             added,
             other_site: None,
+            first_active: None,
         }
     }
 }

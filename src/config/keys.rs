@@ -103,6 +103,7 @@ pub(super) fn read(root: &Section<'_>) -> FullConfig {
         released,
         added,
         other_site: None,
+        first_active: None,
     }
 }
 

@@ -94,6 +94,12 @@ pub(crate) fn reverse(root: &mut DeTable<'_>) -> Option<()> {
     Some(())
 }
 
+/// The name of the source, if the file has a single mirror.
+pub(crate) fn source_name(root: &mut DeTable<'_>) -> Option<String> {
+    let mirror = as_table(root.get_mut("mirror")?)?;
+    text(as_table(mirror.get_mut("source")?)?, "name")
+}
+
 /// Makes the tables those of `site`; by default it is the destination. Returns the other site, if the file is that of a pair.
 pub(crate) fn resolve(
     root: &mut DeTable<'_>,
@@ -114,7 +120,7 @@ pub(crate) fn resolve(
     let needs = || {
         "the file of a pair needs one named [[mirror]], and different names in [destination] and [mirror.source]".to_owned()
     };
-    let from = table(root, &["mirror", "source"]).and_then(|table| text(table, "name"));
+    let from = source_name(root);
     let (from, to) = from
         .zip(to)
         .filter(|(from, to)| from != to)

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::access::acls::AclRule;
-use truemirror_domain::shard::{EpochChange, Refusal, Selected, StopOptions};
+use truemirror_domain::shard::{Command, EpochChange, Refusal, Selected, StopOptions};
+use truemirror_domain::state_topic::commands::Commands;
 use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
 use truemirror_domain::state_topic::late_start;
 use truemirror_domain::state_topic::notes::Note;
@@ -110,13 +111,24 @@ decisions! {
         draft.remember_mirror(mirror, &source_cluster_id, confirmed, fingerprint)
     }
 
-    /// Stops topics, each independently. See `Draft::stop_topic`.
+    /// See `Draft::stop_topics`.
     #[doc(hidden)]
-    fn stop_topics(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, Option<Addition>)>, options: StopOptions) -> Vec<Result<(), Refusal>> {
-        let each = topics
-            .iter()
-            .map(|(topic, addition)| draft.stop_topic(mirror, topic, *addition, options));
-        each.collect()
+    fn stop_topics(
+        draft, mirror: Arc<str>, topics: Vec<(Arc<str>, Option<Addition>)>, options: StopOptions, command: Option<Command>
+    ) -> Vec<Result<(), Refusal>> {
+        draft.stop_topics(mirror, &topics, options, command.as_ref())
+    }
+
+    /// See `Draft::note_held`.
+    #[doc(hidden)]
+    fn note_held(draft, mirror: &Arc<str>, topic: Arc<str>) -> () {
+        draft.note_held(mirror, &topic);
+    }
+
+    /// See `Draft::forget_commands`.
+    #[doc(hidden)]
+    fn forget_commands(draft, mirror: &Arc<str>, topics: BTreeMap<Arc<str>, Commands>) -> () {
+        draft.forget_commands(mirror, topics);
     }
 
     /// Records an unknown topic as stopped. See `Draft::leave_topic`.

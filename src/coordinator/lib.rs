@@ -33,6 +33,7 @@ mod groups;
 mod handle;
 #[cfg(any(test, feature = "testing"))]
 mod in_memory;
+mod listings;
 mod log;
 pub mod messages;
 mod model;
@@ -80,6 +81,7 @@ pub use self::handle::{Handle, ReadResponse, Unavailable, WriteResponse};
 use self::handle::{ShardHandle, StateTopicPlace};
 #[cfg(any(test, feature = "testing"))]
 pub use self::in_memory::InMemory;
+pub use self::listings::Listings;
 use self::log::StateLog;
 pub use self::model::{Deletion, ReadModel};
 pub use self::pairing::Pairing;
@@ -89,7 +91,7 @@ pub use self::sharing::{MirrorWork, Sharing};
 use self::tail::{PANIC_PAUSE, Tail};
 use self::topic::TopicIds;
 pub use self::topic::{StateTopic, StateTopicError};
-pub use self::turns::TurnError;
+pub use self::turns::{StartedBy, TurnError};
 pub use self::upstream::Upstream;
 pub use self::writable::Unwritable;
 

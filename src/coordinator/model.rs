@@ -10,6 +10,7 @@ use truemirror_domain::failback::history::History;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::shard::Shard;
+use truemirror_domain::state_topic::commands::{Commands, Scope};
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords};
 use truemirror_domain::state_topic::late_start;
@@ -18,7 +19,6 @@ use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::notes::NoteKey;
 use truemirror_domain::state_topic::route;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::values::Claim;
 use truemirror_domain::state_topic::values::{
     CoordinatorValue, LastMirrorEpochsValue, MirrorPartition, MirrorValue, PartitionValue,
     StateKey, StateRecord, StateValue, StoppedTopicValue, TopicValue,
@@ -153,16 +153,33 @@ impl ReadModel {
         remembered.map_or_else(Vec::new, |remembered| log.restored_from(remembered))
     }
 
-    /// The notes of an earlier topic in this partition.
+    /// The notes and the records of commands of an earlier topic in this partition.
     pub(super) fn restored_notes(&self, partition: i32) -> Vec<AnyRecord> {
         let shards = self.read();
         let remembered = usize::try_from(partition)
             .ok()
             .and_then(|index| shards.get(index)?.remembered.as_ref());
-        remembered
-            .into_iter()
-            .flat_map(Shard::notes)
-            .map(|(key, ends)| AnyRecord::Note(key.clone(), Some(ends.clone())))
+        let Some(remembered) = remembered else {
+            return Vec::new();
+        };
+
+        let notes = remembered.notes().iter();
+        let notes = notes.map(|(key, ends)| AnyRecord::Note(key.clone(), Some(ends.clone())));
+        let commands = remembered.commands().iter();
+        let commands = commands.map(|(key, value)| AnyRecord::Commands(key.clone(), Some(*value)));
+        notes.chain(commands).collect()
+    }
+
+    /// The records of the commands of a mirror that has a pair.
+    #[doc(hidden)]
+    pub fn commands(&self, mirror: &Arc<str>) -> BTreeMap<Scope, Commands> {
+        let shards = self.read();
+        let all = shards
+            .iter()
+            .flat_map(|followed| followed.shown().commands());
+        let of_mirror = all.filter(|(key, _)| key.mirror == *mirror);
+        of_mirror
+            .map(|(key, value)| (key.scope.clone(), *value))
             .collect()
     }
 
@@ -523,23 +540,6 @@ impl ReadModel {
         })
     }
 
-    /// True if `record` only leaves the topic to the clients of the destination. A mirror writes such a record while its pair is broken.
-    #[doc(hidden)]
-    pub fn is_stopped_without_copy(
-        &self,
-        mirror: &Arc<str>,
-        topic: &Arc<str>,
-        record: &TopicValue,
-    ) -> bool {
-        !record.is_unfinished()
-            && record.turn == 0
-            && record.claim != Some(Claim::First)
-            && record.source_topic_id.is_zero()
-            && self
-                .partition(&MirrorPartition::new(mirror, topic, 0))
-                .is_none()
-    }
-
     /// A deleted mirror that had stopped the topic with this id, unless this mirror has begun with the topic. `None` matches any id.
     pub fn left_by(
         &self,
@@ -859,24 +859,5 @@ mod tests {
         model.take(0, vec![(1, state(8)), (2, coordinator(Some("b")))], 3, true);
         assert_eq!((shown(), model.end(0)), (Some(8), 3));
         assert_eq!(model.restored(0, &Shard::default()), []);
-    }
-
-    #[test]
-    fn the_copy_of_a_source_without_topic_ids_counts_as_a_copy() {
-        let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
-        let stopped = TopicValue {
-            desired: DesiredState::Stopped,
-            ..TopicValue::default()
-        };
-        let model = ReadModel::default();
-        model.begin(1);
-        assert!(model.is_stopped_without_copy(&mirror, &topic, &stopped));
-        assert!(!model.is_stopped_without_copy(&mirror, &topic, &TopicValue::default()));
-        let record = StateRecord {
-            key: StateKey::Partition(MirrorPartition::new(&mirror, &topic, 0)),
-            value: Some(StateValue::Partition(PartitionValue::default())),
-        };
-        model.take(0, vec![(0, record)], 1, true);
-        assert!(!model.is_stopped_without_copy(&mirror, &topic, &stopped));
     }
 }

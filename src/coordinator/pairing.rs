@@ -1,4 +1,4 @@
-//! The records of a mirror and of its pair, from the state topics of both clusters. Must not write: `turns` does.
+//! Takes snapshots of both sites for a mirror that has a pair, and has the planner decide by them. Must not write: `turns` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,23 +7,28 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use truemirror_config::{FullConfig, Mirror};
+use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::failback::paired_acls::PairedAcls;
-use truemirror_domain::failback::turns::Listed;
-use truemirror_domain::failback::turns::{Link, Records, Turn, copies_cluster_settings};
-use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::failback::planner::{Act, Plan, Reason, plan};
+use truemirror_domain::failback::snapshot::{
+    Direction, HeldConfigs, Link, Site, Snapshot, TopicFacts,
+};
+use truemirror_domain::shard::Command;
+use truemirror_domain::state_topic::commands::{Cause, Commands, Scope};
 use truemirror_domain::state_topic::notes::Note;
-use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::status::PairStatus;
 use truemirror_domain::topics::read_only::is_probe;
 use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
-use truemirror_kafka::offsets::OffsetKind;
-use truemirror_kafka::offsets::log_ends::topic_ends;
 use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::ALL_TOPICS;
 
+use super::listings::{Listing, Listings, read_held_configs};
 use super::model::ReadModel;
+use super::selector::TopicSelector;
 use super::upstream::Upstream;
 
 /// The time limit for a fact about the source. A command waits for it.
@@ -33,71 +38,78 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub struct Pairing {
     pub names: Names,
+    selector: TopicSelector,
     here: ReadModel,
     upstream: Upstream,
     source: Cluster,
     destination: Cluster,
     /// The source has said that it has no state topic.
     is_absent: AtomicBool,
-    /// The topics that wait for an operator.
-    waiting: Mutex<BTreeMap<Arc<str>, Turn>>,
+    /// The cluster that clients use at the first start, if the file says it.
+    first_active: Direction,
+    /// The listings of the last round of this process.
+    listings: Mutex<Arc<Listings>>,
+    /// The copies that this process has seen with their held configs. It sets them again if they change, so they cannot be released.
+    held: Mutex<BTreeSet<Arc<str>>>,
     /// One take at a time, so that the mirror does not withdraw the claim of a running command.
     pub(super) takes: Semaphore,
 }
 
 impl Pairing {
-    /// `here` is the state topic of the destination, and `upstream` that of the source.
-    pub fn new(
-        (mirror, pair, state_topic): (&str, &str, &str),
-        (source, destination): (&Cluster, &Cluster),
+    /// `None` if the mirror has no pair. `here` is the state topic of the destination, and `upstream` that of the source.
+    pub fn of(
+        config: &FullConfig,
+        mirror: &Mirror,
+        [source, destination]: [&Cluster; 2],
         here: &ReadModel,
         upstream: &Upstream,
-    ) -> Self {
-        Self {
+    ) -> Option<Self> {
+        let [source_name, destination_name] = config.cluster_names(mirror);
+        let first_active = match &config.first_active {
+            Some(name) if *name == source_name => Direction::Source,
+            Some(_) => Direction::Destination,
+            None => Direction::Open,
+        };
+
+        Some(Self {
             names: Names {
-                mirror: mirror.into(),
-                pair: pair.into(),
-                state_topic: state_topic.into(),
-                source: source.tools().server().to_owned(),
-                destination: destination.tools().server().to_owned(),
+                mirror: mirror.name.as_str().into(),
+                pair: mirror.pair.as_deref()?.into(),
+                state_topic: config.state.topic.as_str().into(),
+                source: source_name,
+                destination: destination_name,
             },
+            selector: TopicSelector::new(&mirror.name, &mirror.topics.filter),
             here: here.clone(),
             upstream: upstream.clone(),
             source: source.clone(),
             destination: destination.clone(),
             is_absent: AtomicBool::new(false),
-            waiting: Mutex::default(),
+            first_active,
+            listings: Mutex::default(),
+            held: Mutex::default(),
             takes: Semaphore::new(1),
-        }
-    }
-
-    /// Calls the source and the destination by these names.
-    pub fn with_names(mut self, names: [String; 2]) -> Self {
-        [self.names.source, self.names.destination] = names;
-        self
+        })
     }
 
     /// The view of the other mirror.
     pub fn reversed(&self) -> Self {
-        let Names {
-            mirror,
-            pair,
-            state_topic,
-            source,
-            destination,
-        } = &self.names;
-        let (there, upstream) = (
-            self.there(self.link()).cloned().unwrap_or_default(),
-            Upstream::default(),
-        );
-        upstream.set(state_topic, &self.here);
-        Self::new(
-            (pair, mirror, state_topic),
-            (&self.destination, &self.source),
-            &there,
-            &upstream,
-        )
-        .with_names([destination.clone(), source.clone()])
+        let upstream = Upstream::default();
+        upstream.set(&self.names.state_topic, &self.here);
+
+        Self {
+            names: self.names.reversed(),
+            selector: self.selector.clone(),
+            here: self.there(self.link()).cloned().unwrap_or_default(),
+            upstream,
+            source: self.destination.clone(),
+            destination: self.source.clone(),
+            is_absent: AtomicBool::new(false),
+            first_active: self.first_active.reversed(),
+            listings: Mutex::default(),
+            held: Mutex::default(),
+            takes: Semaphore::new(1),
+        }
     }
 
     /// The state topic of the destination.
@@ -105,108 +117,182 @@ impl Pairing {
         &self.here
     }
 
-    /// For each recorded topic: true if clients use it at our source.
-    pub fn sides(&self) -> BTreeMap<Arc<str>, bool> {
-        let names = self
-            .their_topics()
-            .into_keys()
-            .chain(self.here.topics(&self.names.mirror).into_keys());
-        let sides = names
-            .collect::<BTreeSet<_>>()
-            .into_iter()
-            .filter_map(|name| {
-                let records = self.records(&name);
-                // Without the other state topic, our stop is the last known event.
-                Some((
-                    name,
-                    records.is_active_at_source().or_else(|| {
-                        records
-                            .ours()
-                            .filter(|_| records.theirs.is_none())
-                            .map(|_| false)
-                    })?,
-                ))
-            });
-        sides.collect()
+    /// The facts that need no further request.
+    pub fn list_names(
+        &self,
+        source: Option<&Metadata>,
+        destination: Option<&Metadata>,
+    ) -> Listings {
+        Listings::of(source, destination, &self.selector)
     }
 
-    /// The source's topics that `is_selected`, with all that decides their turns.
+    /// Reads the facts that a plan needs beside the state topics. `None` stands for a cluster that does not answer.
     #[truemirror_host::boxed]
     pub async fn list(
         &self,
-        source: &Metadata,
-        destination: &Metadata,
-        is_selected: &(dyn Fn(&str) -> bool + Sync),
-    ) -> BTreeMap<Arc<str>, Listed> {
-        let mut sides = self.sides();
-        // A deleted topic has no clients, so it does not make the source active. In doubt an empty topic gets no direction.
-        sides.retain(|name, at_source| !*at_source || source.id_of(name).is_some());
-        let sides: BTreeSet<bool> = sides.into_values().collect();
-        // A switch takes the empty topics along.
-        let is_switching = self
-            .here
-            .switch(&self.names.mirror)
-            .is_some_and(|switch| switch.step < SwitchStep::Stop);
-        let active_source = sides
-            .last()
-            .copied()
-            .filter(|_| sides.len() == 1 || is_switching);
-        let list =
-            |active_source| self.list_by_side([source, destination], is_selected, active_source);
-        let all = list(active_source).await;
-        // Before the first turn, only the logs show the standby.
-        let written = || all.values().filter_map(|listed| listed.written);
-        let is_standby = sides.is_empty()
-            && written().any(|(_, here)| here)
-            && written().all(|(there, _)| !there);
-        match is_standby && all.values().any(|listed| listed.destination.is_none()) {
-            true => list(Some(false)).await,
-            false => all,
+        source: Option<&Metadata>,
+        destination: Option<&Metadata>,
+    ) -> Listings {
+        let mut listings = self.list_names(source, destination);
+        let Some(destination) = destination else {
+            return listings;
+        };
+        listings.released = self.find_released(destination).await;
+        let Some(source) = source else {
+            return listings;
+        };
+
+        // The content of a log matters only until a mirror has had the topic.
+        let is_new = |phase: Phase| !phase.has_turn() || phase == Phase::Adding;
+        let mut new = self.plan_by(&listings).topics;
+        new.retain(|_, topic| {
+            topic.act != Act::Wait(Reason::PairUnread)
+                && is_new(topic.phase)
+                && is_new(topic.phase_of_pair)
+        });
+        let new: Vec<Arc<str>> = new.into_keys().collect();
+
+        if let Some(listing) = &mut listings.source {
+            listing.read_ends(&self.source, source, &new, TIMEOUT).await;
+        }
+        if let Some(listing) = &mut listings.destination {
+            listing
+                .read_ends(&self.destination, destination, &new, TIMEOUT)
+                .await;
+        }
+        listings
+    }
+
+    /// Reads the configs of the copies that this process has not seen with their held configs yet. Returns those that have lost them.
+    async fn find_released(&self, destination: &Metadata) -> BTreeSet<Arc<str>> {
+        let mirror = &self.names.mirror;
+        let mut unseen = BTreeMap::new();
+        for name in self.here.notes(Note::Held, mirror).into_keys() {
+            if !self.held().contains(&name) {
+                let record = self.here.topic(mirror, &name).unwrap_or_default();
+                unseen.insert(name, record);
+            }
+        }
+
+        let mut released = BTreeSet::new();
+        for (name, configs) in
+            read_held_configs(&self.destination, destination, unseen, TIMEOUT).await
+        {
+            match configs {
+                HeldConfigs::Untouched => self.set_held(name),
+                HeldConfigs::Removed => drop(released.insert(name)),
+                HeldConfigs::Unknown => {}
+            }
+        }
+        released
+    }
+
+    fn held(&self) -> MutexGuard<'_, BTreeSet<Arc<str>>> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes note that this process has seen the held configs of a copy.
+    pub fn set_held(&self, topic: Arc<str>) {
+        self.held().insert(topic);
+    }
+
+    /// True until this process has seen that nobody has released the copy by hand. To set its configs before would hide a release.
+    pub fn may_be_released(&self, topic: &Arc<str>) -> bool {
+        let was_held = self.here.note(&Note::Held.of(&self.names.mirror, topic));
+        was_held.is_some() && !self.held().contains(topic)
+    }
+
+    /// Keeps the listings of a round for [`Self::plan`].
+    pub fn set_listings(&self, listings: Listings) {
+        // While the process does not reach the destination, an operator may do without it.
+        if listings.destination.is_none() {
+            self.held().clear();
+        }
+        *self.listings.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(listings);
+    }
+
+    pub(super) fn last_listings(&self) -> Arc<Listings> {
+        Arc::clone(&self.listings.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The plan by both state topics as they are read now, and by the listings of the last round.
+    pub fn plan(&self) -> Plan {
+        self.plan_by(&self.last_listings())
+    }
+
+    pub fn plan_by(&self, listings: &Listings) -> Plan {
+        plan(&self.snapshot_with(listings, []))
+    }
+
+    /// A command that sends clients to the destination. With a listing of the `destination` it can also name topics that no mirror has
+    /// copied there.
+    pub fn command(&self, cause: Cause, destination: Option<&Metadata>) -> Command {
+        let listings = self.list_names(None, destination);
+        Command {
+            cause,
+            now_ms: truemirror_host::wall_clock_ms(),
+            is_for_all: false,
+            snapshot: self.snapshot_with(&listings, []),
         }
     }
 
-    async fn list_by_side(
+    /// The facts about the recorded topics, the selected topics and some `more`.
+    pub(super) fn snapshot_with<'n>(
         &self,
-        [source, destination]: [&Metadata; 2],
-        is_selected: &(dyn Fn(&str) -> bool + Sync),
-        active_source: Option<bool>,
-    ) -> BTreeMap<Arc<str>, Listed> {
-        let (mut all, mut open) = (BTreeMap::new(), Vec::new());
-        for (name, found) in &source.topics {
-            if is_selected(name) {
-                let listed = Listed {
-                    source: found.topic_id,
-                    destination: destination.id_of(name),
-                    written: None,
-                    active_source,
-                };
-                if matches!(
-                    self.records(name).turn(listed),
-                    Turn::Undecided | Turn::Empty
-                ) {
-                    open.push(Arc::clone(name));
-                }
-                all.insert(Arc::clone(name), listed);
-            }
-        }
-        let ends = |cluster, metadata| {
-            timeout(
-                TIMEOUT,
-                topic_ends(cluster, metadata, &open, OffsetKind::HighWatermark),
-            )
+        listings: &Listings,
+        more: impl IntoIterator<Item = &'n Arc<str>>,
+    ) -> Snapshot {
+        let Names { mirror, pair, .. } = &self.names;
+        let link = self.link();
+        let unread = ReadModel::default();
+        let there = match link {
+            Link::Unreadable => &unread,
+            _ => self.upstream.model().unwrap_or(&unread),
         };
-        let there = ends(&self.source, source).await.unwrap_or_default();
-        let here = ends(&self.destination, destination)
-            .await
-            .unwrap_or_default();
-        let is_written = |ends: &Ends| ends.values().any(|end| *end > 0);
-        for (name, listed) in &mut all {
-            let at_destination = listed
-                .destination
-                .map_or(Some(false), |_| here.get(name).map(is_written));
-            listed.written = there.get(name).map(is_written).zip(at_destination);
+        let mut ours = Records::of(&self.here, mirror);
+        let mut theirs = Records::of(there, pair);
+
+        let mut names: BTreeSet<Arc<str>> = more.into_iter().cloned().collect();
+        names.extend(listings.selected.iter().chain(ours.names()).cloned());
+        if link != Link::OtherCluster {
+            names.extend(theirs.names().cloned());
         }
-        all
+
+        let was_held = self.here.notes(Note::Held, mirror);
+        let chosen = self.here.notes(Note::Chosen, mirror);
+        let repairs_allowed = self.here.notes(Note::RepairAllowed, mirror);
+        let mut topics = BTreeMap::new();
+        for name in names {
+            let held_configs = if !was_held.contains_key(&name) || self.held().contains(&name) {
+                HeldConfigs::Untouched
+            } else if listings.released.contains(&name) {
+                HeldConfigs::Removed
+            } else {
+                HeldConfigs::Unknown
+            };
+            let facts = TopicFacts {
+                source: theirs.take_site(&name, listings.source.as_ref()),
+                destination: ours.take_site(&name, listings.destination.as_ref()),
+                is_selected: listings.selected.contains(&name),
+                held_configs,
+                is_chosen: chosen.contains_key(&name),
+                is_repair_allowed: repairs_allowed.contains_key(&name),
+            };
+            topics.insert(name, facts);
+        }
+
+        let is_switching_all = self.here.switch(mirror).is_some_and(|switch| {
+            let mut patterns = switch.options.patterns.iter();
+            switch.step < SwitchStep::Stop && patterns.any(|pattern| &**pattern == ALL_TOPICS)
+        });
+        Snapshot {
+            link,
+            topics,
+            source_commands: theirs.commands.remove(&Scope::NewTopics),
+            destination_commands: ours.commands.remove(&Scope::NewTopics),
+            first_active: self.first_active,
+            is_switching_all,
+        }
     }
 
     pub fn link(&self) -> Link {
@@ -231,61 +317,8 @@ impl Pairing {
         self.upstream.model().filter(|_| counts)
     }
 
-    /// The records of a topic, as far as both state topics are read.
-    pub fn records(&self, topic: &Arc<str>) -> Records {
-        let (mirror, pair, link) = (&self.names.mirror, &self.names.pair, self.link());
-        let there = self.there(link);
-        let left = |model: &ReadModel, mirror: &Arc<str>| {
-            let mut all = model.stopped_topics(topic).into_iter();
-            all.find(|left| left.mirror == *mirror)
-        };
-        let theirs = there.and_then(|there| {
-            there.topic(pair, topic).or_else(|| {
-                // A pair that runs again after its deletion has lost its turns.
-                let left = left(there, pair).filter(|_| link != Link::Mutual)?;
-                Some(TopicValue {
-                    desired: DesiredState::Stopped,
-                    destination_topic_id: left.destination_topic_id,
-                    ..TopicValue::default()
-                })
-            })
-        });
-        // The turns of an ended topic must not decide the direction of its successor.
-        let counts = |model: &ReadModel, mirror: &Arc<str>, record: &TopicValue| {
-            record.is_unfinished() || model.note(&Note::Ended.of(mirror, topic)).is_none()
-        };
-        let round = |model: &ReadModel, mirror: &Arc<str>| {
-            let history = model.history(&MirrorPartition::new(mirror, topic, 0));
-            history.map_or(0, |history| history.round)
-        };
-        Records {
-            link,
-            ours: self.here.topic(mirror, topic).filter(|ours| {
-                counts(&self.here, mirror, ours) && !self.is_left(&self.here, mirror, topic, ours)
-            }),
-            theirs: theirs.filter(|theirs| {
-                there.is_some_and(|there| {
-                    counts(there, pair, theirs)
-                        && (theirs.claim.is_some() || !self.is_left(there, pair, topic, theirs))
-                })
-            }),
-            rounds: (
-                round(&self.here, mirror),
-                there.map_or(0, |there| round(there, pair)),
-            ),
-            was_deleted: left(&self.here, mirror).is_some(),
-        }
-    }
-
-    /// In a mutual pair, a stop without a copy was no turn.
-    pub(super) fn is_left(
-        &self,
-        model: &ReadModel,
-        mirror: &Arc<str>,
-        topic: &Arc<str>,
-        record: &TopicValue,
-    ) -> bool {
-        model.is_stopped_without_copy(mirror, topic, record) && self.link() == Link::Mutual
+    pub fn selects(&self, topic: &str) -> bool {
+        self.selector.selects_name(topic)
     }
 
     /// The recorded topics of the pair.
@@ -302,50 +335,25 @@ impl Pairing {
             Link::OneSided | Link::Unreadable => return None,
         };
         theirs.retain(|rule| !is_probe(rule));
-        Some(PairedAcls::new(self.sides(), theirs))
+        Some(PairedAcls::new(&self.plan(), theirs))
     }
 
-    /// See [`copies_cluster_settings`]. `planned` is the number of our topics if it is not that of our records.
-    pub fn copies_cluster_settings(&self, planned: Option<usize>) -> bool {
-        let copied = |topics: BTreeMap<Arc<str>, TopicValue>| {
-            let topics = topics.values();
-            topics
-                .filter(|one| one.desired != DesiredState::Stopped)
-                .count()
-        };
-        let (mirror, pair) = (&self.names.mirror, &self.names.pair);
-        let ours = planned.unwrap_or_else(|| copied(self.here.topics(mirror)));
-        self.link() != Link::Mutual
-            || copies_cluster_settings((ours, mirror), (copied(self.their_topics()), pair))
-    }
-
-    /// True if the mirror begins with new topics after a stop of all its topics: its source may be the active cluster again.
-    pub fn outlasts_failover(&self) -> bool {
-        matches!(self.link(), Link::Mutual | Link::Unreadable)
-    }
-
-    /// True if a stop may add this topic of the source, which the mirror has not recorded.
-    pub fn is_new(&self, topic: &Arc<str>) -> bool {
-        let records = self.records(topic);
-        records.link != Link::Unreadable
-            && records.theirs.is_none()
-            && !self.waiting().contains_key(topic)
-    }
-
-    /// The topics that wait for an operator or for their first record, by the last listings.
-    pub fn waiting(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Turn>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    /// True if this mirror copies the quotas and the configs of groups.
+    pub fn copies_cluster_settings(&self) -> bool {
+        let plan = self.plan();
+        plan.link != Link::Mutual || plan.cluster_settings() == Direction::Source
     }
 
     pub fn status(&self) -> PairStatus {
-        let mut names: BTreeSet<Arc<str>> = self.their_topics().into_keys().collect();
-        names.extend(self.here.topics(&self.names.mirror).into_keys());
-        let topics = names.into_iter().map(|name| {
-            let records = self.records(&name);
-            (name, records)
-        });
-        let waiting = self.waiting().clone();
-        self.names.status(self.link(), topics, &waiting)
+        self.names.status(&self.plan())
+    }
+
+    /// The topics of the destination now; `None` if it does not say.
+    pub async fn list_destination(&self) -> Option<Arc<Metadata>> {
+        timeout(TIMEOUT, self.destination.refresh(Topics::All))
+            .await
+            .ok()?
+            .ok()
     }
 
     /// Those of `topics` that the source has now; `None` if it does not say.
@@ -364,7 +372,12 @@ impl Pairing {
     /// Those of `topics` that the pair neither has nor claims now; `None` if its state topic cannot be read.
     pub async fn free_topics(&self, mut topics: Vec<Arc<str>>) -> Option<Vec<Arc<str>>> {
         let is_read = self.read_to_end().await;
-        topics.retain(|topic| !self.records(topic).is_theirs());
+        let plan = plan(&self.snapshot_with(&self.last_listings(), &topics));
+        topics.retain(|topic| {
+            plan.topics
+                .get(topic)
+                .is_some_and(|planned| planned.next_turn.is_some())
+        });
         is_read.then_some(topics)
     }
 
@@ -387,13 +400,66 @@ impl Pairing {
         Some(topic.is_none_or(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
     }
 
-    /// Waits until [`Self::records`] has all that the source's state topic has now. False if that is not certain in time.
+    /// Waits until [`Self::plan`] has all that the source's state topic has now. False if that is not certain in time.
     #[truemirror_host::boxed]
     pub async fn read_to_end(&self) -> bool {
         if self.upstream.model().is_none() {
             return self.is_absent_now().await == Some(true) && self.link() == Link::NeverRan;
         }
         self.upstream.read_to_end(&self.source, TIMEOUT).await
+    }
+}
+
+/// The records of one mirror in one state topic.
+struct Records<'m> {
+    model: &'m ReadModel,
+    mirror: &'m Arc<str>,
+    topics: BTreeMap<Arc<str>, TopicValue>,
+    commands: BTreeMap<Scope, Commands>,
+    ended: BTreeSet<Arc<str>>,
+}
+
+impl<'m> Records<'m> {
+    fn of(model: &'m ReadModel, mirror: &'m Arc<str>) -> Self {
+        // The record of a command is written before the stop of its topic. In this order, no stop is read without its command.
+        let topics = model.topics(mirror);
+        Self {
+            model,
+            mirror,
+            topics,
+            commands: model.commands(mirror),
+            ended: model.notes(Note::Ended, mirror).into_keys().collect(),
+        }
+    }
+
+    fn names(&self) -> impl Iterator<Item = &Arc<str>> {
+        let promoted = self
+            .commands
+            .iter()
+            .filter_map(|(scope, commands)| match scope {
+                Scope::Topic(name) if commands.own.is_some() => Some(name),
+                Scope::Topic(_) | Scope::NewTopics => None,
+            });
+        self.topics.keys().chain(promoted)
+    }
+
+    fn take_site(&mut self, name: &Arc<str>, listing: Option<&Listing>) -> Site {
+        let first = MirrorPartition::new(self.mirror, name, 0);
+        let mut stopped = self.model.stopped_topics(name).into_iter();
+        Site {
+            log: listing.map(|listing| listing.log(name)).unwrap_or_default(),
+            record: self.topics.remove(name),
+            commands: self.commands.remove(&Scope::Topic(Arc::clone(name))),
+            is_ended: self.ended.contains(name),
+            has_partitions: self.model.partition(&first).is_some(),
+            round: self
+                .model
+                .history(&first)
+                .map_or(0, |history| history.round),
+            stopped_before_deletion: stopped
+                .find(|left| left.mirror == *self.mirror)
+                .map(|left| left.destination_topic_id),
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use truemirror_domain::shard::StopOptions;
+use truemirror_domain::shard::{Command, StopOptions};
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 
 use super::handle::{Handle, Unavailable};
@@ -39,10 +39,12 @@ impl Handle {
         mirror: &Arc<str>,
         (from, value): (SwitchStep, SwitchValue),
         options: StopOptions,
+        command: Option<Command>,
         until: Instant,
     ) -> Result<bool, Unavailable> {
         self.decide(mirror, move |draft, mirror| {
-            Instant::now() <= until && draft.stop_switch(mirror, from, value, options)
+            Instant::now() <= until
+                && draft.stop_switch(mirror, from, value, options, command.as_ref())
         })
         .await
     }

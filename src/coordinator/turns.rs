@@ -1,11 +1,13 @@
-//! Takes the turns of a mirror that has a pair: claims topics, reads the pair's state topic, and starts them. Must not decide whose turn it
-//! is: `domain::failback::turns` does.
+//! Writes the acts of a pair's plan to the state topic: takes turns, stores the commands of the other site, and records a release by hand.
+//! Must not decide: `domain::failback::planner` does.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_domain::failback::turns::Link;
-use truemirror_domain::failback::turns::Records;
+use truemirror_domain::failback::planner::{Act, Plan, plan};
+use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::state_topic::commands::Cause;
+use truemirror_domain::state_topic::notes::Note;
 
 use super::handle::{Handle, Unavailable};
 use super::pairing::Pairing;
@@ -20,6 +22,15 @@ pub enum TurnError {
          source that answers, and Read and Describe on this topic"
     )]
     Unread,
+}
+
+/// The decision to start a claimed topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartedBy {
+    /// The plan after the claim must say so.
+    Plan,
+    /// An operator has chosen the side. The pair must only leave the topic free.
+    Operator,
 }
 
 impl Handle {
@@ -57,59 +68,119 @@ impl Handle {
         .await
     }
 
-    /// Claims topics, and starts each that the pair leaves free and that `is_due` by the records after the claim. Returns the topics that
-    /// the mirror has started. A claim that stays after an error is settled by the next call for its topic.
+    /// Claims topics, reads the state topic of the pair, and starts each topic that is still due. Returns the topics that the mirror has
+    /// started. A claim that stays after an error is settled by the next call for its topic.
     #[doc(hidden)]
     pub async fn take_turns(
         &self,
         pairing: &Pairing,
         topics: Vec<Arc<str>>,
-        is_due: impl Fn(&Arc<str>, &Records) -> bool + Send,
+        started_by: StartedBy,
     ) -> Result<BTreeSet<Arc<str>>, TurnError> {
         let mirror = &pairing.names.mirror;
         let _alone = pairing.takes.acquire().await;
+
         let claiming = self.decide(mirror, move |draft, mirror| {
             let claims = topics.into_iter().filter_map(|topic| {
-                let record = draft.claim_topic(mirror, &topic)?;
-                Some((topic, record))
+                let state_epoch = draft.claim_topic(mirror, &topic)?.state_epoch;
+                Some((topic, state_epoch))
             });
-            claims.collect::<Vec<_>>()
+            claims.collect::<BTreeMap<_, _>>()
         });
         let claims = claiming.await?;
         if claims.is_empty() {
             return Ok(BTreeSet::new());
         }
+
         let is_read = pairing.read_to_end().await;
-        let mut turns = Vec::with_capacity(claims.len());
-        for (topic, record) in claims {
-            let state_epoch = record.state_epoch;
-            let records = Records {
-                ours: Some(record)
-                    .filter(|record| !pairing.is_left(pairing.states(), mirror, &topic, record)),
-                ..pairing.records(&topic)
-            };
-            let wins = is_read && !records.is_theirs() && is_due(&topic, &records);
-            let turn = wins.then(|| records.next_turn());
-            turns.push((
-                topic,
-                state_epoch,
-                turn,
-                records.theirs.filter(|_| records.link == Link::Mutual),
-            ));
-        }
+        let mut snapshot = pairing.snapshot_with(&pairing.last_listings(), claims.keys());
+
         let settling = self.decide(mirror, move |draft, mirror| {
+            draft.renew_snapshot(mirror, &mut snapshot);
+            let plan = plan(&snapshot);
+
             let mut started = BTreeSet::new();
-            for (topic, state_epoch, turn, theirs) in turns {
-                if draft.settle_claim(mirror, &topic, state_epoch, turn) {
-                    if let Some(theirs) = theirs {
-                        draft.continue_topics(mirror, &topic, &theirs);
-                    }
-                    started.insert(topic);
+            for (topic, state_epoch) in claims {
+                let due = plan.topics.get(&topic).filter(|planned| {
+                    is_read && (started_by == StartedBy::Operator || planned.act == Act::Claim)
+                });
+                if !draft.settle_claim(
+                    mirror,
+                    &topic,
+                    state_epoch,
+                    due.and_then(|due| due.next_turn),
+                ) {
+                    continue;
                 }
+
+                let theirs = snapshot
+                    .topics
+                    .get(&topic)
+                    .and_then(|facts| facts.source.record.as_ref());
+                let continues = plan.link == Link::Mutual
+                    && due.is_some_and(|due| due.phase_of_pair.has_turn());
+                if continues && let Some(theirs) = theirs {
+                    draft.continue_topics(mirror, &topic, theirs);
+                }
+                if started_by == StartedBy::Operator {
+                    draft.set_note(Note::Chosen.of(mirror, &topic), Some([].into()));
+                }
+                started.insert(topic);
             }
             started
         });
         let started = settling.await?;
         is_read.then_some(started).ok_or(TurnError::Unread)
+    }
+
+    /// The plan by the current records of both sites, for a fence, a cut or a deletion. Only the mirror's coordinator gets it.
+    #[doc(hidden)]
+    pub async fn current_plan(&self, pairing: &Pairing) -> Result<Plan, TurnError> {
+        if !pairing.read_to_end().await {
+            return Err(TurnError::Unread);
+        }
+
+        let mut snapshot = pairing.snapshot_with(&pairing.last_listings(), []);
+        let renewing = self.decide(&pairing.names.mirror, move |draft, mirror| {
+            draft.renew_snapshot(mirror, &mut snapshot);
+            snapshot
+        });
+        Ok(plan(&renewing.await?))
+    }
+
+    /// Stores those updates of the `earlier` plan that a new reading of the pair's state topic confirms. So each stored fact about the pair
+    /// was read after the record that it changes.
+    #[doc(hidden)]
+    pub async fn store_commands(&self, pairing: &Pairing, earlier: &Plan) -> Result<(), TurnError> {
+        if !pairing.read_to_end().await {
+            return Err(TurnError::Unread);
+        }
+
+        let earlier: BTreeMap<_, _> = earlier
+            .updates
+            .iter()
+            .map(|update| (&update.scope, update))
+            .collect();
+        let mut updates = pairing.plan().updates;
+        updates.retain(|update| earlier.get(&update.scope) == Some(&update));
+
+        let storing = self.decide(&pairing.names.mirror, move |draft, mirror| {
+            draft.update_commands(mirror, updates);
+        });
+        Ok(storing.await?)
+    }
+
+    /// See `Draft::release_topics`.
+    #[doc(hidden)]
+    pub async fn release_topics(
+        &self,
+        pairing: &Pairing,
+        topics: Vec<Arc<str>>,
+    ) -> Result<Vec<Arc<str>>, Unavailable> {
+        let command = pairing.command(Cause::Release, None);
+        self.decide(&pairing.names.mirror, move |draft, mirror| {
+            draft.release_topics(mirror, topics, &command)
+        })
+        .await
     }
 }

@@ -84,6 +84,7 @@ codes! {
     PathBroken = "path-broken":,
     PairBroken = "pair-broken":,
     Undecided = "undecided":,
+    Conflict = "conflict":,
     NotCopied = "not-copied":,
     FirstCopy = "first-copy":,
     IncompleteCopy = "incomplete-copy":,

@@ -58,14 +58,16 @@ impl Lister {
     pub(crate) fn selected(&self, source: &Metadata) -> BTreeMap<Arc<str>, i32> {
         let (model, mirror) = (self.context.states.model(), &self.context.mirror);
         let prepared = Arc::clone(&self.context.topics.borrow());
-        let pairing = self.context.states.pairing(mirror);
+        let plan = self
+            .context
+            .states
+            .pairing(mirror)
+            .map(|pairing| pairing.plan());
         let is_refused = |name: &Arc<str>| {
             let gate = prepared.topics.get(name).map(|entry| &entry.gate);
             let is_left = || model.left_by(mirror, name, None).is_some();
             matches!(gate, Some(TopicGate::Failed { .. }))
-                || pairing
-                    .as_ref()
-                    .is_some_and(|pairing| !pairing.is_new(name))
+                || plan.as_ref().is_some_and(|plan| !plan.would_begin(name))
                 || model.rival(mirror, name).is_some()
                 || model.stopped_by(mirror, name).is_some()
                 || (self.on_divergence != OnDivergence::Fail && is_left())

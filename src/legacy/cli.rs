@@ -6,7 +6,9 @@ use clap::{CommandFactory, FromArgMatches, Parser};
 use truemirror_cli::check::{CheckReport, GrantFlags};
 use truemirror_cli::check::{Findings, Sites};
 use truemirror_cli::init::{InitArgs, InitError, InitFlags};
+use truemirror_cli::mirrors::UnknownMirror;
 use truemirror_cli::operate::{self, ChangeArgs, OperateError, RemovalFlags, StartArgs};
+use truemirror_cli::plan::Plan;
 use truemirror_cli::{AFTER_HELP, Command, Flags};
 use truemirror_config::Config;
 
@@ -33,6 +35,14 @@ pub fn parse<T: Into<OsString> + Clone>(
 /// `check_with` without flags and scripts.
 pub async fn check(config: &Config) -> CheckReport {
     check_with(config, &GrantFlags::default()).await.report
+}
+
+/// Plans the mirror of this name, or all mirrors.
+///
+/// # Errors
+/// [`UnknownMirror`]. An unreachable cluster gets a row instead.
+pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, UnknownMirror> {
+    Box::pin(truemirror_cli::plan::plan(&config.clone().into(), mirror)).await
 }
 
 /// `init_with` without flags.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_coordinator::{Pairing, ReadModel};
+use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::names::abridged;
 use truemirror_domain::state_topic::group_records::Ends;
 
@@ -24,6 +25,10 @@ pub(crate) struct Direction<'d> {
     pub(crate) states: &'d ReadModel,
     pub(crate) other_states: Option<&'d ReadModel>,
     pub(crate) pairing: Option<&'d Pairing>,
+    /// The plan of a mirror that has a pair.
+    pub(crate) plan: Option<&'d Plan>,
+    /// The topics that clients may use at both clusters.
+    pub(crate) conflicts: &'d BTreeSet<Arc<str>>,
     pub(crate) source: &'d Seen<'d>,
     pub(crate) destination: &'d Seen<'d>,
     /// The topics that clients use at the source.
@@ -53,7 +58,7 @@ pub(crate) fn sum(ends: &Ends) -> i64 {
 impl Direction<'_> {
     /// False for a mirror that stands by. The other verdict has the findings about both mirrors.
     pub(crate) fn leads(&self) -> bool {
-        !self.active.is_empty() || (self.moved == 0 && self.is_local)
+        !self.active.is_empty() || !self.conflicts.is_empty() || (self.moved == 0 && self.is_local)
     }
 
     pub(crate) fn command(&self, verb: &str, topics: &[Arc<str>]) -> String {

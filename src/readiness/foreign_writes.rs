@@ -30,11 +30,6 @@ impl Direction<'_> {
             .iter()
             .filter(|(name, _)| self.active.contains(*name))
         {
-            let is_empty = ends.values().all(|end| *end == 0);
-            let turns = is_empty
-                && self
-                    .pairing
-                    .is_some_and(|pairing| pairing.records(name).theirs.is_none());
             let ahead = ends.iter().find_map(|(index, end)| {
                 let copied = copies
                     .get(name)?
@@ -46,23 +41,17 @@ impl Direction<'_> {
                     .unwrap_or_default();
                 // A copy can begin behind the control record of a stop.
                 let offset = value.adopted_below.max(*end);
-                (*copied > offset && (turns || value.state == PartitionState::Mirroring))
+                (*copied > offset && value.state == PartitionState::Mirroring)
                     .then(|| (TopicPartition::of(name, *index), offset))
             });
             if let Some((partition, offset)) = ahead.filter(|_| reads.len() < READ) {
-                reads.push(self.foreign_write(partition, offset, turns));
+                reads.push(self.foreign_write(partition, offset));
             }
         }
         join_all(reads).await.into_iter().flatten().collect()
     }
 
-    /// A topic that `turns` is about to follow its clients.
-    async fn foreign_write(
-        &self,
-        partition: TopicPartition,
-        offset: i64,
-        turns: bool,
-    ) -> Option<Finding> {
+    async fn foreign_write(&self, partition: TopicPartition, offset: i64) -> Option<Finding> {
         let (source, destination) = (self.source.name, self.destination.name);
         let topic_id = self.destination.listing.as_ref()?.id_of(&partition.topic)?;
         let log = Log::new(self.destination.cluster, &partition, topic_id);
@@ -71,17 +60,13 @@ impl Direction<'_> {
             .ok()?
             .ok()?
             .then_some(())?;
-        let (code, remedy) = match turns {
-            true => (
-                Code::Undecided,
-                format!("the topic is empty at {source}, so wait for metadata_refresh_interval"),
-            ),
-            false => (
-                Code::ForeignWriter,
-                format!("move this producer to {source}; on_divergence decides about its records"),
-            ),
-        };
+
+        let remedy =
+            format!("move this producer to {source}; on_divergence decides about its records");
         let text = format!("a client has written offset {offset} of {partition} at {destination}");
-        Some(Finding::new(Severity::Obstacle, code, text, remedy).about([partition.topic]))
+        Some(
+            Finding::new(Severity::Obstacle, Code::ForeignWriter, text, remedy)
+                .about([partition.topic]),
+        )
     }
 }

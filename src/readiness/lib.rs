@@ -5,6 +5,7 @@
 //! process, gives the same verdict.
 
 mod clusters;
+mod conflict;
 mod direction;
 mod foreign_writes;
 mod late_start;
@@ -20,11 +21,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::timeout;
 use truemirror_config::{FullConfig, Mirror, NamePatterns};
 use truemirror_coordinator::Pairing;
 use truemirror_coordinator::ReadModel;
 use truemirror_coordinator::TopicSelector;
 use truemirror_coordinator::Upstream;
+use truemirror_domain::failback::planner::Plan;
+use truemirror_domain::failback::snapshot::Direction as Side;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
@@ -120,18 +124,22 @@ impl Inspector {
             ),
             Seen::read(destination, to, Some(&self.group), depth, patience),
         );
-        let (mirror, pairing) = (
-            Arc::from(self.mirror.name.as_str()),
-            self.pairing.as_deref(),
-        );
-        let own = || {
-            self.states
-                .topics(&mirror)
-                .into_iter()
-                .map(|(name, one)| (name, one.desired != DesiredState::Stopped))
-                .collect()
-        };
-        let mut sides: BTreeMap<Arc<str>, bool> = pairing.map_or_else(own, Pairing::sides);
+        let mirror = Arc::from(self.mirror.name.as_str());
+        let pairing = self.pairing.as_deref();
+        let reversed = pairing.map(Pairing::reversed);
+
+        let (mut plan, mut plan_of_pair) = (None, None);
+        if let (Some(pairing), Some(reversed)) = (pairing, &reversed) {
+            let listings = pairing.list(source.listing.as_deref(), destination.listing.as_deref());
+            let listings = timeout(patience, listings).await;
+            let listings = listings.unwrap_or_else(|_| {
+                pairing.list_names(source.listing.as_deref(), destination.listing.as_deref())
+            });
+            plan = Some(pairing.plan_by(&listings));
+            plan_of_pair = Some(reversed.plan_by(&listings.reversed()));
+        }
+
+        let mut sides = self.sides(&mirror, plan.as_ref());
         sides.retain(|name, _| {
             [&source, &destination].iter().any(|seen| {
                 seen.listing
@@ -139,20 +147,24 @@ impl Inspector {
                     .is_none_or(|all| all.id_of(name).is_some())
             })
         });
-        let at = |side: bool| {
-            sides
-                .iter()
-                .filter(|(_, found)| **found == side)
+        let at = |side| {
+            let found = sides.iter().filter(|(_, found)| **found == side);
+            found
                 .map(|(name, _)| Arc::clone(name))
                 .collect::<BTreeSet<_>>()
         };
-        let (here, there, reversed) = (at(true), at(false), pairing.map(Pairing::reversed));
+        let here = at(Side::Source);
+        let there = at(Side::Destination);
+        let conflicts = at(Side::Conflict);
+
         let forth = Direction {
             inspector: self,
             mirror: &mirror,
             is_local: true,
             states: &self.states,
             pairing,
+            plan: plan.as_ref(),
+            conflicts: &conflicts,
             other_states: reversed.as_ref().map(Pairing::states),
             source: &source,
             destination: &destination,
@@ -167,6 +179,7 @@ impl Inspector {
                 is_local: false,
                 states: pairing.states(),
                 pairing: Some(pairing),
+                plan: plan_of_pair.as_ref(),
                 other_states: Some(&self.states),
                 source: &destination,
                 destination: &source,
@@ -177,5 +190,20 @@ impl Inspector {
             verdicts.push(back.verdict(depth).await);
         }
         verdicts
+    }
+
+    /// The cluster that clients use for each topic. Without a pair, only a stop moves them.
+    fn sides(&self, mirror: &Arc<str>, plan: Option<&Plan>) -> BTreeMap<Arc<str>, Side> {
+        if let Some(plan) = plan {
+            let topics = plan.topics.iter();
+            return topics
+                .map(|(name, topic)| (Arc::clone(name), topic.direction))
+                .collect();
+        }
+        self.states
+            .pick_topics(mirror, |topic| match topic.desired {
+                DesiredState::Stopped => Some(Side::Destination),
+                DesiredState::Mirroring | DesiredState::Paused => Some(Side::Source),
+            })
     }
 }

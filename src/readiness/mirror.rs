@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use truemirror_coordinator::copies::KEEP_PREFIX;
 use truemirror_domain::failback::recreate::OnDivergence;
-use truemirror_domain::failback::turns::Link;
+use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::notes::Note;
@@ -29,8 +29,8 @@ impl Direction<'_> {
             mirror: self.mirror.to_string(),
             pair: self.pairing.map(|pairing| pairing.names.pair.to_string()),
             is_local: self.is_local,
-            source: state(self.source, self.active.len()),
-            destination: state(self.destination, self.moved),
+            source: state(self.source, self.active.len() + self.conflicts.len()),
+            destination: state(self.destination, self.moved + self.conflicts.len()),
             processes: self.processes(),
             ..Verdict::default()
         };
@@ -39,6 +39,7 @@ impl Direction<'_> {
         }
         let mut findings = self.of_clusters(&verdict);
         findings.extend(self.of_processes());
+        findings.extend(self.of_conflict().await);
         if let Some(finding) = self.other_prefix() {
             findings.push(finding);
         } else if self.destination.listing.is_some() && self.other_source().is_none() {

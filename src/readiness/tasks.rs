@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::slice::from_ref;
 use std::sync::Arc;
 
+use truemirror_coordinator::Pairing;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::topics::rescue::is_rescue_topic;
@@ -34,9 +35,10 @@ impl Direction<'_> {
             }));
         };
 
-        let is_continued = |name| {
-            self.pairing
-                .and_then(|pairing| pairing.records(name).theirs)
+        let their_topics = self.pairing.map(Pairing::their_topics).unwrap_or_default();
+        let is_continued = |name: &Arc<str>| {
+            their_topics
+                .get(name)
                 .is_some_and(|theirs| !theirs.was_with_clients())
         };
         let stopped = records

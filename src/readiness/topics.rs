@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use truemirror_domain::failback::turns::Turn;
+use truemirror_domain::failback::direction::Phase;
+use truemirror_domain::failback::planner::{Act, Reason as PlanReason};
+use truemirror_domain::failback::snapshot::Direction as Side;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::notes::Note;
@@ -61,54 +63,42 @@ impl Direction<'_> {
                 .listing
                 .as_ref()
                 .zip(self.destination.listing.as_ref()),
-            self.pairing,
+            self.plan,
         ) {
-            (Some((source, destination)), Some(pairing))
-                if self.is_local || self.states.is_loaded() =>
-            {
-                for (name, listed) in pairing
-                    .list(source, destination, &|name| {
-                        selector.selection(name, source).is_selected() && !ended.contains(name)
-                    })
-                    .await
-                {
-                    let records = pairing.records(&name);
-                    let stopped = records.ours().filter(|ours| !ours.is_unfinished());
-                    let is_replaced = stopped
-                        .is_some_and(|ours| is_gone(ours.source_topic_id, Some(listed.source)));
-                    let is_without_copy = stopped.is_some_and(|ours| {
-                        self.states
-                            .is_stopped_without_copy(self.mirror, &name, ours)
-                    });
-                    match records.turn(listed) {
-                        // The stop was that of an earlier topic, and no way back has created this topic.
-                        Turn::Ours | Turn::Stopped if is_replaced && records.theirs.is_none() => {
-                            add(&name, (Cause::Undecided, String::new()))
-                        }
-                        Turn::Ours if is_without_copy => {
-                            add(&name, (Cause::Undecided, String::new()))
-                        }
-                        Turn::Ours if stopped.is_some() => continue,
-                        Turn::Ours | Turn::Take => {
-                            used.insert(name);
-                            continue;
-                        }
-                        Turn::Unknown if self.states.topic(self.mirror, &name).is_none() => {
-                            used.insert(name);
-                            continue;
-                        }
-                        Turn::Undecided if self.leads() => {
-                            add(&name, (Cause::Undecided, String::new()))
-                        }
-                        Turn::Deleted => add(&name, (Cause::OnlyCopy, String::new())),
-                        Turn::Theirs | Turn::Stopped => continue,
-                        Turn::Empty if listed.destination.is_none() => {
-                            add(&name, (Cause::OnlyAtStandby, String::new()));
-                            only_here.push(Arc::clone(&name));
-                        }
-                        Turn::Undecided | Turn::Empty | Turn::Unknown => {}
+            (Some(_), Some(plan)) if self.is_local || self.states.is_loaded() => {
+                for (name, topic) in &plan.topics {
+                    let is_listed = self
+                        .source
+                        .listing
+                        .as_ref()
+                        .is_some_and(|all| all.id_of(name).is_some());
+                    if ended.contains(name) || !is_listed || !selector.selects_name(name) {
+                        continue;
                     }
-                    used.remove(&name);
+
+                    let cause = match topic.act {
+                        Act::Copy | Act::Claim | Act::Wait(PlanReason::OldView) => {
+                            used.insert(Arc::clone(name));
+                            continue;
+                        }
+                        // A topic that may belong to the source must not pass for ready.
+                        Act::Wait(PlanReason::PairUnread | PlanReason::LogUnread) => {
+                            let is_open =
+                                topic.direction == Side::Open && topic.phase == Phase::New;
+                            used.extend(is_open.then(|| Arc::clone(name)));
+                            continue;
+                        }
+                        Act::Wait(PlanReason::Undecided) if self.leads() => Cause::Undecided,
+                        Act::Wait(PlanReason::Deleted) => Cause::OnlyCopy,
+                        Act::Wait(PlanReason::OnlyAtStandby) => Cause::OnlyAtStandby,
+                        Act::Release | Act::Wait(_) => continue,
+                    };
+
+                    used.remove(name);
+                    if cause == Cause::OnlyAtStandby {
+                        only_here.push(Arc::clone(name));
+                    }
+                    add(name, (cause, String::new()));
                 }
             }
             (Some((source, _)), None) if self.leads() => {
@@ -131,7 +121,9 @@ impl Direction<'_> {
             self.states.partitions_of(self.mirror),
             self.states.topics(self.mirror),
         );
-        records.retain(|_, record| record.desired != DesiredState::Stopped);
+        records.retain(|name, record| {
+            record.desired != DesiredState::Stopped && !self.conflicts.contains(name)
+        });
         for name in used.iter().chain(records.keys()).collect::<BTreeSet<_>>() {
             if !ended.contains(name)
                 && let Some(cause) = self.cause(name, records.get(name), &partitions)
@@ -216,7 +208,10 @@ impl Direction<'_> {
         };
         if record.is_none()
             && source == Some(None)
-            && !self.pairing?.records(name).theirs.is_some_and(is_known)
+            && !self
+                .other_states?
+                .topic(&self.pairing?.names.pair, name)
+                .is_some_and(is_known)
         {
             return None;
         }
@@ -292,9 +287,11 @@ impl Direction<'_> {
                 )
             }
             Cause::Undecided => {
-                let reason = self
-                    .pairing
-                    .map(|pairing| pairing.names.reason(Turn::Undecided, &in_command(topics)));
+                let reason = self.pairing.map(|pairing| {
+                    pairing
+                        .names
+                        .reason(PlanReason::Undecided, &in_command(topics))
+                });
                 (
                     Obstacle,
                     Code::Undecided,
@@ -320,7 +317,9 @@ impl Direction<'_> {
                     Cause::OnlyCopy => {
                         format!("{source} has {words}, which somebody has deleted at {destination}")
                     }
-                    _ => format!("only the standby {source} has the empty {words}"),
+                    _ => format!(
+                        "only {source} has {words}, and no command has sent its clients there"
+                    ),
                 },
                 format!(
                     "if clients use {source}, run {}, else {}",

@@ -36,6 +36,13 @@ pub trait Sources: Send + Sync {
     /// Copies the configs of these topics a last time, within seconds.
     fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()>;
 
+    /// Removes the write fences that the pair of a mirror may have left on these topics of the destination.
+    fn lift_left_fences(
+        &self,
+        mirror: &str,
+        topics: Vec<Arc<str>>,
+    ) -> BoxFuture<'static, Result<(), String>>;
+
     /// Forecasts a stop that raises the leader epochs; `None` if this process does not have the mirror.
     fn epochs(&self, mirror: &str) -> Option<BoxFuture<'static, EpochForecast>>;
 

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_coordinator::messages::{refused, unavailable};
-use truemirror_coordinator::{Pairing, TurnError};
-use truemirror_domain::state_topic::group_records::Ends;
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_coordinator::{Pairing, StartedBy, TurnError};
+use truemirror_domain::failback::planner::{Act, Reason};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::changes::Failure;
@@ -19,9 +18,14 @@ impl MirrorService {
     /// The topics that the mirror selects but has not recorded, because its pair has them or an operator must decide.
     pub(super) fn left_to_pair(&self, pairing: &Pairing) -> Vec<Arc<str>> {
         let mut topics: Vec<Arc<str>> = pairing.their_topics().into_keys().collect();
-        topics.extend(pairing.waiting().keys().cloned());
-        let selector = self.selector(&pairing.names.mirror);
-        topics.retain(|topic| selector.as_ref().is_some_and(|one| one.selects_name(topic)));
+        for (name, planned) in pairing.plan().topics {
+            if matches!(planned.act, Act::Wait(reason) if reason.needs_operator() || reason == Reason::Empty)
+            {
+                topics.push(name);
+            }
+        }
+
+        topics.retain(|topic| pairing.selects(topic));
         topics
     }
 
@@ -83,21 +87,16 @@ impl MirrorService {
         // A typing error must not leave a record. The mirror begins with such a topic as soon as the source has it.
         let found = pairing.at_source(free.clone()).await;
         let found = found.ok_or(TurnError::Unread)?;
-        let (known, mut accepted): (Vec<_>, Vec<_>) = free
-            .into_iter()
-            .partition(|topic| found.contains(topic) || pairing.records(topic).ours.is_some());
-        let mut chosen = known.clone();
-        chosen.retain(|topic| pairing.records(topic).theirs.is_none());
+        let (known, mut accepted): (Vec<_>, Vec<_>) = free.into_iter().partition(|topic| {
+            found.contains(topic)
+                || self
+                    .states
+                    .model()
+                    .topic(&pairing.names.mirror, topic)
+                    .is_some()
+        });
         self.states
-            .set_notes(
-                &pairing.names.mirror,
-                Note::Chosen,
-                chosen,
-                Some(Ends::new()),
-            )
-            .await?;
-        self.states
-            .take_turns(pairing, known.clone(), |_, _| true)
+            .take_turns(pairing, known.clone(), StartedBy::Operator)
             .await?;
         // The mirror may have taken its turn by itself meanwhile.
         let own = self

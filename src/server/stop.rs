@@ -10,9 +10,11 @@ use tracing::warn;
 use truemirror_coordinator::messages::{refused, unavailable};
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::source_liveness::LISTING_WAIT;
-use truemirror_domain::shard::StopOptions;
+use truemirror_domain::shard::{Command, StopOptions};
+use truemirror_domain::state_topic::commands::Cause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::values::{Addition, MirrorPartition, Raise};
+use truemirror_domain::state_topic::values::{Addition, Claim, MirrorPartition, Raise};
+use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     ALL_TOPICS, MirrorTopicResult, RAISES_EPOCHS, StopMirrorTopicsRequest,
 };
@@ -21,6 +23,18 @@ use super::changes::{Failure, matcher, seen_offset, topic_result};
 use super::mirror_service::MirrorService;
 
 type Outcomes = BTreeMap<Arc<str>, Result<(), Failure>>;
+
+fn is_for_all(request: &StopMirrorTopicsRequest) -> bool {
+    request
+        .patterns
+        .iter()
+        .any(|pattern| &**pattern == ALL_TOPICS)
+}
+
+fn unlisted() -> Failure {
+    let message = "the destination does not list its topics, so the stop may have left some of them out; repeat the command";
+    (ErrorCode::BROKER_NOT_AVAILABLE, Some(message.into()))
+}
 
 impl MirrorService {
     pub(super) async fn stop(
@@ -37,6 +51,8 @@ impl MirrorService {
         let named: BTreeSet<Arc<str>> = named.cloned().collect();
         let is_meant = |name: &Arc<str>| named.contains(name) || patterns.matches(name);
         let mut before = model.topics(mirror);
+        // A first claim is no copy yet. The stop withdraws it, and adds the topic if the source has it.
+        before.retain(|_, topic| topic.claim != Some(Claim::First));
         let recorded: BTreeSet<_> = before
             .keys()
             .filter(|name| is_meant(name))
@@ -71,7 +87,14 @@ impl MirrorService {
             }
             (Arc::clone(topic), addition)
         });
-        let mut outcomes = self.stop_topics(&request, additions.collect()).await?;
+        let additions = additions.collect();
+
+        let pairing = self.states.pairing(mirror);
+        let command = pairing.as_ref().map(|pairing| Command {
+            is_for_all: is_for_all(&request),
+            ..pairing.command(Cause::Failover, None)
+        });
+        let mut outcomes = self.stop_topics(&request, additions, command).await?;
 
         let mut new: BTreeMap<_, _> = named.iter().map(|name| (Arc::clone(name), None)).collect();
         let begun = self.begun(mirror).into_iter().filter(is_meant);
@@ -91,11 +114,28 @@ impl MirrorService {
             ),
             Listing::Unknown | Listing::Gone => {}
         }
+
+        // In a pair the clients also move with the topics that only the other mirror has copied, and with those that neither has.
+        let mut command = None;
+        if let Some(pairing) = &pairing {
+            let destination = pairing.list_destination().await.ok_or_else(unlisted)?;
+            let promoting = command.insert(pairing.command(Cause::Failover, Some(&destination)));
+            for (name, facts) in &promoting.snapshot.topics {
+                if facts.is_selected && is_meant(name) {
+                    new.entry(Arc::clone(name)).or_default();
+                }
+            }
+        }
+
         new.retain(|name, _| !recorded.contains(name));
         if !new.is_empty() {
             let new = new.into_iter().collect();
-            outcomes.extend(self.stop_topics(&request, new).await?);
+            outcomes.extend(self.stop_topics(&request, new, command).await?);
         }
+        if pairing.is_some() && !request.dry_run {
+            self.lift_left_fences(mirror, &outcomes).await?;
+        }
+
         let results = outcomes.into_iter().map(|(name, outcome)| {
             let raises = request.raise_epochs && outcome.is_ok() && !before.contains_key(&name);
             let mut result = topic_result(name, outcome);
@@ -105,6 +145,17 @@ impl MirrorService {
             result
         });
         Ok(results.collect())
+    }
+
+    async fn lift_left_fences(&self, mirror: &str, outcomes: &Outcomes) -> Result<(), Failure> {
+        let Some(sources) = &self.sources else {
+            return Ok(());
+        };
+        let accepted = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
+        let topics = accepted.map(|(name, _)| Arc::clone(name)).collect();
+
+        let lifted = sources.lift_left_fences(mirror, topics).await;
+        lifted.map_err(|message| (ErrorCode::BROKER_NOT_AVAILABLE, Some(message.into())))
     }
 
     /// The topics whose partitions have states, unless the mirror refuses them. An existing destination topic gets its record only after
@@ -130,19 +181,17 @@ impl MirrorService {
         &self,
         request: &StopMirrorTopicsRequest,
         topics: Vec<(Arc<str>, Option<Addition>)>,
+        command: Option<Command>,
     ) -> Result<Outcomes, Failure> {
         let names: Vec<Arc<str>> = topics.iter().map(|(name, _)| Arc::clone(name)).collect();
         let options = StopOptions {
             seen_offset: seen_offset(request),
             dry_run: request.dry_run,
             raise_epochs: request.raise_epochs,
-            is_for_all: request
-                .patterns
-                .iter()
-                .any(|pattern| &**pattern == ALL_TOPICS),
+            is_for_all: is_for_all(request),
         };
         let mirror = Arc::clone(&request.mirror_name);
-        let responses = self.states.stop_topics(mirror, topics, options);
+        let responses = self.states.stop_topics(mirror, topics, options, command);
         let responses = responses.await.map_err(unavailable)?.into_iter();
         let outcomes = responses.map(|response| response.map_err(|refusal| refused(&refusal)));
         Ok(names.into_iter().zip(outcomes).collect())

@@ -2,10 +2,15 @@
 
 use std::sync::Arc;
 
+use truemirror_coordinator::Pairing;
 use truemirror_coordinator::messages::{refused, unavailable};
-use truemirror_domain::shard::Refusal;
+use truemirror_domain::failback::direction::Phase;
+use truemirror_domain::failback::planner::Reason;
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::shard::{Command, Refusal, StopOptions};
+use truemirror_domain::state_topic::commands::Cause;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::StopMirrorTopicsRequest;
+use truemirror_wire::mirror_rpc::{ALL_TOPICS, StopMirrorTopicsRequest};
 use truemirror_wire::switch_record::SwitchResult;
 
 use super::changes::{Failure, matcher};
@@ -31,18 +36,24 @@ impl MirrorService {
         let sources = sources.ok_or_else(|| refused(&Refusal::UnknownMirror))?;
         let is_meant =
             move |name: &Arc<str>| names.binary_search(name).is_ok() || patterns.matches(name);
-        self.check_turn(&mirror, &is_meant).await?;
-        // The pair copies such a topic to our source, and this mirror has never had it.
+
         let pairing = self.states.pairing(&mirror);
-        let is_here = |name: &mut Arc<str>| {
-            pairing
-                .as_ref()
-                .map(|pairing| pairing.records(name))
-                .is_some_and(|records| {
-                    records.ours.is_none() && records.is_active_at_source() == Some(false)
-                })
-        };
-        let here: Vec<_> = options.names.extract_if(.., is_here).collect();
+        let mut here = Vec::new();
+        if let Some(pairing) = &pairing {
+            here = Box::pin(check_turn(pairing, &is_meant)).await?;
+        }
+        // The mirror has never had such a topic: the pair copies it to our source.
+        let model = self.states.model();
+        let is_unrecorded = |name: &Arc<str>| model.topic(&mirror, name).is_none();
+        let unrecorded: Vec<_> = here
+            .iter()
+            .filter(|name| is_unrecorded(name))
+            .cloned()
+            .collect();
+        options
+            .names
+            .retain(|name| unrecorded.binary_search(name).is_err());
+
         let begun = (self.states).begin_switch(&mirror, options.clone(), is_meant, dry_run);
         let selected = begun.await.map_err(unavailable)?;
         let selected = selected.map_err(|reason| refused(&Refusal::Elsewhere(reason.into())))?;
@@ -50,9 +61,24 @@ impl MirrorService {
             id: selected.id,
             was_running: selected.was_running,
             topics: selected.topics,
-            stopped: [selected.stopped, here].concat(),
+            stopped: [selected.stopped, unrecorded].concat(),
             ..SwitchResult::default()
         };
+
+        if let Some(pairing) = &pairing
+            && !dry_run
+            && !result.was_running
+            && !here.is_empty()
+        {
+            // A switch that begins records the command for new topics when it stops its topics.
+            let is_for_all = result.topics.is_empty()
+                && options
+                    .patterns
+                    .iter()
+                    .any(|pattern| &**pattern == ALL_TOPICS);
+            self.record_switch(pairing, here, is_for_all).await?;
+        }
+
         if !dry_run || result.was_running || result.topics.is_empty() {
             return Ok(result);
         }
@@ -62,40 +88,83 @@ impl MirrorService {
             .await)
     }
 
-    /// Right after a switch of its pair, the mirror still has its topics as stopped. They would pass for switched, or be left out. The
-    /// error is retriable, so the command waits for the turn.
-    async fn check_turn(
+    /// Records the command for the topics that clients use at the destination already.
+    async fn record_switch(
         &self,
-        mirror: &Arc<str>,
-        is_meant: &(impl Fn(&Arc<str>) -> bool + Sync),
+        pairing: &Pairing,
+        topics: Vec<Arc<str>>,
+        is_for_all: bool,
     ) -> Result<(), Failure> {
-        let (Some(pairing), Some(selector)) = (self.states.pairing(mirror), self.selector(mirror))
-        else {
-            return Ok(());
+        let destination = pairing.list_destination().await;
+        let command = Command {
+            is_for_all,
+            ..pairing.command(Cause::Switch, destination.as_deref())
         };
-        let is_idle = |name: &Arc<str>| {
-            let ours = self.states.model().topic(mirror, name);
-            ours.is_none_or(|ours| !ours.is_unfinished())
+        let options = StopOptions {
+            seen_offset: None,
+            dry_run: false,
+            is_for_all,
+            raise_epochs: false,
         };
-        let mut idle: Vec<_> = pairing.their_topics().into_keys().collect();
-        idle.retain(|name| is_meant(name) && selector.selects_name(name) && is_idle(name));
-        if idle.is_empty() {
-            return Ok(());
-        }
-        // A silent source leaves the last view.
-        Box::pin(pairing.read_to_end()).await;
-        idle.retain(|name| pairing.records(name).is_active_at_source() == Some(true));
-        if idle.is_empty() {
-            return Ok(());
-        }
-        if let Some(existing) = Box::pin(pairing.at_source(idle.clone())).await {
-            idle.retain(|name| existing.contains(name));
-        }
-        idle.first().map_or(Ok(()), |topic| {
-            let message = format!(
-                "clients use topic {topic} at the source, and the mirror does not copy it yet; truemirror describe says why"
-            );
-            Err((ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, Some(message.into())))
-        })
+
+        let mirror = Arc::clone(&pairing.names.mirror);
+        let topics = topics.into_iter().map(|name| (name, None)).collect();
+        let recording = self
+            .states
+            .stop_topics(mirror, topics, options, Some(command));
+        // Only a topic that the destination has lost is refused. It has no clients.
+        recording.await.map(drop).map_err(unavailable)
     }
+}
+
+/// The topics that are meant, and that clients use at the destination already. Refuses a conflict.
+///
+/// Right after a switch of its pair, the mirror still has its topics as stopped. They would pass for switched, or be left out. That error
+/// is retriable, so the command waits for the turn.
+async fn check_turn(
+    pairing: &Pairing,
+    is_meant: &(impl Fn(&Arc<str>) -> bool + Sync),
+) -> Result<Vec<Arc<str>>, Failure> {
+    let not_copied = || {
+        let mut topics = pairing.plan().topics;
+        topics.retain(|name, topic| is_meant(name) && topic.phase != Phase::Copying);
+        topics
+    };
+    if not_copied().is_empty() {
+        return Ok(Vec::new());
+    }
+
+    // A silent source leaves the last view.
+    pairing.read_to_end().await;
+    let (mut here, mut due) = (Vec::new(), Vec::new());
+    for (name, topic) in not_copied() {
+        match topic.direction {
+            Direction::Conflict => {
+                let reason = pairing.names.reason(Reason::Conflict, &name);
+                return Err((
+                    ErrorCode::INVALID_REQUEST,
+                    Some(format!("topic {name}: {reason}").into()),
+                ));
+            }
+            Direction::Destination => here.push(name),
+            Direction::Source if pairing.selects(&name) => due.push(name),
+            Direction::Source | Direction::Open => {}
+        }
+    }
+
+    if !due.is_empty()
+        && let Some(existing) = pairing.at_source(due.clone()).await
+    {
+        due.retain(|name| existing.contains(name));
+    }
+    let Some(topic) = due.first() else {
+        return Ok(here);
+    };
+    let message = format!(
+        "clients use topic {topic} at the source, and the mirror does not copy it yet; truemirror describe says why"
+    );
+    Err((
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        Some(message.into()),
+    ))
 }

@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod chance;
+mod directions;
 mod journey;
 mod kafka;
 mod network;

@@ -4,6 +4,7 @@
 pub mod api;
 pub mod batch;
 pub mod bounded;
+mod commands_record;
 pub mod consumer_protocol;
 mod crc;
 pub mod empties;

@@ -9,6 +9,7 @@ use truemirror_domain::state_topic::values::{
 };
 
 use crate::bounded::EncodeError;
+use crate::commands_record::{self, COMMANDS};
 use crate::group_record::INHERITED;
 use crate::state_record::{self, StateRecordError};
 
@@ -23,6 +24,7 @@ fn with_type(key: &Bytes, type_id: i16) -> Bytes {
 pub fn encode(record: &AnyRecord) -> Result<(Bytes, Option<Bytes>), EncodeError> {
     let (note, ends) = match record {
         AnyRecord::Released(record) => return state_record::encode(record),
+        AnyRecord::Commands(key, value) => return commands_record::encode(key, value.as_ref()),
         AnyRecord::Note(note, ends) => (note, ends),
     };
     let (mirror, topic) = (Arc::clone(&note.mirror), Arc::clone(&note.topic));
@@ -43,6 +45,11 @@ pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<AnyRecord, S
         Err(StateRecordError::UnknownType(type_id)) => type_id,
         released => return released.map(Into::into),
     };
+    if let (COMMANDS, Some(key)) = (type_id, key) {
+        let (key, commands) = commands_record::decode(key, value)?;
+        return Ok(AnyRecord::Commands(key, commands));
+    }
+
     let note = Note::ALL.into_iter().find(|note| note.type_id() == type_id);
     let note = note.ok_or(StateRecordError::UnknownType(type_id))?;
     let record = state_record::decode(key.map(|key| with_type(key, INHERITED)).as_ref(), value)?;
@@ -66,7 +73,7 @@ mod tests {
 
     #[test]
     fn notes_come_back_and_released_versions_leave_them_alone() {
-        for (note, type_id) in Note::ALL.into_iter().zip((30_u8..=37).chain([50])) {
+        for (note, type_id) in Note::ALL.into_iter().zip((30_u8..=37).chain([40, 50])) {
             for ends in [None, Some([].into()), Some([(2, 7)].into())] {
                 let record = AnyRecord::Note(note.of(&"m".into(), &"t".into()), ends);
                 let (key, value) = encode(&record).unwrap();

@@ -34,13 +34,13 @@ const STOPPED_TOPIC: i16 = 6;
 const HISTORY: i16 = 7;
 
 /// The version of every value that is written here.
-const VERSION: i16 = 0;
+pub(crate) const VERSION: i16 = 0;
 
-const KEY: Layout = Layout {
+pub(crate) const KEY: Layout = Layout {
     version: VERSION,
     flexible: false,
 };
-const VALUE: Layout = Layout {
+pub(crate) const VALUE: Layout = Layout {
     version: VERSION,
     flexible: true,
 };

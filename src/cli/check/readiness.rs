@@ -7,20 +7,19 @@ use futures::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use truemirror_config::FullConfig;
-use truemirror_domain::failback::turns::Link;
+use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::reasons::Code;
 use truemirror_readiness::{Depth, Inspector, Process, Severity};
 
 use super::report::CheckReport;
 use crate::survey::Pair;
-use crate::survey::topics::source_states;
+use crate::survey::topics::pairing;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) async fn check(config: &FullConfig, pair: &Pair<'_>, report: &mut CheckReport) {
     let (mirror, is_one_file) = (pair.mirror, config.other_site.is_some());
-    let (upstream, pairing) = source_states(pair).await;
-    let pairing = pairing.map(|pairing| Arc::new(pairing.with_names(config.cluster_names(mirror))));
+    let pairing = pairing(pair).await.map(Arc::new);
     let is_new = pair.states.mirror(&mirror.name.as_str().into()).is_none();
     if let Some(pairing) = &pairing {
         match pairing.names.fault(pairing.link()) {
@@ -36,7 +35,7 @@ pub(super) async fn check(config: &FullConfig, pair: &Pair<'_>, report: &mut Che
         config,
         mirror,
         [&pair.source.cluster, &pair.destination.cluster],
-        (pair.states, &upstream),
+        (pair.states, pair.upstream),
         pairing,
     );
     // With one file, the other direction gets its own rows.
@@ -59,7 +58,12 @@ pub(super) async fn check(config: &FullConfig, pair: &Pair<'_>, report: &mut Che
                 _ if is(&[Code::OtherSourceCluster, Code::PrefixChanged]) => CheckReport::fail,
                 Severity::Obstacle
                     if mirror.pair.is_some()
-                        && is(&[Code::Undecided, Code::RightsMissing, Code::PathBroken]) =>
+                        && is(&[
+                            Code::Undecided,
+                            Code::Conflict,
+                            Code::RightsMissing,
+                            Code::PathBroken,
+                        ]) =>
                 {
                     CheckReport::fail
                 }

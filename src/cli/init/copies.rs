@@ -67,7 +67,11 @@ pub(super) async fn report(
             "  comparing {topics} with the source, for at most {} s\n",
             LIMIT.as_secs()
         ))?;
-        let planned = timeout(LIMIT, Box::pin(plan(config, Some(mirror.name.as_str())))).await;
+        let planned = timeout(
+            LIMIT,
+            Box::pin(plan(&config.clone().into(), Some(mirror.name.as_str()))),
+        )
+        .await;
         match planned {
             Ok(Ok(planned)) => lines = verdicts(&same, &planned.rows),
             Ok(Err(_)) | Err(_) => lines.push(

@@ -45,7 +45,7 @@ async fn read(config: &Config, mirror: &Mirror) -> Option<Costs> {
     };
     let upstream = state::of_source(&config.state, &source).await;
     let pair = Pair {
-        config,
+        config: &config.clone().into(),
         mirror,
         source: &source,
         destination: &destination,

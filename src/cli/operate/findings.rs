@@ -59,6 +59,7 @@ fn selected(report: Report, mirror: &str, selection: &Selection) -> Vec<Finding>
         {
             let is_own = verdict.mirror == mirror
                 || finding.is(Code::Undecided)
+                || finding.is(Code::Conflict)
                 || finding.is(Code::TopicEnded);
             if runs || !is_own {
                 finding.severity = finding.severity.max(Severity::Task);

@@ -202,12 +202,20 @@ impl Status {
                 .as_ref()
                 .map(|error| format!("{error}\nThis status comes from the state topics.")),
         );
+        let conflict = self.mirrors.iter().find(|one| one.has(Code::Conflict));
+        parts.extend(conflict.map(both_active));
+        let is_in_conflict = |one: &Verdict| {
+            conflict.is_some_and(|other| {
+                one.mirror == other.mirror || one.pair.as_ref() == Some(&other.mirror)
+            })
+        };
         parts.extend(
             self.mirrors
                 .iter()
-                .filter(|one| one.leads() || one.pair.is_none())
+                .filter(|one| (one.leads() || one.pair.is_none()) && !is_in_conflict(one))
                 .map(direction),
         );
+
         let findings = self.findings();
         for Finding {
             severity,
@@ -232,6 +240,15 @@ impl Status {
         }
         parts.join("\n\n") + "\n"
     }
+}
+
+fn both_active(verdict: &Verdict) -> String {
+    let mut names = [&verdict.source.name, &verdict.destination.name];
+    names.sort();
+    let [one, other] = names;
+    format!(
+        "Active    {one} and {other}: CONFLICT\nStandby   none\nSwitch    would be refused now\nFailover  would not end the conflict"
+    )
 }
 
 fn direction(verdict: &Verdict) -> String {

@@ -9,6 +9,7 @@ use super::change::{TopicCommand, confirm, write};
 use super::epochs;
 use super::forecast::{self, LimitArgs, halted};
 use super::server::OperateError;
+use super::topics::Resolved;
 use super::writable::until_writable;
 
 pub(super) const RESTART: &str =
@@ -31,17 +32,7 @@ impl TopicCommand<'_> {
             write(host::stderr(), &text)?;
         }
         if needs_consent {
-            let (topics, loss) = self.expected_loss(&resolved.topics).await;
-            if topics.is_empty() {
-                self.nothing_to_do(&resolved)?;
-                return self.wait_for(wait, resolved.left_out).await;
-            }
-            confirm(&format!(
-                "Stop is one-way: these topics become ordinary, writable topics. After a write there, they differ from their source.\n\
-                 (truemirror pause is reversible.)\n\n  mirror  {}\n  topics  {}\n\n{loss}\n\nType yes to stop them: ",
-                self.mirror,
-                topics.join(", ")
-            ))?;
+            self.ask_for_consent(&resolved).await?;
         } else if !self.dry_run {
             let topics = described.iter().flat_map(|mirror| &mirror.topics);
             let stopped = topics.filter(|topic| resolved.topics.contains(&topic.topic_name));
@@ -76,6 +67,26 @@ impl TopicCommand<'_> {
             stopped.extend(topic.error_code.is_none().then_some(topic.name));
         }
         Ok(self.wait_for(wait, stopped).await? && all_accepted)
+    }
+
+    /// Asks unless all topics are stopped already. Such a stop is still sent, because a pair records it.
+    async fn ask_for_consent(&self, resolved: &Resolved) -> Result<(), OperateError> {
+        let (mut topics, loss) = self.expected_loss(&resolved.topics).await;
+        if topics.is_empty() {
+            let accepted = self.send(&[], true).await?.topics.into_iter();
+            topics.extend(accepted.map(|topic| topic.name));
+            topics.retain(|name| resolved.left_out.binary_search(name).is_err());
+        }
+        if topics.is_empty() {
+            return Ok(());
+        }
+
+        confirm(&format!(
+            "Stop is one-way: these topics become ordinary, writable topics. After a write there, they differ from their source.\n\
+             (truemirror pause is reversible.)\n\n  mirror  {}\n  topics  {}\n\n{loss}\n\nType yes to stop them: ",
+            self.mirror,
+            topics.join(", ")
+        ))
     }
 
     /// With `wait`: true if the topics become writable in time. The stops of earlier commands count too.

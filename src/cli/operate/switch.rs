@@ -160,6 +160,13 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
         if !has_moved_all(mirror, due, &[])? {
             return Ok(false);
         }
+        // The dry run has found nothing to ask about, and a pair must still record the command.
+        if needs_consent {
+            result = send(args, false).await?;
+            if result.id != 0 {
+                return announce(args, &result, BTreeSet::new()).await;
+            }
+        }
         let stopped = counted(result.stopped.len(), "topic");
         let line =
             format!("mirror {mirror}: nothing to do: {stopped} already switched or stopped\n");

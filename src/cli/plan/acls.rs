@@ -26,10 +26,7 @@ pub(super) async fn rows(pair: &Pair<'_>, pairing: Option<&Pairing>) -> Vec<Row>
                 .unwrap_or_default();
             let is_meant =
                 |rule: &AclRule| pair.mirror.acls.matches(rule) && !returning.contains(rule);
-            let mut changes = match pairing
-                .filter(|pairing| !pairing.sides().is_empty())
-                .and_then(Pairing::acls)
-            {
+            let mut changes = match pairing.and_then(Pairing::acls) {
                 Some(paired) => paired.changes(&source, &destination, &owned, is_meant),
                 None => AclChanges::between(&source, &destination, &owned, is_meant),
             };

@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::Args;
-use truemirror_config::Config;
-use truemirror_coordinator::ReadModel;
+use truemirror_config::FullConfig;
+use truemirror_coordinator::{Pairing, ReadModel};
 use truemirror_domain::topics::desired::another_source;
 
 pub use self::rows::{Action, Plan, Row};
@@ -58,7 +58,7 @@ impl Pair<'_> {
 ///
 /// # Errors
 /// [`UnknownMirror`]. An unreachable cluster gets a row instead.
-pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, UnknownMirror> {
+pub async fn plan(config: &FullConfig, mirror: Option<&str>) -> Result<Plan, UnknownMirror> {
     let mut mirrors = selected(config, mirror)?;
     // If two mirrors begin with the same topic, the first name gets it.
     mirrors.sort_by(|one, other| one.name.cmp(&other.name));
@@ -118,17 +118,12 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     rows.extend(fill::rows(pair, &topics, &existing.restarts.deleted).await);
     rows.extend(read_only::rows(pair, &topics).await);
     rows.extend(groups::rows(pair, &topics, existing.restarts).await);
-    let pairing = match pair.mirror.pair {
-        Some(_) => Box::pin(survey::topics::source_states(pair)).await.1,
-        None => None,
-    };
+    let pairing = Box::pin(survey::topics::pairing(pair)).await;
     let (active, pairing) = (topics::count_active(&topics), pairing.as_ref());
     // If all topics are stopped, the mirror has failed over.
     if active > 0 {
         rows.extend(acls::rows(pair, pairing).await);
-        if pair.mirror.quotas.sync
-            && pairing.is_none_or(|pairing| pairing.copies_cluster_settings(Some(active)))
-        {
+        if pair.mirror.quotas.sync && pairing.is_none_or(Pairing::copies_cluster_settings) {
             rows.extend(quotas::rows(pair).await);
         }
     }

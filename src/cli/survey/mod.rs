@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use truemirror_config::{Config, Mirror};
+use truemirror_config::{FullConfig, Mirror};
 use truemirror_coordinator::{ReadModel, TopicSelector, Upstream};
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::quotas::Quotas;
@@ -185,7 +185,7 @@ impl Connected {
 
 /// Both clusters of a mirror.
 pub(super) struct Pair<'p> {
-    pub(super) config: &'p Config,
+    pub(super) config: &'p FullConfig,
     pub(super) mirror: &'p Mirror,
     pub(super) source: &'p Connected,
     pub(super) destination: &'p Connected,

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use truemirror_coordinator::copies::KEEP_PREFIX;
-use truemirror_coordinator::{Earlier, Pairing, Upstream};
+use truemirror_coordinator::{Earlier, Pairing};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::pair_words::mirror_loop;
-use truemirror_domain::failback::turns::Turn;
+use truemirror_domain::failback::planner::{Act, Reason};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{
     Creation, Policy, SourceConfigs, Step, Wanted, belongs_to_its_owner, creation, next_step,
@@ -122,7 +122,8 @@ pub(crate) async fn plan_topics(
         configs(pair.source, &names),
         configs(pair.destination, &copied)
     );
-    let (upstream, pairing) = source_states(pair).await;
+    let upstream = pair.upstream;
+    let pairing = pairing(pair).await;
     pair.states
         .show_late_starts(&pair.source.cluster, &pair.destination.cluster);
     let other_prefix = pair.states.other_prefix(
@@ -130,7 +131,6 @@ pub(crate) async fn plan_topics(
         pair.mirror.topics.filter.prefix(),
         &pair.source.metadata,
     );
-    let outlasts = pairing.as_ref().is_some_and(Pairing::outlasts_failover);
     let source = source.into_iter().map(|(name, configs)| {
         let restored = upstream.restored(&name, pair.source.metadata.topic_id(&name));
         (
@@ -142,16 +142,10 @@ pub(crate) async fn plan_topics(
     let mirror: Arc<str> = pair.mirror.name.as_str().into();
     let together = |one: &str, other: &str| pair.mirror.topics.filter.selects_together(one, other);
     let mut missing = Vec::new();
-    let listed = match &pairing {
-        Some(pairing) => {
-            pairing
-                .list(&pair.source.metadata, &pair.destination.metadata, &|name| {
-                    wanted.contains_key(name)
-                })
-                .await
-        }
-        None => BTreeMap::new(),
-    };
+    let acts = pairing
+        .as_ref()
+        .map(|pairing| pairing.plan().topics)
+        .unwrap_or_default();
     let there = upstream
         .model()
         .zip(pair.destination.metadata.cluster_id.as_ref());
@@ -162,20 +156,20 @@ pub(crate) async fn plan_topics(
         let rival = pair.states.rival(&mirror, &name);
         let rival = rival.or_else(|| begins.cloned());
         let mut known = known.unwrap_or_default();
-        let listed = listed.get(&name).copied().unwrap_or_default();
-        let turn = pairing
-            .as_ref()
-            .map_or(Turn::Ours, |pairing| pairing.records(&name).turn(listed));
-        if turn == Turn::Take {
-            known.desired = DesiredState::Mirroring;
-        }
-        let standby = pairing
-            .as_ref()
-            .filter(|_| !matches!(turn, Turn::Ours | Turn::Take));
+        let waits = match acts.get(&name).map(|topic| topic.act) {
+            Some(Act::Claim) => {
+                known.desired = DesiredState::Mirroring;
+                None
+            }
+            Some(Act::Release) => Some(Reason::Conflict),
+            Some(Act::Wait(reason)) => Some(reason),
+            Some(Act::Copy) | None => None,
+        };
+
         let plan = if let Some(text) = &other_prefix {
             Err(TopicPlan::Taken(format!("{text}; {KEEP_PREFIX}")))
-        } else if let Some(pairing) = standby {
-            Err(TopicPlan::StandsBy(pairing.names.reason(turn, &name)))
+        } else if let (Some(pairing), Some(reason)) = (&pairing, waits) {
+            Err(TopicPlan::StandsBy(pairing.names.reason(reason, &name)))
         } else if known.desired != DesiredState::Mirroring {
             Ok(Some(TopicPlan::Leave(known.desired)))
         } else if let Some(back) =
@@ -184,7 +178,10 @@ pub(crate) async fn plan_topics(
             Err(TopicPlan::Taken(mirror_loop(&back)))
         } else if let Some(rival) = rival {
             Err(TopicPlan::Taken(refused_for(&rival)))
-        } else if here.is_none() && !outlasts && pair.states.holds_back(&mirror, &name, together) {
+        } else if here.is_none()
+            && pairing.is_none()
+            && pair.states.holds_back(&mirror, &name, together)
+        {
             Ok(Some(TopicPlan::Leave(DesiredState::Stopped)))
         } else if let Some(other) = here.and_then(|here| {
             let on_divergence = pair.mirror.policy.on_divergence;
@@ -226,18 +223,24 @@ pub(crate) async fn plan_topics(
     topics
 }
 
-/// The state topic of the source, and the mirror's pair in it.
-pub(crate) async fn source_states(pair: &Pair<'_>) -> (Upstream, Option<Pairing>) {
-    let upstream = pair.upstream.clone();
-    let topic = pair.config.state.topic.as_str();
-    let Some(other) = pair.mirror.pair.as_deref() else {
-        return (upstream, None);
-    };
-    let names = (pair.mirror.name.as_str(), other, topic);
-    let clusters = (&pair.source.cluster, &pair.destination.cluster);
-    let pairing = Pairing::new(names, clusters, pair.states, &upstream);
+/// The pair of the mirror, with all facts for its plan.
+pub(crate) async fn pairing(pair: &Pair<'_>) -> Option<Pairing> {
+    let clusters = [&pair.source.cluster, &pair.destination.cluster];
+    let pairing = Pairing::of(
+        pair.config,
+        pair.mirror,
+        clusters,
+        pair.states,
+        pair.upstream,
+    )?;
     pairing.look(&pair.source.metadata).await;
-    (upstream, Some(pairing))
+
+    let listings = pairing.list(
+        Some(&pair.source.metadata),
+        Some(&pair.destination.metadata),
+    );
+    pairing.set_listings(listings.await);
+    Some(pairing)
 }
 
 pub(crate) fn count(topic: &TopicMetadata) -> i32 {

@@ -66,15 +66,7 @@ async fn of_mirror(
         here.and_then(|(states, _)| states).unwrap_or_default(),
         Upstream::default(),
     );
-    let pairing = mirror.pair.as_deref().map(|pair| {
-        Pairing::new(
-            (&mirror.name, pair, topic),
-            (&source, &destination),
-            &states,
-            &upstream,
-        )
-        .with_names(config.cluster_names(mirror))
-    });
+    let pairing = Pairing::of(config, mirror, [&source, &destination], &states, &upstream);
     if let Some((states, listing)) = there {
         if let Some(states) = states.filter(ReadModel::is_loaded) {
             upstream.set(topic, &states);

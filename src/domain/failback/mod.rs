@@ -1,8 +1,12 @@
-//! The way back to a cluster that has an older copy: who wrote which offsets, and the steps of `on_divergence`. Must not change a cluster.
+//! The way back to a cluster that has an older copy: the direction of a pair, who wrote which offsets, and the steps of `on_divergence`.
+//! Must not change a cluster.
 
+pub mod direction;
 pub mod history;
 pub mod pair_words;
 pub mod paired_acls;
+pub mod planner;
 pub mod recreate;
+pub mod release;
 pub mod restraint;
-pub mod turns;
+pub mod snapshot;

@@ -1,9 +1,9 @@
-//! The sentences about a pair: the active cluster, and why a topic waits. Must not decide a turn.
+//! The sentences about a pair: the active cluster, and why a topic waits. Must not decide: `planner` does.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::turns::{Link, Records, Turn};
+use super::planner::{Act, Plan, Reason};
+use super::snapshot::{Direction, Link};
 use crate::names::abridged;
 use crate::status::PairStatus;
 
@@ -23,6 +23,17 @@ pub struct Names {
 }
 
 impl Names {
+    /// The names for the other mirror.
+    pub fn reversed(&self) -> Self {
+        Self {
+            mirror: Arc::clone(&self.pair),
+            pair: Arc::clone(&self.mirror),
+            state_topic: Arc::clone(&self.state_topic),
+            source: self.destination.clone(),
+            destination: self.source.clone(),
+        }
+    }
+
     /// Why the mirrors do not take turns, and the remedy.
     pub fn fault(&self, link: Link) -> Option<(String, String)> {
         let (mirror, pair, topic) = (&self.mirror, &self.pair, &self.state_topic);
@@ -61,34 +72,68 @@ impl Names {
     }
 
     /// Why the mirror does not copy `topics`, which is a name or a placeholder.
-    pub fn reason(&self, turn: Turn, topics: &str) -> String {
-        let (mirror, pair) = (&self.mirror, &self.pair);
+    pub fn reason(&self, reason: Reason, topics: &str) -> String {
+        let Self {
+            mirror,
+            pair,
+            source,
+            destination,
+            ..
+        } = self;
         let start = |mirror: &str| format!("truemirror start --mirror {mirror} --topics {topics}");
-        match turn {
-            Turn::Ours | Turn::Take => format!("it is the turn of mirror {mirror}"),
-            Turn::Theirs => format!(
+
+        match reason {
+            Reason::PairUnread => self.sentence(Link::Unreadable).unwrap_or_default(),
+            Reason::OldView => {
+                format!("truemirror has not read the end of the turn of mirror {pair} yet")
+            }
+            Reason::LogUnread => "truemirror has not read the ends of both logs yet".to_owned(),
+            Reason::NotAtSource => {
+                format!("{source} does not have the topic, or mirror {mirror} does not select it")
+            }
+            Reason::TheirTurn => format!(
                 "it is the turn of mirror {pair}; mirror {mirror} continues when that has stopped the topic"
             ),
-            Turn::Stopped => {
+            Reason::ActiveHere => {
                 format!("STOPPED, until mirror {pair} has had its turn, or until truemirror start")
             }
-            Turn::Undecided => format!(
-                "both clusters have the topic, and no record says whose turn it is; if clients use {}, run {}, else {}",
-                self.source,
+            Reason::Conflict => format!(
+                "{source} and {destination} have both taken over, so both stay writable; {}",
+                self.choice(topics)
+            ),
+            Reason::Undecided => format!(
+                "both clusters have the topic, and no record says whose turn it is; if clients use {source}, run {}, else {}",
                 start(mirror),
                 start(pair)
             ),
-            Turn::Deleted => format!(
-                "the topic was deleted at {}, and truemirror does not create it from its copy; delete the copy, or run {}",
-                self.destination,
+            Reason::Deleted => format!(
+                "the topic was deleted at {destination}, and truemirror does not create it from its copy; delete the copy, or run {}",
                 start(mirror)
             ),
-            Turn::Empty => {
-                "the topic is empty here; the pair copies it from the cluster where clients write"
-                    .to_owned()
-            }
-            Turn::Unknown => self.sentence(Link::Unreadable).unwrap_or_default(),
+            Reason::OnlyAtStandby => format!(
+                "only {source} has the topic, and no command has sent its clients there; if they use {source}, run {}, else delete it",
+                start(mirror)
+            ),
+            Reason::Empty => format!(
+                "the topic is empty at {source}, and no command has sent its clients there; the pair copies it from the cluster that has records"
+            ),
         }
+    }
+
+    /// The command that ends a conflict about `topics`.
+    pub fn choice(&self, topics: &str) -> String {
+        let Self {
+            mirror,
+            pair,
+            source,
+            destination,
+            ..
+        } = self;
+        format!(
+            "move all clients to one cluster. To keep {source}, run truemirror start --mirror {mirror} --topics {topics}; to keep \
+             {destination}, run truemirror start --mirror {pair} --topics {topics}. The command first shows the records that it removes \
+             from the other cluster"
+        )
     }
 
     /// Why `truemirror start` must not start a topic.
@@ -106,56 +151,42 @@ impl Names {
         Some(format!("{fault}; {remedy}"))
     }
 
-    /// The status, from the records of all topics of both mirrors and the topics that wait for an operator.
-    pub fn status(
-        &self,
-        link: Link,
-        topics: impl Iterator<Item = (Arc<str>, Records)>,
-        waiting: &BTreeMap<Arc<str>, Turn>,
-    ) -> PairStatus {
+    pub fn status(&self, plan: &Plan) -> PairStatus {
         let (mut at_source, mut at_destination, mut idle) = (Vec::new(), Vec::new(), Vec::new());
-        for (name, records) in topics {
-            if waiting.contains_key(&name) {
+        let mut waiting: Vec<(Reason, Vec<Arc<str>>)> = Vec::new();
+        for (name, topic) in &plan.topics {
+            let name = Arc::clone(name);
+            if let Act::Wait(reason) = topic.act
+                && reason.needs_operator()
+            {
+                match waiting.iter_mut().find(|(known, _)| *known == reason) {
+                    Some((_, names)) => names.push(name),
+                    None => waiting.push((reason, vec![name])),
+                }
                 continue;
             }
-            let Some(is_at_source) = records.is_active_at_source() else {
-                continue;
+
+            let side = match topic.direction {
+                Direction::Source => &mut at_source,
+                Direction::Destination => &mut at_destination,
+                Direction::Conflict | Direction::Open => continue,
             };
-            if !records.is_theirs() && records.ours().is_none_or(|ours| !ours.is_unfinished()) {
-                idle.push(Arc::clone(&name));
-            }
-            match is_at_source {
-                true => at_source.push(name),
-                false => at_destination.push(name),
+            side.push(Arc::clone(&name));
+            if !topic.phase.is_unfinished() && !topic.phase_of_pair.is_unfinished() {
+                idle.push(name);
             }
         }
-        let (mirror, pair) = (&self.mirror, &self.pair);
-        let (source, destination) = (&self.source, &self.destination);
-        let (active, mut summary) = match (at_source.is_empty(), at_destination.is_empty()) {
-            (true, true) => (
-                None,
-                format!("The active cluster of mirrors {mirror} and {pair} is not known yet."),
-            ),
-            (false, true) => (
-                Some("source"),
-                format!(
-                    "The active cluster is {source}, the source of mirror {mirror}; mirror {pair} stands by."
-                ),
-            ),
-            (true, false) => (
-                Some("destination"),
-                format!(
-                    "The active cluster is {destination}, the source of mirror {pair}; mirror {mirror} stands by."
-                ),
-            ),
-            (false, false) => (
+
+        let has_conflict = plan.topics_at(Direction::Conflict).next().is_some();
+        let (active, mut summary) = match has_conflict {
+            true => (
                 Some("both"),
                 format!(
-                    "Both clusters are active: {source} for {}; {destination} for {}.",
-                    abridged(&at_source, NAMED),
-                    abridged(&at_destination, NAMED)
+                    "There is a conflict between {} and {}.",
+                    self.source, self.destination
                 ),
             ),
+            false => self.active_cluster(&at_source, &at_destination),
         };
         if !idle.is_empty() {
             summary.push_str(&format!(
@@ -163,29 +194,67 @@ impl Names {
                 abridged(&idle, NAMED)
             ));
         }
-        for turn in [Turn::Undecided, Turn::Deleted] {
-            let names = waiting.iter().filter(|(_, found)| **found == turn);
-            let names: Vec<Arc<str>> = names.map(|(name, _)| Arc::clone(name)).collect();
+        for (reason, names) in &waiting {
             let reason = match names.as_slice() {
-                [] => continue,
-                [name] => self.reason(turn, name),
-                _ => self.reason(turn, "TOPIC"),
+                [name] => self.reason(*reason, name),
+                _ => self.reason(*reason, "TOPIC"),
             };
             summary.push_str(&format!(
                 " Neither mirror copies {}: {reason}.",
-                abridged(&names, NAMED)
+                abridged(names, NAMED)
             ));
         }
-        if let Some(fault) = self.sentence(link) {
+        if let Some(fault) = self.sentence(plan.link) {
             summary.push_str(&format!(" Note: {fault}."));
         }
+
         PairStatus {
-            name: Arc::clone(pair),
+            name: Arc::clone(&self.pair),
             active,
-            is_well: link == Link::Mutual
-                && idle.is_empty()
-                && waiting.values().all(|turn| *turn == Turn::Empty),
+            is_well: plan.link == Link::Mutual && idle.is_empty() && waiting.is_empty(),
             summary,
+        }
+    }
+
+    /// The value of [`PairStatus::active`], and the same in words.
+    fn active_cluster(
+        &self,
+        at_source: &[Arc<str>],
+        at_destination: &[Arc<str>],
+    ) -> (Option<&'static str>, String) {
+        let Self {
+            mirror,
+            pair,
+            source,
+            destination,
+            ..
+        } = self;
+
+        match (at_source, at_destination) {
+            ([], []) => (
+                None,
+                format!("The active cluster of mirrors {mirror} and {pair} is not known yet."),
+            ),
+            (_, []) => (
+                Some("source"),
+                format!(
+                    "The active cluster is {source}, the source of mirror {mirror}; mirror {pair} stands by."
+                ),
+            ),
+            ([], _) => (
+                Some("destination"),
+                format!(
+                    "The active cluster is {destination}, the source of mirror {pair}; mirror {mirror} stands by."
+                ),
+            ),
+            _ => (
+                Some("both"),
+                format!(
+                    "Both clusters are active: {source} for {}; {destination} for {}.",
+                    abridged(at_source, NAMED),
+                    abridged(at_destination, NAMED)
+                ),
+            ),
         }
     }
 }
@@ -200,7 +269,10 @@ pub fn mirror_loop(mirror: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failback::planner::plan;
+    use crate::failback::snapshot::{Log, Site, Snapshot, TopicFacts};
     use crate::state_topic::values::TopicValue;
+    use crate::types::TopicId;
 
     #[test]
     fn the_status_names_the_active_cluster_and_the_topics_that_wait() {
@@ -211,18 +283,39 @@ mod tests {
             source: "eu:9092".to_owned(),
             destination: "us:9092".to_owned(),
         };
-        let status = |topics: &[(&str, bool)], waiting: &[(Arc<str>, Turn)]| {
-            let topics = topics.iter().map(|(name, is_ours)| {
-                let records = Records {
-                    link: Link::Mutual,
-                    ours: is_ours.then(TopicValue::default),
-                    theirs: (!is_ours).then(TopicValue::default),
-                    rounds: (0, 0),
-                    was_deleted: false,
-                };
-                (Arc::<str>::from(*name), records)
+        let status = |topics: &[(&str, bool)], undecided: &[&str]| {
+            let copy = Site {
+                record: Some(TopicValue::default()),
+                ..Site::default()
+            };
+            let written = Site {
+                log: Log::Listed {
+                    id: TopicId([1; 16]),
+                    is_written: Some(true),
+                },
+                ..Site::default()
+            };
+            let facts = |source: &Site, destination: &Site| TopicFacts {
+                source: source.clone(),
+                destination: destination.clone(),
+                is_selected: true,
+                ..TopicFacts::default()
+            };
+            let copied = topics.iter().map(|(name, is_ours)| match is_ours {
+                true => (Arc::from(*name), facts(&written, &copy)),
+                false => (Arc::from(*name), facts(&copy, &written)),
             });
-            names.status(Link::Mutual, topics, &waiting.iter().cloned().collect())
+            let undecided = undecided
+                .iter()
+                .map(|name| (Arc::from(*name), facts(&written, &written)));
+            names.status(&plan(&Snapshot {
+                link: Link::Mutual,
+                topics: copied.chain(undecided).collect(),
+                source_commands: None,
+                destination_commands: None,
+                first_active: Direction::Open,
+                is_switching_all: false,
+            }))
         };
         let standby = status(&[("a", false)], &[]);
         assert_eq!(
@@ -237,7 +330,7 @@ mod tests {
             status(&[("a", true), ("b", false)], &[]).summary,
             "Both clusters are active: eu:9092 for a; us:9092 for b."
         );
-        let undecided = status(&[("a", true)], &[("c".into(), Turn::Undecided)]);
+        let undecided = status(&[("a", true)], &["c"]);
         assert_eq!(
             (undecided.active, undecided.is_well),
             (Some("source"), false)

@@ -2,10 +2,11 @@
 //!
 //! The mirrors record each selected ACL that both clusters have. So a recorded ACL that an active cluster lacks was revoked there.
 
-use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::planner::Plan;
+use super::snapshot::Direction;
 use crate::access::acls::{AclChanges, AclRule, PatternType, ResourceType};
 use crate::topics::write_fence::is_denial;
 
@@ -17,17 +18,11 @@ pub struct PairedAcls {
 }
 
 impl PairedAcls {
-    /// `sides` is true for a topic that clients use at our source.
-    pub fn new(sides: BTreeMap<Arc<str>, bool>, theirs: BTreeSet<AclRule>) -> Self {
-        let topics = |wanted| {
-            sides
-                .iter()
-                .filter(|(_, side)| **side == wanted)
-                .map(|(name, _)| Arc::clone(name))
-                .collect()
-        };
+    /// A topic in a conflict has no active side.
+    pub fn new(plan: &Plan, theirs: BTreeSet<AclRule>) -> Self {
+        let topics = |side| plan.topics_at(side).cloned().collect();
         Self {
-            sides: [true, false].map(topics),
+            sides: [Direction::Source, Direction::Destination].map(topics),
             theirs,
         }
     }
@@ -107,10 +102,10 @@ mod tests {
             let found = ["ours", "theirs", "*"].map(|name| {
                 let [source, destination, theirs] =
                     facts.map(|has| BTreeSet::from_iter(has.then(|| example_rule(name))));
-                let pair = PairedAcls::new(
-                    [("ours".into(), true), ("theirs".into(), false)].into(),
+                let pair = PairedAcls {
+                    sides: [["ours".into()].into(), ["theirs".into()].into()],
                     theirs,
-                );
+                };
                 let AclChanges {
                     create,
                     own,

@@ -13,10 +13,6 @@ pub struct Difference {
     pub repaired_end: Option<i64>,
     /// The offsets of this topic that the first copy of the pair never got.
     pub never_copied: i64,
-    /// Clients use other topics of the pair at the destination.
-    pub is_at_active_cluster: bool,
-    /// Neither a turn of the pair nor an operator has made the topic a standby.
-    pub is_unassigned: bool,
 }
 
 /// Why a topic stays until an operator decides.
@@ -24,23 +20,20 @@ pub struct Difference {
 pub enum Restraint {
     Written,
     WrittenAgain,
-    ActiveCluster,
+    /// No command has made the topic a standby.
+    NoCommand,
     Original(i64),
 }
 
 impl Difference {
     pub fn restraint(self) -> Option<Restraint> {
-        let is_written_since =
-            |end: Option<i64>| self.is_of_client && end.is_some_and(|end| self.offset >= end);
-        if self.never_copied > 0 && self.adopted_below.or(self.repaired_end).is_none() {
-            Some(Restraint::Original(self.never_copied))
-        } else if is_written_since(self.repaired_end) {
-            Some(Restraint::WrittenAgain)
-        } else {
-            let is_unrelated = self.is_unassigned && self.adopted_below.is_none();
-            (self.is_at_active_cluster && (is_unrelated || is_written_since(self.adopted_below)))
-                .then_some(Restraint::ActiveCluster)
+        let is_first_comparison = self.adopted_below.or(self.repaired_end).is_none();
+        if self.never_copied > 0 && is_first_comparison {
+            return Some(Restraint::Original(self.never_copied));
         }
+
+        let is_behind_repair = self.repaired_end.is_some_and(|end| self.offset >= end);
+        (self.is_of_client && is_behind_repair).then_some(Restraint::WrittenAgain)
     }
 }
 
@@ -52,8 +45,8 @@ impl Restraint {
             Self::WrittenAgain => {
                 "a client has written to the destination topic again since its last repair"
             }
-            Self::ActiveCluster => {
-                "a client has written to the destination topic, and clients use that cluster"
+            Self::NoCommand => {
+                "no switch, failover or start has sent the clients of this topic to the source"
             }
             Self::Original(offsets) => {
                 return format!(
@@ -74,23 +67,15 @@ mod tests {
 
     #[test]
     fn only_a_stale_standby_is_repaired_and_only_once() {
-        use Restraint::{ActiveCluster, Original, WrittenAgain};
-        for (
-            is_of_client,
-            adopted_below,
-            repaired_end,
-            never_copied,
-            is_at_active_cluster,
-            wanted,
-        ) in [
-            (true, None, None, 0, true, None),
-            (true, Some(0), None, 0, false, None),
-            (true, Some(0), None, 0, true, Some(ActiveCluster)),
-            (true, None, None, 3, false, Some(Original(3))),
-            (true, None, Some(5), 0, false, Some(WrittenAgain)),
+        use Restraint::{Original, WrittenAgain};
+        for (is_of_client, adopted_below, repaired_end, never_copied, wanted) in [
+            (true, None, None, 0, None),
+            (true, Some(0), None, 0, None),
+            (true, None, None, 3, Some(Original(3))),
+            (true, None, Some(5), 0, Some(WrittenAgain)),
             // The second cut of one repair, and a source that loses its tail again.
-            (true, None, Some(6), 3, false, None),
-            (false, Some(0), Some(0), 0, true, None),
+            (true, None, Some(6), 3, None),
+            (false, Some(0), Some(0), 0, None),
         ] {
             let found = Difference {
                 offset: 5,
@@ -98,24 +83,8 @@ mod tests {
                 adopted_below,
                 repaired_end,
                 never_copied,
-                is_at_active_cluster,
-                is_unassigned: false,
             };
             assert_eq!(found.restraint(), wanted, "{found:?}");
-        }
-    }
-
-    #[test]
-    fn a_topic_of_the_active_cluster_that_never_was_a_standby_stays() {
-        for (is_at_active_cluster, wanted) in
-            [(true, Some(Restraint::ActiveCluster)), (false, None)]
-        {
-            let found = Difference {
-                is_at_active_cluster,
-                is_unassigned: true,
-                ..Difference::default()
-            };
-            assert_eq!(found.restraint(), wanted);
         }
     }
 }

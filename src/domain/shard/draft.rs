@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::{Shard, topic_key};
+use crate::state_topic::commands::{Commands, CommandsKey};
 use crate::state_topic::group_records::Ends;
 use crate::state_topic::notes::NoteKey;
 use crate::state_topic::values::{
@@ -18,6 +19,7 @@ pub struct Draft<'s> {
     pub(super) shard: &'s Shard,
     records: Vec<StateRecord>,
     pub(super) notes: BTreeMap<NoteKey, Option<Ends>>,
+    pub(super) commands: BTreeMap<CommandsKey, Option<Commands>>,
     pub(super) latest: HashMap<StateKey, usize>,
 }
 
@@ -28,6 +30,7 @@ impl<'s> Draft<'s> {
             shard,
             records: Vec::new(),
             notes: BTreeMap::new(),
+            commands: BTreeMap::new(),
             latest: HashMap::new(),
         }
     }
@@ -72,6 +75,16 @@ impl<'s> Draft<'s> {
             StateValue::Topic(value) => Some(value),
             _ => None,
         }
+    }
+
+    /// The names of the mirror's topics in the log, and of all topics in this draft. A name can come twice.
+    pub(super) fn topic_names(&self, mirror: &Arc<str>) -> impl Iterator<Item = &Arc<str>> {
+        let logged = self.shard.topics_of(mirror).map(|(name, _)| name);
+        let drafted = self.records.iter().filter_map(|record| match &record.key {
+            StateKey::Topic { topic, .. } => Some(topic),
+            _ => None,
+        });
+        logged.chain(drafted)
     }
 
     /// The new record of a mirror.

@@ -64,6 +64,7 @@ impl Draft<'_> {
     /// with the history of their partitions.
     pub fn forget_mirror(&mut self, mirror: &Arc<str>) {
         self.remove_notes(|key| key.mirror == *mirror && key.note != Note::LateStart);
+        self.remove_commands(mirror);
         let keys = self.keys_of(mirror);
         let mut stopped: BTreeMap<&Arc<str>, StoppedTopicValue> = BTreeMap::new();
         for key in &keys {

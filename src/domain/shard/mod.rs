@@ -3,6 +3,7 @@
 
 mod acknowledgements;
 mod acls;
+mod commands;
 mod draft;
 mod epochs;
 mod fill_configs;
@@ -23,6 +24,7 @@ mod write_fence;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub use commands::Command;
 pub use draft::Draft;
 pub use epochs::EpochChange;
 pub use partitions::{PartitionWrite, last_mirror};
@@ -32,6 +34,7 @@ pub use switches::Selected;
 pub use topics::TopicChange;
 
 use self::topics::topic_key;
+use crate::state_topic::commands::{Commands, CommandsKey};
 use crate::state_topic::group_records::Ends;
 use crate::state_topic::notes::NoteKey;
 use crate::state_topic::values::{
@@ -49,6 +52,7 @@ pub struct Shard {
     values: BTreeMap<StateKey, Box<Stored>>,
     overtaken: BTreeSet<StateKey>,
     notes: BTreeMap<NoteKey, Ends>,
+    commands: BTreeMap<CommandsKey, Commands>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -34,6 +34,8 @@ impl Shard {
             AnyRecord::Released(record) => self.apply(offset, record),
             AnyRecord::Note(key, Some(ends)) => drop(self.notes.insert(key, ends)),
             AnyRecord::Note(key, None) => drop(self.notes.remove(&key)),
+            AnyRecord::Commands(key, Some(commands)) => drop(self.commands.insert(key, commands)),
+            AnyRecord::Commands(key, None) => drop(self.commands.remove(&key)),
         }
     }
 
@@ -50,14 +52,23 @@ impl Shard {
 }
 
 impl Draft<'_> {
-    /// The records to append. A large decision takes several appends, so a note comes first and goes last.
+    /// The records to append. A large decision takes several appends, so a note or a record of commands comes first and goes last.
     #[doc(hidden)]
     pub fn into_all_records(mut self) -> Vec<AnyRecord> {
         let notes = std::mem::take(&mut self.notes)
             .into_iter()
             .map(|(key, ends)| AnyRecord::Note(key, ends));
-        let (removed, mut all): (Vec<_>, Vec<_>) =
-            notes.partition(|note| matches!(note, AnyRecord::Note(_, None)));
+        let commands = std::mem::take(&mut self.commands)
+            .into_iter()
+            .map(|(key, commands)| AnyRecord::Commands(key, commands));
+        let is_removal = |record: &AnyRecord| {
+            matches!(
+                record,
+                AnyRecord::Note(_, None) | AnyRecord::Commands(_, None)
+            )
+        };
+
+        let (removed, mut all): (Vec<_>, Vec<_>) = notes.chain(commands).partition(is_removal);
         all.extend(
             self.into_records()
                 .into_iter()
@@ -101,8 +112,14 @@ impl Draft<'_> {
                 Note::Repaired,
                 Note::RepairAllowed,
                 Note::Chosen,
+                Note::Held,
             ],
-            false => &[Note::FenceRemoved, Note::FirstEnds, Note::Acknowledged],
+            false => &[
+                Note::FenceRemoved,
+                Note::FirstEnds,
+                Note::Acknowledged,
+                Note::Held,
+            ],
         };
         for note in notes {
             self.set_note(note.of(mirror, topic), None);

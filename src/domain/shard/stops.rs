@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Draft, Refusal, TopicChange};
 use crate::state_topic::state::DesiredState;
-use crate::state_topic::values::{Addition, Raise, StateKey, TopicValue};
+use crate::state_topic::values::{Addition, Raise, TopicValue};
 
 /// The parts of a stop request that hold for each of its topics.
 #[derive(Clone, Copy, Debug)]
@@ -86,12 +86,7 @@ impl Draft<'_> {
     /// True if the mirror has a stopped topic whose name `fits`, in the log or in this draft.
     #[doc(hidden)]
     pub fn has_stopped_topic(&self, mirror: &Arc<str>, fits: impl Fn(&str) -> bool) -> bool {
-        let logged = self.shard.topics_of(mirror).map(|(name, _)| name);
-        let drafted = self.latest.keys().filter_map(|key| match key {
-            StateKey::Topic { topic, .. } => Some(topic),
-            _ => None,
-        });
-        logged.chain(drafted).any(|name| {
+        self.topic_names(mirror).any(|name| {
             let topic = self.topic(mirror, name);
             topic.is_some_and(|topic| topic.desired == DesiredState::Stopped) && fits(name)
         })

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Draft, StopOptions};
+use super::{Command, Draft, StopOptions};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use crate::state_topic::values::TopicValue;
@@ -114,20 +114,24 @@ impl Draft<'_> {
         from: SwitchStep,
         mut value: SwitchValue,
         options: StopOptions,
+        command: Option<&Command>,
     ) -> bool {
         let is_copied =
             |name: &Arc<str>| self.topic(mirror, name).is_some_and(TopicValue::is_copied);
         let may_stop = from == SwitchStep::Stop
             || (from < SwitchStep::Stop && value.topics.iter().all(is_copied));
-        let topics = value.topics.clone();
+        let topics: Vec<_> = value
+            .topics
+            .iter()
+            .map(|name| (Arc::clone(name), None))
+            .collect();
         value.step = SwitchStep::Stop;
         if !may_stop || !self.advance_switch(mirror, from, value) {
             return false;
         }
-        for topic in &topics {
-            // Only a topic without a record is refused. It has nothing to stop.
-            self.stop_topic(mirror, topic, None, options).ok();
-        }
+
+        // Only a topic without a record is refused. It has nothing to stop.
+        self.stop_topics(mirror, &topics, options, command);
         true
     }
 
@@ -193,10 +197,10 @@ mod tests {
         };
         let mut draft = Draft::new(&shard);
         assert!(draft.advance_switch(&m, value.step, giving_up.clone()));
-        assert!(!draft.stop_switch(&m, value.step, value.clone(), STOP));
+        assert!(!draft.stop_switch(&m, value.step, value.clone(), STOP, None));
 
         let mut draft = Draft::new(&shard);
-        assert!(draft.stop_switch(&m, value.step, value.clone(), STOP));
+        assert!(draft.stop_switch(&m, value.step, value.clone(), STOP, None));
         assert!(!draft.advance_switch(&m, value.step, giving_up));
         let records = draft.into_records();
         assert!(matches!(records[0].key, StateKey::Mirror { .. }));
@@ -209,7 +213,7 @@ mod tests {
             let (shard, m, value) = switching();
             let mut draft = Draft::new(&shard);
             draft.change_topic(&m, &"b".into(), change, None).unwrap();
-            assert!(!draft.stop_switch(&m, value.step, value, STOP));
+            assert!(!draft.stop_switch(&m, value.step, value, STOP, None));
             assert_eq!(draft.into_records().len(), 1);
         }
     }

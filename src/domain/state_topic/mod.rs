@@ -1,5 +1,6 @@
 //! The content of the state topic. Must not know its encoding.
 
+pub mod commands;
 pub mod group_records;
 pub mod late_start;
 pub mod leader_epochs;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::commands::{Commands, CommandsKey};
 use super::group_records::Ends;
 use super::values::StateRecord;
 
@@ -24,12 +25,14 @@ pub enum Note {
     LateStart,
     /// An operator has started a topic that both clusters have. So the records that the destination had then are not the original.
     Chosen,
+    /// The copy of a pair has had its held configs in this turn. So their loss can be a [release by hand](crate::failback::release).
+    Held,
     /// The source has this [quota](crate::claims::QuotaNotes). The note has the name of the quota in place of a topic.
     Quota,
 }
 
 impl Note {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Ended,
         Self::FirstEnds,
         Self::Repaired,
@@ -38,6 +41,7 @@ impl Note {
         Self::Acknowledged,
         Self::LateStart,
         Self::Chosen,
+        Self::Held,
         Self::Quota,
     ];
 
@@ -52,6 +56,7 @@ impl Note {
             Self::Acknowledged => 35,
             Self::LateStart => 36,
             Self::Chosen => 37,
+            Self::Held => 40,
             Self::Quota => 50,
         }
     }
@@ -83,6 +88,8 @@ pub enum AnyRecord {
     Released(StateRecord),
     /// `None` removes the note.
     Note(NoteKey, Option<Ends>),
+    /// `None` removes the record.
+    Commands(CommandsKey, Option<Commands>),
 }
 
 impl From<StateRecord> for AnyRecord {

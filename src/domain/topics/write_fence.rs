@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::read_only::rule;
 use crate::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use crate::failback::planner::Standby;
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::TopicValue;
 
@@ -51,7 +52,9 @@ pub enum FenceChange {
     /// ACLs for these principals replace the fence with this id at the destination. There are none if the fence is gone.
     Replace(i64, Vec<Arc<str>>),
     /// ACLs deny exactly these principals at the destination.
-    Deny(Vec<Arc<str>>),
+    Deny(Standby, Vec<Arc<str>>),
+    /// Somebody has removed the ACLs of these principals at the destination.
+    Removed(Vec<Arc<str>>),
     /// The ACL for all users is removed at the destination.
     Replaced,
     /// The ACLs that replaced the fence are removed.
@@ -63,7 +66,7 @@ impl FenceChange {
     pub fn apply(self, topic: &mut TopicValue) -> bool {
         match self {
             Self::Set(_) if topic.desired == DesiredState::Stopped => return false,
-            Self::Deny(_) | Self::Adopt(_) | Self::Replace(..) if !may_take_over(topic) => {
+            Self::Deny(..) | Self::Adopt(_) | Self::Replace(..) if !may_take_over(topic) => {
                 return false;
             }
             Self::Set(id) => topic.write_fences.at_source = Some(id),
@@ -80,7 +83,8 @@ impl FenceChange {
                 fences.denied.dedup();
             }
             Self::Replaced => topic.write_fences.denied.retain(|one| &**one != EVERYBODY),
-            Self::Deny(principals) => topic.write_fences.denied = principals,
+            Self::Deny(_, principals) => topic.write_fences.denied = principals,
+            Self::Removed(gone) => topic.write_fences.denied.retain(|one| !gone.contains(one)),
             Self::Lifted => topic.write_fences.denied.clear(),
         }
         true
@@ -131,19 +135,23 @@ pub struct ClusterAcls {
 
 impl ClusterAcls {
     pub fn new(rules: BTreeSet<AclRule>) -> Self {
-        let mut acls = Self::default();
+        Self::default().with(rules)
+    }
+
+    /// Adds ACLs.
+    pub fn with(mut self, rules: BTreeSet<AclRule>) -> Self {
         for rule in rules {
             let name = Arc::clone(&rule.resource_name);
             match (rule.resource_type, rule.pattern_type) {
                 (ResourceType::Topic, PatternType::Literal) if &*name != "*" => {
-                    acls.by_topic.entry(name).or_default().push(rule);
+                    self.by_topic.entry(name).or_default().push(rule);
                 }
-                (ResourceType::Topic, _) => acls.wide.push(rule),
-                (ResourceType::Cluster, _) => acls.on_cluster.push(rule),
+                (ResourceType::Topic, _) => self.wide.push(rule),
+                (ResourceType::Cluster, _) => self.on_cluster.push(rule),
                 _ => {}
             }
         }
-        acls
+        self
     }
 
     /// The ACLs that apply to a topic.

@@ -1,14 +1,13 @@
 //! Reads the states of a switch's partitions, and the ends of their logs at both clusters. Must not judge the ends.
 
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
 use truemirror_config::NamePatterns;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failback::turns::Turn;
+use truemirror_domain::failback::planner::{Act, Reason};
 use truemirror_domain::failover::source_liveness::SILENT;
 use truemirror_domain::failover::switch::{Ends, Event, Logs};
 use truemirror_domain::fill::FillStage;
@@ -169,26 +168,28 @@ impl Switcher {
                 return Err(Event::Obstacle(format!("topic {name} is FAILED: {reason}")));
             }
         }
-        let mut selected: BTreeSet<_> = self.lister.selected(source).into_keys().collect();
         if let Some(pairing) = context.states.pairing(mirror) {
-            let waiting = pairing.waiting().clone();
-            for (name, turn) in waiting
-                .into_iter()
-                .filter(|(name, _)| matcher.matches(name) && source.topics.contains_key(name))
-            {
-                match turn {
-                    Turn::Undecided => {
-                        return Err(Event::Obstacle(Code::Undecided.with(format!(
-                            "topic {name}: {}",
-                            pairing.names.reason(turn, &name)
-                        ))));
-                    }
-                    Turn::Empty => drop(selected.insert(name)),
-                    _ => {}
+            for (name, planned) in pairing.plan().topics {
+                let (code, reason) = match planned.act {
+                    Act::Wait(reason @ Reason::Undecided) => (Code::Undecided, reason),
+                    Act::Wait(reason @ Reason::Conflict) => (Code::Conflict, reason),
+                    _ => continue,
+                };
+                if matcher.matches(&name) && source.topics.contains_key(&name) {
+                    let reason = pairing.names.reason(reason, &name);
+                    return Err(Event::Obstacle(
+                        code.with(format!("topic {name}: {reason}")),
+                    ));
                 }
             }
         }
-        Ok(selected.into_iter().filter(is_new).collect())
+
+        Ok(self
+            .lister
+            .selected(source)
+            .into_keys()
+            .filter(is_new)
+            .collect())
     }
 
     fn check_partitions(

@@ -13,7 +13,8 @@ use truemirror_coordinator::Unavailable;
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::switch::{Event, Progress, Task};
-use truemirror_domain::shard::StopOptions;
+use truemirror_domain::shard::{Command, StopOptions};
+use truemirror_domain::state_topic::commands::Cause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_domain::status::JobName;
@@ -247,8 +248,16 @@ impl Run<'_> {
             is_for_all: patterns.any(|pattern| &**pattern == ALL_TOPICS),
             raise_epochs: self.value.options.raise_epochs,
         };
+        let command = context
+            .states
+            .pairing(&context.mirror)
+            .map(|pairing| Command {
+                is_for_all: options.is_for_all,
+                ..pairing.command(Cause::Switch, None)
+            });
         let (switch, until) = ((self.value.step, self.value.clone()), compared_at + FRESH);
-        let stopped = (context.states).stop_switch(&context.mirror, switch, options, until);
+        let stopped =
+            (context.states).stop_switch(&context.mirror, switch, options, command, until);
         stopped.await?.then_some(()).ok_or(Interrupted::Overtaken)?;
         info!(mirror = %context.mirror, topics = self.value.topics.len(), "the copy is complete: the switch stops its topics");
         self.value.step = SwitchStep::Stop;

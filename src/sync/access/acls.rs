@@ -17,7 +17,7 @@ use truemirror_config::AclFilter;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
 use truemirror_domain::claims::AclClaims;
-use truemirror_domain::failback::turns::Link;
+use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::read_only::is_probe;

@@ -3,7 +3,9 @@
 pub mod acl_error;
 pub mod acls;
 pub mod denials;
+pub mod left_fences;
 pub mod quotas;
 pub mod read_only;
 pub mod standby_fence;
+mod standbys;
 mod super_user;

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::read_only::{
@@ -28,6 +29,7 @@ use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::access::acl_error::{AclError, at_destination, is_certain, remedy};
+use crate::access::standbys::standbys;
 use crate::access::super_user::{Principal, wait_for_rules};
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
@@ -96,13 +98,18 @@ impl ReadOnly {
 
     /// Creates ACLs that deny everybody to write to these topics. The state topic lists each ACL as the mirror's first. Skips topics that
     /// were stopped meanwhile.
-    async fn deny(&self, connection: &Connection, topics: &[Arc<str>]) -> Result<(), AclError> {
+    async fn deny(
+        &self,
+        connection: &Connection,
+        topics: &[(Arc<str>, Standby)],
+    ) -> Result<(), AclError> {
         let _lock = self.exclusive_lock().await;
         for some in topics.chunks(ACLS_AT_ONCE) {
+            let names = some.iter().map(|(name, _)| Arc::clone(name)).collect();
             let ours = self
                 .context
                 .states
-                .own_denials(self.mirror(), some.to_vec())
+                .own_denials(self.mirror(), names)
                 .await?;
             let ours: Vec<Arc<str>> = ours.into_iter().collect();
             let rules: Vec<AclRule> = ours.iter().map(rule).collect();
@@ -427,7 +434,8 @@ impl ReadOnlyCheck {
         };
         let changes = ReadOnlyChanges::between(desired, &there);
         self.read_only.lift(&changes.lift).await?;
-        self.read_only.deny(&connection, &changes.deny).await
+        let standbys = standbys(&self.context, changes.deny).await?;
+        self.read_only.deny(&connection, &standbys).await
     }
 }
 

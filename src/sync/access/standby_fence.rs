@@ -1,14 +1,15 @@
-//! Keeps the applications from writing to a cluster that they have left (`fence_standby`), and reports a fence that somebody removes.
+//! Keeps the applications from writing to the standby of a pair (`fence_standby`), and reports a fence that somebody removes.
 //! Must not take over the fence of a switch: `sync/topics/hand_over.rs` does. The stop of a topic removes the ACLs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use truemirror_coordinator::Pairing;
-use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::acls::{AclRule, Permission};
+use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::names::abridged;
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::notes::Note;
@@ -20,6 +21,7 @@ use truemirror_domain::topics::write_fence::is_taking_over;
 use truemirror_domain::topics::write_fence::may_take_over;
 
 use super::read_only::ReadOnly;
+use super::standbys::standbys;
 use crate::access::acl_error::AclError;
 use crate::access::denials::Denials;
 use crate::jobs::RoundError;
@@ -42,11 +44,20 @@ pub async fn run(
         pairing,
         read_only,
         is_wanted,
-        checked: (BTreeSet::new(), Instant::now()),
+        checked: Checked::default(),
+        next_check: Instant::now(),
         applied: BTreeSet::new(),
         warned: None,
     };
     repeat(&context, job).await;
+}
+
+/// The subjects of a check. A change of them does not wait for the next regular check.
+#[derive(Default, PartialEq, Eq)]
+struct Checked {
+    topics: BTreeSet<Arc<str>>,
+    /// The mirror records an ACL before it creates it. So a new writer is denied about when it gets its right.
+    copied_rights: BTreeSet<AclRule>,
 }
 
 struct StandbyFence {
@@ -54,8 +65,8 @@ struct StandbyFence {
     pairing: Arc<Pairing>,
     read_only: Arc<ReadOnly>,
     is_wanted: bool,
-    /// The topics of the last check, and the time of the next one.
-    checked: (BTreeSet<Arc<str>>, Instant),
+    checked: Checked,
+    next_check: Instant,
     /// The ACLs after the last check. An interrupted check can have recorded further ACLs.
     applied: BTreeSet<AclRule>,
     warned: Option<String>,
@@ -69,17 +80,28 @@ impl Periodic for StandbyFence {
             refresh_interval,
             ..
         } = self.context.clone();
-        let mut topics = states.model().topics(&mirror);
-        topics.retain(|name, record| states.coordinates(&mirror) && self.is_due(name, record));
-        let topics: BTreeSet<_> = topics.into_keys().collect();
-        self.checked.0.retain(|name| topics.contains(name));
+        let mut due = Checked::default();
+        if states.coordinates(&mirror) {
+            let mut topics = states.model().topics(&mirror);
+            let their_fences = self.their_fences();
+            topics.retain(|name, record| self.is_due(record, their_fences.get(name)));
+            due.topics = topics.into_keys().collect();
+        }
+
+        self.checked.topics.retain(|name| due.topics.contains(name));
         self.applied
-            .retain(|rule| topics.contains(&rule.resource_name));
-        if topics.is_empty() {
+            .retain(|rule| due.topics.contains(&rule.resource_name));
+        if due.topics.is_empty() {
             return Pause::UntilChange(SPACING, Some(Instant::now() + refresh_interval));
         }
-        if topics != self.checked.0 || Instant::now() >= self.checked.1 {
-            match self.check().await {
+
+        if self.is_wanted {
+            due.copied_rights = states.model().copied_acls(&mirror);
+            due.copied_rights
+                .retain(|rule| rule.permission == Permission::Allow);
+        }
+        if due != self.checked || Instant::now() >= self.next_check {
+            match self.check(&due).await {
                 Ok(()) | Err(AclError::NoAuthorizer(_)) => self.warned = None,
                 Err(AclError::Round(RoundError::Failed(error))) => {
                     if self.warned.replace(error.clone()).as_ref() != Some(&error) {
@@ -91,29 +113,42 @@ impl Periodic for StandbyFence {
                     return Pause::For(RETRY_PAUSE);
                 }
             }
-            self.checked = (topics, Instant::now() + refresh_interval);
+            self.checked = due;
+            self.next_check = Instant::now() + refresh_interval;
         }
-        Pause::UntilChange(SPACING, Some(self.checked.1))
+        Pause::UntilChange(SPACING, Some(self.next_check))
     }
 }
 
 impl StandbyFence {
-    /// A topic that clients have never used at the destination needs no fence.
-    fn is_due(&self, name: &Arc<str>, record: &TopicValue) -> bool {
-        let is_left = |theirs: TopicValue| {
-            theirs
-                .write_fences
-                .at_source
-                .is_none_or(|id| record.write_fences.taken == Some(id))
-        };
+    /// The ids of the fences that switches of the pair have left at the destination.
+    fn their_fences(&self) -> BTreeMap<Arc<str>, i64> {
+        let theirs = self.pairing.their_topics().into_iter();
+        theirs
+            .filter_map(|(name, record)| Some((name, record.write_fences.at_source?)))
+            .collect()
+    }
+
+    /// The fence of a switch is taken over first, and an ACL for all users needs no further ACL.
+    fn is_due(&self, record: &TopicValue, their_fence: Option<&i64>) -> bool {
+        let has_no_other_fence =
+            their_fence.is_none_or(|id| record.write_fences.taken == Some(*id));
         may_take_over(record)
             && !is_taking_over(record)
             && !record.write_denied
-            && (!record.write_fences.denied.is_empty()
-                || self.is_wanted && self.pairing.records(name).theirs.is_some_and(is_left))
+            && (!record.write_fences.denied.is_empty() || (self.is_wanted && has_no_other_fence))
     }
 
-    async fn check(&mut self) -> Result<(), AclError> {
+    async fn check(&mut self, due: &Checked) -> Result<(), AclError> {
+        // This can wait for the source. A failover needs the lock, so the lock comes afterwards.
+        let standbys: BTreeMap<Arc<str>, Standby> = match self.is_wanted {
+            true => {
+                let topics = due.topics.iter().cloned().collect();
+                standbys(&self.context, topics).await?.into_iter().collect()
+            }
+            false => BTreeMap::new(),
+        };
+
         let MirrorContext {
             mirror,
             states,
@@ -127,11 +162,14 @@ impl StandbyFence {
         };
         let _lock = self.read_only.exclusive_lock().await;
         let (_, mut records) = states.records_here(mirror).await?;
-        records.retain(|name, record| self.is_due(name, record));
-        let (acls, own) = (
-            denials.all_acls().await?,
-            destination.tools().own_principal(),
-        );
+        let their_fences = self.their_fences();
+        records.retain(|name, record| {
+            self.is_due(record, their_fences.get(name))
+                && (!self.is_wanted || standbys.contains_key(name))
+        });
+
+        let own = destination.tools().own_principal();
+        let acls = denials.all_acls().await?.with(due.copied_rights.clone());
         let exists = |rule: &AclRule| acls.on_topic(&rule.resource_name).contains(&rule);
         let (mut changes, mut removed, mut open) = (Vec::new(), Vec::new(), Vec::new());
         for (name, record) in records {
@@ -146,7 +184,8 @@ impl StandbyFence {
             {
                 removed.push(Arc::clone(&name));
             }
-            if self.is_wanted {
+
+            if let Some(standby) = standbys.get(&name) {
                 let writers = acls.writers(&name, &self.pairing.names.state_topic, own.as_deref());
                 open.extend(
                     writers
@@ -157,9 +196,12 @@ impl StandbyFence {
                 denied.extend(writers.unwrap_or_default().named.into_iter().chain(gone));
                 denied.sort();
                 denied.dedup();
+                changes.push((name, FenceChange::Deny(*standby, denied)));
+            } else {
+                changes.push((name, FenceChange::Removed(gone)));
             }
-            changes.push((name, FenceChange::Deny(denied)));
         }
+
         if !removed.is_empty() {
             let (topics, is_set_again) = (abridged(&removed, 5), self.is_wanted);
             warn!(%mirror, topics, is_set_again, "somebody has removed the write fence of the standby. {KEEP_FENCE}");

@@ -70,7 +70,7 @@ impl MirrorContext {
     /// False if the pair of the mirror copies quotas and configs of groups. Two directions would undo each other's changes.
     pub(crate) fn copies_cluster_settings(&self) -> bool {
         let pairing = self.states.pairing(&self.mirror);
-        pairing.is_none_or(|pairing| pairing.copies_cluster_settings(None))
+        pairing.is_none_or(|pairing| pairing.copies_cluster_settings())
     }
 
     /// True if the source is the cluster that the mirror was begun with, and the mirror has a topic whose desired state fits.

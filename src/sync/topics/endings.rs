@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tracing::info;
+use truemirror_domain::state_topic::commands::{Commands, Scope};
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::ending::has_ended;
+use truemirror_domain::topics::ending::{has_ended, is_gone};
 use truemirror_domain::topics::read_only::rule;
 use truemirror_kafka::cluster::{Metadata, Topics};
 
@@ -19,7 +20,11 @@ use crate::topics::step_error::StepError;
 
 /// The topics that the last listings have shown as ended.
 #[derive(Default)]
-pub(super) struct Endings(BTreeSet<Arc<str>>);
+pub(super) struct Endings {
+    records: BTreeSet<Arc<str>>,
+    /// The records of commands that have outlived their topics.
+    commands: BTreeMap<Arc<str>, Commands>,
+}
 
 type Records = BTreeMap<Arc<str>, TopicValue>;
 
@@ -43,7 +48,7 @@ fn retain_ended(
 impl Endings {
     /// True if the mirror must not work on this name now.
     pub(super) fn has(&self, context: &Context, name: &Arc<str>) -> bool {
-        self.0.contains(name) || context.has_ended(name)
+        self.records.contains(name) || context.has_ended(name)
     }
 
     /// A lagging broker can lack a topic, so only the second listing in a row counts.
@@ -54,16 +59,47 @@ impl Endings {
         destination: &Metadata,
         effects: &mut Effects,
     ) {
+        self.forget_commands(context, destination, effects);
+
         let mut records = context.records();
         records.retain(|_, _| context.states.all_know_notes());
         retain_ended(context, &mut records, source, destination);
-        let before = std::mem::replace(&mut self.0, records.keys().cloned().collect());
+        let before = std::mem::replace(&mut self.records, records.keys().cloned().collect());
         effects.extend((!records.is_empty()).then_some(Effect::Retry));
         records.retain(|name, _| before.contains(name) && !context.has_ended(name));
         if context.coordinates() && !records.is_empty() {
             let (context, has_source) = (Arc::clone(context), source.is_some());
             effects.push(Effect::run(async move {
                 Event::Written(end(&context, records, has_source).await.is_ok())
+            }));
+        }
+    }
+
+    /// A command belongs to the topic that it has made writable. So its record stays when the other cluster is built anew, and goes when
+    /// two listings in a row lack that topic. The planner ignores the record from the first of them on.
+    fn forget_commands(
+        &mut self,
+        context: &Arc<Context>,
+        destination: &Metadata,
+        effects: &mut Effects,
+    ) {
+        let mut outlived = BTreeMap::new();
+        for (scope, commands) in context.states.model().commands(&context.mirror) {
+            if let Scope::Topic(name) = scope
+                && context.record(&name).is_none()
+                && (commands.own.is_none() || is_gone(commands.topic_id, destination.id_of(&name)))
+            {
+                outlived.insert(name, commands);
+            }
+        }
+
+        let before = std::mem::replace(&mut self.commands, outlived.clone());
+        outlived.retain(|name, commands| before.get(name) == Some(commands));
+        if context.coordinates() && !outlived.is_empty() {
+            let context = Arc::clone(context);
+            effects.push(Effect::run(async move {
+                let forgotten = context.states.forget_commands(&context.mirror, outlived);
+                Event::Written(forgotten.await.is_ok())
             }));
         }
     }

@@ -1,13 +1,11 @@
 //! The events that the reconciler handles, and the effects that its parts return. Must not hold state.
 
-use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use truemirror_coordinator::TurnError;
-use truemirror_domain::failback::turns::Listed;
 use truemirror_domain::topics::desired::{Hold, Step};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{ClusterError, Metadata};
@@ -16,8 +14,8 @@ use super::step_error::StepError;
 
 /// The result of a future that the reconciler runs.
 pub(super) enum Event {
-    /// The listings of the source and of the destination, and the topics of a pair if both state topics were read.
-    Listed(Listing, Listing, Option<BTreeMap<Arc<str>, Listed>>),
+    /// The listings of the source and of the destination.
+    Listed(Listing, Listing),
     StepEnded(Arc<str>, StepResult),
     /// The topic was held a while ago. If another mirror wants it too, the state topic says so by now.
     Claimed(Arc<str>, Hold),
@@ -27,6 +25,8 @@ pub(super) enum Event {
     AdditionsEnded,
     /// The topics whose turn the mirror has taken.
     TurnsTaken(Result<BTreeSet<Arc<str>>, TurnError>),
+    /// The write of the commands of a pair is over: true if it succeeded.
+    CommandsStored(bool),
     /// The source's state topic is read to its end for the first time.
     SourceStatesLoaded,
     /// The source's state topic has new records.

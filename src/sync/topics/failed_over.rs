@@ -16,7 +16,7 @@ use super::selection::Selection;
 pub(super) struct FailedOver {
     /// The topics whose stop is complete.
     released: BTreeSet<Arc<str>>,
-    /// True if the mirror has topics, and all of them are stopped. A mirror that takes turns with its pair only stands by then.
+    /// True if the mirror has topics, and all of them are stopped. Never true in a pair, whose planner decides about new topics.
     all_stopped: bool,
     /// The new topics that the log has named since all topics are stopped.
     logged: BTreeSet<Arc<str>>,
@@ -25,11 +25,8 @@ pub(super) struct FailedOver {
 impl FailedOver {
     /// Finds the topics whose stop is complete. True if they have changed.
     pub(super) fn update(&mut self, context: &Context) -> bool {
-        let outlasts = context
-            .pairing
-            .as_ref()
-            .is_some_and(|one| one.outlasts_failover());
-        self.all_stopped = !outlasts && context.states.model().are_all_stopped(&context.mirror);
+        self.all_stopped =
+            context.pairing.is_none() && context.states.model().are_all_stopped(&context.mirror);
         if !self.all_stopped {
             self.logged.clear();
         }

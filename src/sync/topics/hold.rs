@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tracing::info;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::failback::release::missing_signs;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::TopicValue;
@@ -93,6 +94,15 @@ async fn hold(
     topic: &Arc<str>,
     (source_topic_id, destination_topic_id): (TopicId, TopicId),
 ) -> Result<Hold, StepError> {
+    if context
+        .pairing
+        .as_ref()
+        .is_some_and(|pairing| pairing.may_be_released(topic))
+    {
+        let reason = "the next listing shows whether somebody has released the copy by hand";
+        return Err(StepError::Unreached(reason.into()));
+    }
+
     let there = source_configs(context, topic).await?;
     // The configs are those of the mirrored topic only if the source still has this topic.
     at_source(context, topic, source_topic_id).await?;
@@ -129,7 +139,12 @@ async fn hold(
     }
     let known = known.restored_configs;
     let exclude = |key: &str| context.excludes(key);
-    let missing = to_be_held(&source, &found, &known, exclude);
+    let mut missing = to_be_held(&source, &found, &known, exclude);
+    if context.pairing.is_some() {
+        missing.extend(missing_signs(&found.own));
+        missing.sort();
+        missing.dedup();
+    }
     // A config that is held already has lost its former value: take the remembered one.
     let before = |key: &str| match known.iter().find(|(known, _)| **known == *key) {
         Some((_, value)) => value.clone(),
@@ -167,6 +182,13 @@ async fn hold(
     if !missing.is_empty() {
         let set: Vec<_> = missing.iter().map(|(k, v)| format!("{k}={v}")).collect();
         info!(mirror = %context.mirror, %topic, set = %set.join(" "), "topic configs held");
+    }
+    if let Some(pairing) = &context.pairing {
+        pairing.set_held(Arc::clone(topic));
+        context
+            .states
+            .note_held(&context.mirror, Arc::clone(topic))
+            .await?;
     }
     Box::pin(take_over(context, topic)).await?;
     Ok(Hold {

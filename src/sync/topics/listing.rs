@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use truemirror_coordinator::TopicSelector;
-use truemirror_domain::failback::turns::Link;
 use truemirror_kafka::cluster::Topics;
 
 use super::context::Context;
@@ -26,19 +25,13 @@ pub(super) async fn list(context: Arc<Context>, selector: TopicSelector, limit: 
         Ok(listed) => listed.map_err(Into::into),
         Err(_) => Err(ListingError::Silent),
     };
-    let paired = match (&context.pairing, &source, &destination) {
-        (Some(pairing), Ok(source), Ok(destination))
-            if context.states.model().is_loaded() && pairing.link() != Link::Unreadable =>
-        {
-            Some(
-                pairing
-                    .list(source, destination, &|name| {
-                        selector.selection(name, source).is_selected()
-                    })
-                    .await,
-            )
-        }
-        _ => None,
-    };
-    Event::Listed(source, destination.map_err(Into::into), paired)
+
+    // Without the records of this site, each topic would look new.
+    if let Some(pairing) = &context.pairing
+        && context.states.model().is_loaded()
+    {
+        let listings = pairing.list(source.as_deref().ok(), destination.as_deref().ok());
+        pairing.set_listings(listings.await);
+    }
+    Event::Listed(source, destination.map_err(Into::into))
 }

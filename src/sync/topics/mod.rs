@@ -51,7 +51,7 @@ use truemirror_config::{NameFilter, NamePatterns, OnUnselected};
 use truemirror_coordinator::TopicSelector;
 use truemirror_coordinator::{Deletion, Upstream};
 use truemirror_domain::failback::recreate::OnDivergence;
-use truemirror_domain::failback::turns::{Link, Listed};
+use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::topics::desired::{TopicGate, TopicSet};
@@ -347,10 +347,7 @@ impl TopicReconciler {
             ) | Event::Claimed(..)
         );
         match event {
-            Event::Listed(source, destination, paired) => {
-                self.turns.listed(paired);
-                self.on_listings(&source, &destination)?;
-            }
+            Event::Listed(source, destination) => self.on_listings(&source, &destination)?,
             Event::StepEnded(name, result) => {
                 self.steps.ended(&result);
                 // A check of the state topic queues these steps, not a round.
@@ -378,6 +375,12 @@ impl TopicReconciler {
                 true => self.schedule.round_within(Duration::ZERO),
                 false => self.schedule.retry(),
             },
+            Event::CommandsStored(is_stored) => {
+                self.turns.stored();
+                if !is_stored {
+                    self.schedule.retry();
+                }
+            }
             Event::SourceStatesLoaded => self.schedule.round_within(Duration::ZERO),
             Event::SourceStatesChanged(changes) => {
                 let link = self.context.pairing.as_ref().map(|pairing| pairing.link());
@@ -490,7 +493,7 @@ impl TopicReconciler {
             return self.schedule.retry();
         }
         self.take_destination(Some(source), destination);
-        self.turns.round_started();
+        self.turns.round_started(context);
         for (name, found) in &source.topics {
             if self.selection.reconciles(context, name, source)
                 && !self.endings.has(context, name)
@@ -534,12 +537,10 @@ impl TopicReconciler {
         if there.is_none() && self.failed_over.holds_back(context, &self.selection, name) {
             return;
         }
-        let listed = Listed {
-            source: found.topic_id,
-            destination: there.map(|there| there.topic_id),
-            ..Listed::default()
-        };
-        match self.turns.admit(context, name, listed) {
+        match self
+            .turns
+            .admit(context, name, there.map(|there| there.topic_id))
+        {
             Admission::Reconcile => {}
             Admission::Wait => return effects.push(Effect::Retry),
             Admission::Forget => return self.topics.remove_idle(name),
@@ -577,7 +578,7 @@ impl TopicReconciler {
             self.schedule.check_after(CHECK_PAUSE);
             self.publish();
         }
-        if self.turns.has_news(context) {
+        if self.turns.check(context, &mut self.effects) {
             self.schedule.round_within(Duration::ZERO);
         }
         if let Some(pause) = self.additions.update(context) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tracing::{info, warn};
+use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::state_topic::state::DesiredState;
@@ -24,10 +25,11 @@ use super::hand_over::take_over;
 use super::own_configs;
 use super::reasons::{self, begin_anew, give_up, partition_states, show_obstacle};
 use super::rescue::{Which, save_records};
-use super::restraint::{follow_clients, note_repair, restraint};
+use super::restraint::{note_repair, restraint};
 use super::step_error::{StepError, refused};
 use super::truncate::{
-    REMOVED, RepairError, check_later_steps, foresee_truncation, give_partitions_back, truncate,
+    REMOVED, RepairError, check_later_steps, foresee_truncation, give_partitions_back,
+    permit_repair, truncate,
 };
 use crate::jobs::polls::{PAUSES, Polls};
 
@@ -78,11 +80,6 @@ async fn act(
     for _ in 0..ACTS {
         let remembered = context.read_record(topic).await?.unwrap_or_default();
         let partitions = partition_states(context, topic).await?;
-        if remembered.recreating.is_none()
-            && Box::pin(follow_clients(context, topic, &partitions)).await?
-        {
-            return Ok(None);
-        }
         let there = at_destination(context, topic).await?;
         let step = next(&Inputs {
             policy: context.settings.on_divergence,
@@ -235,6 +232,7 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<Acted, Repair
     let Some((partition, offset, value)) = confirmed else {
         return Ok(kept_equal(subject));
     };
+    permit_repair(context, topic).await?;
     if let Some(restraint) = Box::pin(restraint(context, topic, subject.states)).await? {
         return Err(RepairError::Fatal(restraint.words()));
     }
@@ -279,13 +277,14 @@ async fn save_and_delete(
         return Ok(kept_equal(subject));
     }
     check_later_steps(subject, Extent::Topic).await?;
+    let standby = permit_repair(context, topic).await?;
     // The next act saves the records that a producer has written meanwhile.
     if let Some(saved) = saved_ends
         && saved != subject.ends(Side::Destination).await?
     {
         return Ok(Acted::Continue);
     }
-    delete(context, topic, there.topic_id).await?;
+    delete(context, topic, there.topic_id, standby).await?;
     Ok(Acted::Continue)
 }
 
@@ -306,7 +305,12 @@ async fn mark(
 
 /// Deletes the topic with this id, if the state topic still wants that and this process still has its lease. Waits until the destination
 /// does not show the topic any more.
-async fn delete(context: &Context, topic: &Arc<str>, topic_id: TopicId) -> Result<(), StepError> {
+async fn delete(
+    context: &Context,
+    topic: &Arc<str>,
+    topic_id: TopicId,
+    _: Standby,
+) -> Result<(), StepError> {
     let connection = context.destination.controller().await?;
     let now = context.read_record(topic).await?.unwrap_or_default();
     if (now.desired, now.recreating) != (DesiredState::Mirroring, Some(topic_id)) {

@@ -6,18 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use tracing::info;
-use truemirror_coordinator::Pairing;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::recreate::divergence;
 use truemirror_domain::failback::restraint::{Difference, Restraint};
-use truemirror_domain::failback::turns::Link;
-use truemirror_domain::shard::TopicChange;
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::late_start;
 use truemirror_domain::state_topic::notes::Note;
-use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::types::TopicId;
 use truemirror_domain::types::TopicPartition;
@@ -42,15 +37,13 @@ async fn is_of_client(
         &TopicPartition::of(topic, index),
         topic_id,
     );
-    match log
-        .with_timeout(context.request_timeout)
-        .is_of_client(offset)
-        .await
-    {
-        Err(error @ ReadError::Unavailable { .. }) => {
-            Err(StepError::Waiting(chain(&error).to_string()))
-        }
-        found => Ok(found.unwrap_or(false)),
+    let log = log.with_timeout(context.request_timeout);
+
+    match log.is_of_client(offset).await {
+        Ok(is_of_client) => Ok(is_of_client),
+        // The log does not have the record any more, so a repair cannot remove it.
+        Err(ReadError::OutOfRange { .. }) => Ok(false),
+        Err(error) => Err(StepError::Waiting(chain(&error).to_string())),
     }
 }
 
@@ -152,15 +145,6 @@ pub(super) async fn restraint(
     if older > 0 && !is_allowed {
         return Ok(Some(Restraint::Original(older)));
     }
-    let is_at_active_cluster = context
-        .pairing
-        .as_deref()
-        .is_some_and(is_destination_active);
-    let is_unassigned = !is_chosen(context, topic)
-        && context
-            .pairing
-            .as_ref()
-            .is_some_and(|pairing| pairing.records(topic).theirs.is_none());
     let mut differing = BTreeSet::new();
     for (index, value) in states {
         let Some(offset) = divergence(value)
@@ -178,8 +162,6 @@ pub(super) async fn restraint(
                 .as_ref()
                 .map(|ends| ends.get(index).copied().unwrap_or(0)),
             never_copied,
-            is_at_active_cluster,
-            is_unassigned,
         };
         // The log is read only if its writer matters.
         if !is_allowed && difference.restraint().is_some() {
@@ -214,64 +196,4 @@ pub(super) async fn restraint(
         before = now;
     }
     Ok(Some(Restraint::Written))
-}
-
-fn is_destination_active(pairing: &Pairing) -> bool {
-    pairing.sides().values().any(|at_source| !at_source)
-}
-
-fn is_chosen(context: &Context, topic: &Arc<str>) -> bool {
-    let key = Note::Chosen.of(&context.mirror, topic);
-    context.states.model().note(&key).is_some()
-}
-
-/// True if the topic of a pair may be empty at the source, and has no direction from a switch or an operator.
-pub(super) fn may_follow_clients(
-    context: &Context,
-    topic: &Arc<str>,
-    value: &PartitionValue,
-) -> bool {
-    let is_new = |pairing: &Arc<Pairing>| match pairing.link() {
-        Link::Mutual => pairing.records(topic).theirs.is_none(),
-        Link::OtherCluster => is_destination_active(pairing),
-        Link::NeverRan | Link::OneSided | Link::Unreadable => false,
-    };
-
-    divergence(value).is_some_and(|found| found.offset == 0)
-        && (value.adopted_below >= 0 || !is_chosen(context, topic))
-        && context.desired(topic) == DesiredState::Mirroring
-        && context.pairing.as_ref().is_some_and(is_new)
-}
-
-/// Stops an empty topic whose clients write at the destination, so that the pair copies it. True if it did.
-pub(super) async fn follow_clients(
-    context: &Context,
-    topic: &Arc<str>,
-    states: &[(i32, PartitionValue)],
-) -> Result<bool, StepError> {
-    let Some((index, _)) = states
-        .iter()
-        .find(|(_, value)| may_follow_clients(context, topic, value))
-    else {
-        return Ok(false);
-    };
-    let source = context
-        .requests
-        .ends(&context.source, topic, OffsetKind::HighWatermark)
-        .await?;
-    if source.values().any(|end| *end > 0) || !is_of_client(context, topic, (*index, 0)).await? {
-        return Ok(false);
-    }
-    context
-        .states
-        .change_topics(
-            Arc::clone(&context.mirror),
-            vec![Arc::clone(topic)],
-            TopicChange::Stop,
-            None,
-            false,
-        )
-        .await?;
-    info!(mirror = %context.mirror, %topic, "the topic is empty at the source, and clients write at the destination: the pair copies it from there");
-    Ok(true)
 }

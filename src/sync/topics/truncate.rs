@@ -6,6 +6,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 use tracing::{info, warn};
+use truemirror_domain::failback::planner::{NoStandby, Standby};
+use truemirror_domain::failback::restraint::Restraint;
+use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::types::TopicId;
 use truemirror_removal::{self as removal, Extent, Subject, Unknown};
@@ -44,6 +47,34 @@ impl From<StepError> for RepairError {
 impl From<Unknown> for RepairError {
     fn from(unknown: Unknown) -> Self {
         Self::Retriable(unknown.into())
+    }
+}
+
+/// Gets the proof that the topic is a standby, which a cut and a deletion demand.
+pub(super) async fn permit_repair(
+    context: &Context,
+    topic: &Arc<str>,
+) -> Result<Standby, RepairError> {
+    let Some(pairing) = &context.pairing else {
+        return Ok(Standby::without_pair());
+    };
+    let wait = |reason: String| RepairError::Retriable(StepError::Waiting(reason));
+
+    let plan = Box::pin(context.states.current_plan(pairing)).await;
+    let plan = plan.map_err(|error| wait(error.to_string()))?;
+
+    let permission = plan.topics.get(topic).map(|planned| planned.repair);
+    match permission.unwrap_or(Err(NoStandby::NotCopied)) {
+        Ok(standby) => Ok(standby),
+        // New topics have no direction during a conflict. They get it back when the conflict ends.
+        Err(NoStandby::NoCommand) if plan.new_topics == Direction::Conflict => Err(wait(
+            "the pair has a conflict; truemirror status shows it".to_owned(),
+        )),
+        Err(NoStandby::NoCommand) => Err(RepairError::Fatal(Restraint::NoCommand.words())),
+        Err(NoStandby::Unread | NoStandby::NotCopied) => Err(wait(format!(
+            "truemirror does not know yet that {} is the standby of this topic",
+            pairing.names.destination
+        ))),
     }
 }
 
@@ -125,6 +156,7 @@ fn may_cut(
     context: &Context,
     topic: &Arc<str>,
     topic_id: TopicId,
+    _: Standby,
 ) -> BoxFuture<'static, Result<(), TakeoverError>> {
     let (states, mirror, name) = (
         context.states.clone(),
@@ -199,7 +231,8 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             }
         }
         let topic_id = subject.at_destination.topic_id;
-        may_cut(context, topic, topic_id).await?;
+        let standby = permit_repair(context, topic).await?;
+        may_cut(context, topic, topic_id, standby).await?;
         // Before the cut, so that its groups go back after a crash, too.
         let ends = cuts.iter().map(|cut| (cut.partition.partition, cut.from));
         let inherited =
@@ -213,7 +246,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
              not describe, or they skip new records"
             );
         }
-        let permission = || may_cut(context, topic, topic_id);
+        let permission = || may_cut(context, topic, topic_id, standby);
         takeover.cut_if(&cuts, &permission).await?;
     }
     Err(RepairError::Retriable(StepError::Waiting(

@@ -1,12 +1,14 @@
-//! Keeps a mirror that has a pair away from the topics of the other direction, and takes its turns. Must not decide whose turn it is:
-//! `domain::failback::turns` does.
+//! Does the acts of a pair's plan in the rounds of the reconciler. Must not decide: `domain::failback::planner` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tracing::{debug, info, warn};
-use truemirror_coordinator::{Pairing, TurnError};
-use truemirror_domain::failback::turns::{Link, Listed, Turn};
+use truemirror_coordinator::{Pairing, StartedBy, TurnError};
+use truemirror_domain::failback::direction::Phase;
+use truemirror_domain::failback::planner::{Act, Plan, Reason, TopicPlan};
+use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::types::TopicId;
 
 use super::context::Context;
 use super::events::{Effect, Effects, Event};
@@ -25,17 +27,17 @@ pub(super) enum Admission {
 /// The turns of a mirror's topics. Empty without a pair.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
-    listed: Option<BTreeMap<Arc<str>, Listed>>,
-    /// The topics of the last round.
-    seen: BTreeMap<Arc<str>, (Listed, Turn)>,
-    /// The topics that needed a round at the end of the last one, although that did not list them.
-    unlisted: BTreeSet<Arc<str>>,
+    /// The plan of the last round.
+    planned: BTreeMap<Arc<str>, TopicPlan>,
     /// The topics that this round claims.
-    due: BTreeMap<Arc<str>, Listed>,
+    due: Vec<Arc<str>>,
+    /// The topics that waited for an operator in the round before.
+    waiting: BTreeMap<Arc<str>, Reason>,
     /// The waiting topics that the log has named.
     logged: BTreeSet<Arc<str>>,
     logged_link: Option<Link>,
     is_taking: bool,
+    is_storing: bool,
     /// The log says already that a take has failed.
     has_failed: bool,
     /// A round has ended since the last news.
@@ -43,56 +45,40 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    pub(super) fn listed(&mut self, listed: Option<BTreeMap<Arc<str>, Listed>>) {
-        self.listed = listed;
+    pub(super) fn round_started(&mut self, context: &Context) {
+        let plan = context.pairing.as_ref().map(|pairing| pairing.plan());
+        self.planned = plan.map(|plan| plan.topics).unwrap_or_default();
     }
 
-    pub(super) fn round_started(&mut self) {
-        self.seen.clear();
-    }
-
-    /// Takes a topic of the source's listing.
+    /// Takes a topic of the source's listing, with its id at the destination.
     pub(super) fn admit(
         &mut self,
         context: &Context,
         name: &Arc<str>,
-        listed: Listed,
+        at_destination: Option<TopicId>,
     ) -> Admission {
-        let Some(pairing) = &context.pairing else {
+        if context.pairing.is_none() {
             return Admission::Reconcile;
-        };
-        let records = pairing.records(name);
-        let listed = self
-            .listed
-            .as_ref()
-            .and_then(|all| all.get(name))
-            .copied()
-            .unwrap_or(listed);
-        let turn = records.turn(listed);
-        if self.listed.is_none() && matches!(turn, Turn::Take | Turn::Undecided) {
+        }
+        let Some(planned) = self.planned.get(name) else {
             return Admission::Wait;
-        }
-        self.seen.insert(Arc::clone(name), (listed, turn));
-        let is_refused = turn == Turn::Take && is_of_another_mirror(context, name, listed);
-        match turn {
-            // Without the end of the pair's turn, the topic would look like a loop, and its history would be old.
-            Turn::Ours if records.is_stale() => return Admission::Wait,
-            Turn::Ours => return Admission::Reconcile,
-            // The reconciler refuses the topic and shows the reason.
-            Turn::Take if is_refused && records.ours.is_none() => return Admission::Reconcile,
-            Turn::Take if !is_refused => {
-                self.due.insert(Arc::clone(name), listed);
+        };
+
+        match planned.act {
+            Act::Copy => return Admission::Reconcile,
+            Act::Release | Act::Wait(Reason::OldView | Reason::LogUnread) => {
+                return Admission::Wait;
             }
-            Turn::Take
-            | Turn::Theirs
-            | Turn::Stopped
-            | Turn::Undecided
-            | Turn::Deleted
-            | Turn::Empty
-            | Turn::Unknown => {}
+            Act::Claim if !is_of_another_mirror(context, name, at_destination) => {
+                self.due.push(Arc::clone(name));
+            }
+            // The reconciler refuses the topic and shows the reason.
+            Act::Claim if context.record(name).is_none() => return Admission::Reconcile,
+            Act::Claim | Act::Wait(_) => {}
         }
-        let is_stopped = records.ours().is_some_and(|ours| !ours.is_unfinished());
-        match is_stopped && listed.destination.is_some() {
+
+        // The partitions of a stopped topic are still shown.
+        match planned.phase == Phase::Stopped && at_destination.is_some() {
             true => Admission::Reconcile,
             false => Admission::Forget,
         }
@@ -104,28 +90,27 @@ impl Turns {
             return;
         };
         self.is_current = true;
-        self.unlisted = recorded(context, pairing);
-        self.unlisted.retain(|name| !self.seen.contains_key(name));
-        self.show(context, pairing, effects);
-        let due = std::mem::take(&mut self.due);
+        self.show_link(context, pairing, effects);
+        self.show_waiting(context, pairing, effects);
+
+        let mut topics = std::mem::take(&mut self.due);
         if !context.coordinates() || self.is_taking {
             return;
         }
+
         // A process or a command can end between a claim and its settlement.
-        let mut claimed = context.records();
-        claimed.retain(|name, topic| topic.claim.is_some() && !due.contains_key(name));
-        let topics: Vec<Arc<str>> = due.keys().cloned().chain(claimed.into_keys()).collect();
+        topics.extend(context.pick(|topic| topic.claim).into_keys());
+        topics.sort();
+        topics.dedup();
         if topics.is_empty() {
             return;
         }
+
         self.is_taking = true;
-        let (states, pairing) = (context.states.clone(), Arc::clone(pairing));
+        let states = context.states.clone();
+        let pairing = Arc::clone(pairing);
         effects.push(Effect::run(async move {
-            let taking = states.take_turns(&pairing, topics, move |name, records| {
-                due.get(name)
-                    .is_some_and(|listed| records.turn(*listed) == Turn::Take)
-            });
-            Event::TurnsTaken(taking.await)
+            Event::TurnsTaken(states.take_turns(&pairing, topics, StartedBy::Plan).await)
         }));
     }
 
@@ -152,25 +137,81 @@ impl Turns {
         false
     }
 
-    /// True if a state topic has given the mirror a topic, or has ended a wait, since the last round.
-    /// True only once for each round that lists both clusters.
-    pub(super) fn has_news(&mut self, context: &Context) -> bool {
-        let Some(pairing) = context.pairing.as_ref().filter(|_| self.is_current) else {
+    /// Does the acts that need no listing of the source. True if a state topic has given the mirror a topic, or has ended a wait, since
+    /// the last round. True only once for each round that lists both clusters.
+    pub(super) fn check(&mut self, context: &Context, effects: &mut Effects) -> bool {
+        let Some(pairing) = &context.pairing else {
             return false;
         };
-        let has_come = self.seen.iter().any(|(name, (listed, before))| {
-            let turn = pairing.records(name).turn(*listed);
-            let has_waited = matches!(before, Turn::Undecided | Turn::Deleted | Turn::Empty);
-            turn != *before && (has_waited || matches!(turn, Turn::Take | Turn::Ours))
-        });
-        let is_new =
-            |name: &Arc<str>| !self.seen.contains_key(name) && !self.unlisted.contains(name);
-        let has_news = has_come || recorded(context, pairing).iter().any(is_new);
-        self.is_current = !has_news;
+        let plan = pairing.plan();
+
+        let has_news = self.is_current && self.has_news(&plan);
+        self.is_current &= !has_news;
+
+        if context.coordinates() && !self.is_storing {
+            self.store(context, pairing, plan, effects);
+        }
         has_news
     }
 
-    fn show(&mut self, context: &Context, pairing: &Pairing, effects: &mut Effects) {
+    fn has_news(&self, plan: &Plan) -> bool {
+        plan.topics.iter().any(|(name, now)| {
+            let is_due = matches!(now.act, Act::Claim | Act::Copy);
+            let Some(before) = self.planned.get(name) else {
+                // The pair may have stopped a topic that is newer than the listings.
+                return is_due || now.phase_of_pair == Phase::Stopped;
+            };
+
+            let has_ended_turn =
+                now.phase_of_pair == Phase::Stopped && before.phase_of_pair != Phase::Stopped;
+            has_ended_turn || (now.act != before.act && (is_due || self.waiting.contains_key(name)))
+        })
+    }
+
+    /// Records the releases by hand, and the commands of the other site.
+    fn store(
+        &mut self,
+        context: &Context,
+        pairing: &Arc<Pairing>,
+        plan: Plan,
+        effects: &mut Effects,
+    ) {
+        let released = plan
+            .topics
+            .iter()
+            .filter(|(_, topic)| topic.act == Act::Release);
+        let released: Vec<Arc<str>> = released.map(|(name, _)| Arc::clone(name)).collect();
+        if released.is_empty() && plan.updates.is_empty() {
+            return;
+        }
+
+        self.is_storing = true;
+        let states = context.states.clone();
+        let pairing = Arc::clone(pairing);
+        effects.push(Effect::run(async move {
+            if released.is_empty() {
+                let stored = states.store_commands(&pairing, &plan).await;
+                return Event::CommandsStored(stored.is_ok());
+            }
+
+            let stopped = states.release_topics(&pairing, released).await;
+            for topic in stopped.iter().flatten() {
+                warn!(
+                    mirror = %pairing.names.mirror, %topic,
+                    "somebody has removed the held configs of the copy at {} while truemirror did not run, so clients may use it. \
+                     truemirror stops the topic and changes neither log; truemirror status shows the conflict",
+                    pairing.names.destination
+                );
+            }
+            Event::CommandsStored(stopped.is_ok())
+        }));
+    }
+
+    pub(super) fn stored(&mut self) {
+        self.is_storing = false;
+    }
+
+    fn show_link(&mut self, context: &Context, pairing: &Pairing, effects: &mut Effects) {
         let (mirror, link) = (&context.mirror, pairing.link());
         // The pair may begin at any moment, and only a listing shows its state topic.
         if context.upstream.version().is_none() {
@@ -188,43 +229,41 @@ impl Turns {
                 }
             }
         }
-        let waiting = self
-            .seen
-            .iter()
-            .map(|(name, (_, turn))| (Arc::clone(name), *turn));
-        let waiting: BTreeMap<_, _> = waiting
-            .filter(|(_, turn)| matches!(turn, Turn::Undecided | Turn::Deleted | Turn::Empty))
-            .collect();
-        let before = std::mem::replace(&mut *pairing.waiting(), waiting.clone());
-        self.logged.retain(|name| waiting.contains_key(name));
-        for (topic, turn) in &waiting {
-            // A new copy of the pair looks like this until its record is read.
-            if before.get(topic) != Some(turn) {
-                effects.push(Effect::Retry);
-            } else if context.coordinates()
-                && *turn != Turn::Empty
-                && self.logged.insert(Arc::clone(topic))
+    }
+
+    fn show_waiting(&mut self, context: &Context, pairing: &Pairing, effects: &mut Effects) {
+        let mut waiting = BTreeMap::new();
+        for (name, planned) in &self.planned {
+            if let Act::Wait(reason) = planned.act
+                && (reason.needs_operator() || reason == Reason::Empty)
             {
-                let reason = pairing.names.reason(*turn, topic);
-                warn!(%mirror, %topic, %reason, "neither mirror of the pair copies the topic");
+                waiting.insert(Arc::clone(name), reason);
             }
         }
+        self.logged.retain(|name| waiting.contains_key(name));
+
+        for (topic, reason) in &waiting {
+            // A new copy of the pair looks like this until its record is read.
+            if self.waiting.get(topic) != Some(reason) {
+                effects.push(Effect::Retry);
+            } else if context.coordinates()
+                && reason.needs_operator()
+                && self.logged.insert(Arc::clone(topic))
+            {
+                let reason = pairing.names.reason(*reason, topic);
+                warn!(mirror = %context.mirror, %topic, %reason, "neither mirror of the pair copies the topic");
+            }
+        }
+        self.waiting = waiting;
     }
 }
 
-/// The topics that the mirror has, and those that its pair has stopped.
-fn recorded(context: &Context, pairing: &Pairing) -> BTreeSet<Arc<str>> {
-    let (ours, theirs) = (
-        context.records().into_iter(),
-        pairing.their_topics().into_iter(),
-    );
-    let ours = ours.filter(|(_, topic)| topic.is_unfinished());
-    let theirs = theirs.filter(|(_, topic)| !topic.is_unfinished());
-    ours.chain(theirs).map(|(name, _)| name).collect()
-}
-
 /// True if another mirror into this destination has the topic, or has left it to its clients.
-fn is_of_another_mirror(context: &Context, name: &Arc<str>, listed: Listed) -> bool {
+fn is_of_another_mirror(
+    context: &Context,
+    name: &Arc<str>,
+    at_destination: Option<TopicId>,
+) -> bool {
     let (model, mirror) = (context.states.model(), &context.mirror);
     let policy = context.settings.on_divergence;
     let has = |other: Arc<str>| {
@@ -233,7 +272,5 @@ fn is_of_another_mirror(context: &Context, name: &Arc<str>, listed: Listed) -> b
             .is_some_and(|one| other != *mirror && one.is_unfinished())
     };
     model.mirrors().into_keys().any(has)
-        || listed
-            .destination
-            .is_some_and(|id| model.owned_since(mirror, name, id, policy).is_some())
+        || at_destination.is_some_and(|id| model.owned_since(mirror, name, id, policy).is_some())
 }

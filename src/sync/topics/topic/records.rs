@@ -10,7 +10,6 @@ use super::Topic;
 use crate::topics::context::Context;
 use crate::topics::events::{Effect, Effects, Work};
 use crate::topics::reasons;
-use crate::topics::restraint::may_follow_clients;
 
 impl Topic {
     /// True if the topic failed for good, and an operator has recovered it since.
@@ -99,7 +98,7 @@ impl Topic {
             };
             !id.is_zero()
                 && divergence(value).is_some_and(|found| found.differs_in(id))
-                && (is_wanted() || is_outdated() || may_follow_clients(context, name, value))
+                && (is_wanted() || is_outdated())
         };
         let has_work = match self.failed_for_good() {
             // A stop or a pause waits until the mark of the repair is withdrawn, also if the source has lost the topic.

@@ -1,0 +1,137 @@
+//! The facts for the plan of a pair that come from the clusters, not from their state topics. Must not judge them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use truemirror_domain::failback::release::is_released;
+use truemirror_domain::failback::snapshot::{HeldConfigs, Log};
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::ending::is_gone;
+use truemirror_kafka::admin::{describe_configs, topic_configs};
+use truemirror_kafka::cluster::{Cluster, Lane, Metadata};
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::topic_ends;
+
+use super::selector::TopicSelector;
+
+/// Topics of one DescribeConfigs.
+const DESCRIBED_AT_ONCE: usize = 200;
+
+/// The topics of one cluster.
+#[derive(Clone, Debug)]
+pub(super) struct Listing(BTreeMap<Arc<str>, Log>);
+
+impl Listing {
+    fn of(metadata: &Metadata) -> Self {
+        let logs = metadata.topics.keys().filter_map(|name| {
+            let log = Log::Listed {
+                id: metadata.id_of(name)?,
+                is_written: None,
+            };
+            Some((Arc::clone(name), log))
+        });
+        Self(logs.collect())
+    }
+
+    pub(super) fn log(&self, name: &str) -> Log {
+        self.0.get(name).copied().unwrap_or(Log::Absent)
+    }
+
+    /// Finds out which of these topics ever had a record. A topic whose leader does not answer stays unknown.
+    pub(super) async fn read_ends(
+        &mut self,
+        cluster: &Cluster,
+        metadata: &Metadata,
+        names: &[Arc<str>],
+        limit: Duration,
+    ) {
+        let reading = topic_ends(cluster, metadata, names, OffsetKind::HighWatermark);
+        for (name, ends) in timeout(limit, reading).await.unwrap_or_default() {
+            if let Some(Log::Listed { is_written, .. }) = self.0.get_mut(&name) {
+                *is_written = Some(ends.values().any(|end| *end > 0));
+            }
+        }
+    }
+}
+
+/// Both clusters of a pair at one time. By default nothing is known.
+#[derive(Clone, Debug, Default)]
+pub struct Listings {
+    /// `None` if the cluster was not listed.
+    pub(super) source: Option<Listing>,
+    pub(super) destination: Option<Listing>,
+    /// The names at either cluster that the mirror selects.
+    pub(super) selected: BTreeSet<Arc<str>>,
+    /// The copies that have lost their held configs.
+    pub(super) released: BTreeSet<Arc<str>>,
+}
+
+impl Listings {
+    pub(super) fn of(
+        source: Option<&Metadata>,
+        destination: Option<&Metadata>,
+        selector: &TopicSelector,
+    ) -> Self {
+        let listed = source.into_iter().chain(destination);
+        let selected = listed.flat_map(|metadata| selector.selected(metadata));
+        Self {
+            source: source.map(Listing::of),
+            destination: destination.map(Listing::of),
+            selected: selected.map(|(name, _)| Arc::clone(name)).collect(),
+            released: BTreeSet::new(),
+        }
+    }
+
+    /// The same listings for the other mirror. Only the processes of that mirror look for released copies.
+    pub fn reversed(&self) -> Self {
+        Self {
+            source: self.destination.clone(),
+            destination: self.source.clone(),
+            selected: self.selected.clone(),
+            released: BTreeSet::new(),
+        }
+    }
+}
+
+/// Whether the copies with these records still have their held configs. Leaves out a topic that the destination does not describe.
+pub(super) async fn read_held_configs(
+    destination: &Cluster,
+    metadata: &Metadata,
+    records: BTreeMap<Arc<str>, TopicValue>,
+    limit: Duration,
+) -> BTreeMap<Arc<str>, HeldConfigs> {
+    let mut found = BTreeMap::new();
+    let mut names = Vec::new();
+    for (name, record) in &records {
+        // A copy that is gone or replaced has a reason of its own.
+        match is_gone(record.destination_topic_id, metadata.id_of(name)) {
+            true => drop(found.insert(Arc::clone(name), HeldConfigs::Untouched)),
+            false => names.push(Arc::clone(name)),
+        }
+    }
+
+    for some in names.chunks(DESCRIBED_AT_ONCE) {
+        let Ok(Ok(connection)) = timeout(limit, destination.any(Lane::Control)).await else {
+            break;
+        };
+        // A missed deadline of the request would close the connection for other requests.
+        let describing = describe_configs(&connection, some, 10 * limit);
+        let Ok(Ok(described)) = timeout(limit, describing).await else {
+            break;
+        };
+
+        for (name, configs) in described {
+            if let (Ok(configs), Some(record)) = (configs, records.get(&name)) {
+                let state =
+                    match is_released(&topic_configs(&configs).own, &record.restored_configs) {
+                        true => HeldConfigs::Removed,
+                        false => HeldConfigs::Untouched,
+                    };
+                found.insert(name, state);
+            }
+        }
+    }
+    found
+}

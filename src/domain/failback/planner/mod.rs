@@ -1,0 +1,648 @@
+//! Decides for each topic of a pair which cluster is active, what the mirror does next, and why. The daemon and all commands call [`plan`],
+//! so they cannot disagree. Must not read or change anything.
+//!
+//! # Why the acts are safe
+//!
+//! **A copy begins.** The mirror records a claim, reads the state topic of its pair to the end, and plans again. Of two mirrors that claim
+//! together, at least one reads the claim of the other, so two mirrors never copy one topic. A command at the destination withdraws the
+//! claim.
+//!
+//! **A fence, a cut or a deletion** demands a [`Standby`], which only this file can make. It stands for these facts:
+//!
+//! - The mirror copies the topic. Each command that sends clients to the destination stops the topic in the same append, and the code that
+//!   fences or removes checks the record of the topic last. So no such command has ended since the turn began.
+//! - The turn began because of a command that is known to be the later one, or because an operator has chosen the side.
+//! - The state topic of the pair is read, and the copy was not released by hand.
+//!
+//! **The content of logs** gives a direction only to a topic that has none: a new topic that only one cluster has written is copied into
+//! the empty log. Such a copy gets no `Standby` unless the commands agree.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::direction::{Phase, Position, Positions};
+use super::snapshot::{Direction, HeldConfigs, Link, Log, Snapshot, TopicFacts};
+use crate::state_topic::commands::{Commands, Promotion, Scope};
+use crate::types::TopicId;
+
+/// The proof that no client is meant to use a topic at the destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Standby(());
+
+impl Standby {
+    /// A mirror without a pair has one direction. Its file is the operator's word that the destination is the standby.
+    pub const fn without_pair() -> Self {
+        Self(())
+    }
+}
+
+/// The next act of the mirror.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Act {
+    /// Copies the topic, or completes its stop.
+    Copy,
+    /// Claims the topic, and starts it if the plan is the same afterwards.
+    Claim,
+    /// Stops a copy that was released by hand, and records the conflict.
+    Release,
+    Wait(Reason),
+}
+
+/// Why the mirror does not copy a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// The source's state topic is not read.
+    PairUnread,
+    /// The view of the source's state topic is older than the turn of this mirror.
+    OldView,
+    /// A listing or the end of a log is not read.
+    LogUnread,
+    /// The source does not have the topic, or the mirror does not select it.
+    NotAtSource,
+    /// The pair has the topic, or claims it.
+    TheirTurn,
+    /// Clients use the destination.
+    ActiveHere,
+    Conflict,
+    /// Both clusters have the topic, and no record says which is the original.
+    Undecided,
+    /// The source has only the copy of a topic that was deleted at the destination.
+    Deleted,
+    /// Only the source has this new topic, and new topics belong to the destination.
+    OnlyAtStandby,
+    /// The topic is empty at the source, and no command gives it a direction.
+    Empty,
+}
+
+impl Reason {
+    /// True if only an operator ends the wait.
+    pub fn needs_operator(self) -> bool {
+        matches!(
+            self,
+            Self::Conflict | Self::Undecided | Self::Deleted | Self::OnlyAtStandby
+        )
+    }
+}
+
+/// Why the copy of a topic may be neither fenced nor repaired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoStandby {
+    /// A fact is not read yet.
+    Unread,
+    /// The mirror does not copy the topic.
+    NotCopied,
+    /// No command has sent the clients of this topic to the source.
+    NoCommand,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TopicPlan {
+    pub direction: Direction,
+    pub act: Act,
+    pub phase: Phase,
+    pub phase_of_pair: Phase,
+    /// The permission to fence the destination.
+    pub fence: Result<Standby, NoStandby>,
+    /// The permission to cut or delete the destination topic.
+    pub repair: Result<Standby, NoStandby>,
+    /// The record with which a new turn would begin; `None` unless the pair is known to leave the topic free.
+    pub next_turn: Option<Commands>,
+    /// The last commands of both sites.
+    pub source_command: Option<Promotion>,
+    pub destination_command: Option<Promotion>,
+}
+
+/// A change of this site's record of commands. It applies only while the record is `old`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Update {
+    pub scope: Scope,
+    pub old: Option<Commands>,
+    pub new: Commands,
+}
+
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub link: Link,
+    /// The cluster of the topics that have no direction of their own.
+    pub new_topics: Direction,
+    pub topics: BTreeMap<Arc<str>, TopicPlan>,
+    /// The commands of the pair that this site must store. Otherwise a restart during an outage would forget them, and the next failover
+    /// would be a conflict.
+    pub updates: Vec<Update>,
+}
+
+impl Plan {
+    /// The topics with this direction.
+    pub fn topics_at(&self, direction: Direction) -> impl Iterator<Item = &Arc<str>> {
+        let topics = self.topics.iter();
+        topics.filter_map(move |(name, topic)| (topic.direction == direction).then_some(name))
+    }
+
+    /// True if the mirror would begin with this topic of the source, which can be newer than the listings of the plan.
+    pub fn would_begin(&self, name: &str) -> bool {
+        match self.topics.get(name) {
+            Some(topic) if topic.act != Act::Wait(Reason::NotAtSource) => {
+                matches!(topic.act, Act::Claim | Act::Copy) && !topic.phase_of_pair.has_turn()
+            }
+            _ if self.link == Link::Unreadable => false,
+            _ => match self.new_topics {
+                Direction::Source | Direction::Open => true,
+                Direction::Destination => self.topics_at(Direction::Source).next().is_some(),
+                Direction::Conflict => false,
+            },
+        }
+    }
+
+    /// The cluster whose quotas and configs of groups count. They belong to a whole cluster, and two directions would undo each other.
+    pub fn cluster_settings(&self) -> Direction {
+        match only_side(self.topics.values().map(|topic| topic.direction)) {
+            Direction::Open => self.new_topics,
+            side => side,
+        }
+    }
+}
+
+/// A topic, with the direction that its own records give it.
+struct Topic<'s> {
+    facts: &'s TopicFacts,
+    positions: Positions,
+    recorded: Direction,
+}
+
+/// The facts about the whole pair that a single topic needs.
+struct Pair<'s> {
+    snapshot: &'s Snapshot,
+    new_topics: Positions,
+    new_direction: Direction,
+    is_source_active: bool,
+    is_destination_active: bool,
+}
+
+pub fn plan(snapshot: &Snapshot) -> Plan {
+    let topics: Vec<Topic<'_>> = snapshot
+        .topics
+        .values()
+        .map(|facts| Topic::new(snapshot.link, facts))
+        .collect();
+
+    let new_topics = Positions::of_new_topics(snapshot);
+    let is_active = |side| topics.iter().any(|topic| topic.in_use() == side);
+    let pair = Pair {
+        snapshot,
+        new_topics,
+        new_direction: direction_of_new_topics(snapshot, &new_topics, &topics),
+        is_source_active: is_active(Direction::Source),
+        is_destination_active: is_active(Direction::Destination),
+    };
+
+    let mut plan = Plan {
+        link: snapshot.link,
+        new_topics: pair.new_direction,
+        topics: BTreeMap::new(),
+        updates: Vec::from_iter(pair.update()),
+    };
+    for (name, topic) in snapshot.topics.keys().zip(&topics) {
+        plan.topics.insert(Arc::clone(name), topic.plan(&pair));
+        plan.updates.extend(topic.update(name));
+    }
+    plan
+}
+
+/// The side that all of these directions have, unless they are open.
+fn only_side(directions: impl Iterator<Item = Direction>) -> Direction {
+    let mut known = directions.filter(|direction| *direction != Direction::Open);
+    let Some(first) = known.next() else {
+        return Direction::Open;
+    };
+    match known.all(|direction| direction == first) {
+        true => first,
+        false => Direction::Open,
+    }
+}
+
+/// The cluster of the last command for all topics. The first start of a pair counts as such a command.
+fn direction_of_new_topics(
+    snapshot: &Snapshot,
+    positions: &Positions,
+    topics: &[Topic<'_>],
+) -> Direction {
+    if topics
+        .iter()
+        .any(|topic| topic.recorded == Direction::Conflict)
+    {
+        return Direction::Conflict;
+    }
+
+    // Version 0.3.0 records a command for all topics only in the topics. A later command for all topics would have turned them.
+    let imported = only_side(topics.iter().map(Topic::of_unrecorded_command_for_all));
+    if imported != Direction::Open {
+        return imported;
+    }
+
+    let recorded = positions.direction();
+    if matches!(recorded, Direction::Source | Direction::Destination) {
+        return recorded;
+    }
+
+    // The records do not say it: the state is older than they are, or an operator has ended a conflict topic by topic.
+    let of_all_topics = only_side(topics.iter().map(Topic::in_use));
+    if of_all_topics != Direction::Open {
+        return of_all_topics;
+    }
+    if recorded == Direction::Conflict {
+        return Direction::Conflict;
+    }
+
+    match snapshot.link {
+        // The mirror works as if it had no pair.
+        Link::OtherCluster => Direction::Source,
+        _ => first_start(snapshot, topics),
+    }
+}
+
+/// The cluster that clients used when the pair began.
+fn first_start(snapshot: &Snapshot, topics: &[Topic<'_>]) -> Direction {
+    let never_moved = only_side(topics.iter().map(Topic::of_first_turn));
+    if never_moved != Direction::Open {
+        return never_moved;
+    }
+    if snapshot.first_active != Direction::Open {
+        return snapshot.first_active;
+    }
+
+    // Two files are alike. If only one cluster has records, clients use it.
+    let (mut is_source_written, mut is_destination_written) = (false, false);
+    for topic in topics.iter().filter(|topic| topic.facts.is_selected) {
+        let logs = topic
+            .facts
+            .source
+            .log
+            .is_written()
+            .zip(topic.facts.destination.log.is_written());
+        let Some((at_source, at_destination)) = logs else {
+            return Direction::Open;
+        };
+        is_source_written |= at_source;
+        is_destination_written |= at_destination;
+    }
+    match (is_source_written, is_destination_written) {
+        (true, false) => Direction::Source,
+        (false, true) => Direction::Destination,
+        _ => Direction::Open,
+    }
+}
+
+impl Pair<'_> {
+    /// The standby of new topics records that it is one.
+    fn update(&self) -> Option<Update> {
+        let positions = &self.new_topics;
+        if self.snapshot.link == Link::Unreadable || self.new_direction != Direction::Source {
+            return None;
+        }
+
+        let is_recorded =
+            positions.ours.phase == Phase::Copying && positions.direction() == Direction::Source;
+        if is_recorded && !positions.has_unaccepted_command() {
+            return None;
+        }
+
+        let last_turn = positions.ours.turn.max(positions.theirs.turn);
+        Some(Update {
+            scope: Scope::NewTopics,
+            old: self.snapshot.destination_commands,
+            new: positions.as_standby(last_turn.saturating_add(1)),
+        })
+    }
+}
+
+impl<'s> Topic<'s> {
+    fn new(link: Link, facts: &'s TopicFacts) -> Self {
+        let positions = Positions::of_topic(link, facts);
+        let is_released =
+            positions.ours.phase == Phase::Copying && facts.held_configs == HeldConfigs::Removed;
+        Self {
+            facts,
+            positions,
+            recorded: match is_released {
+                true => Direction::Conflict,
+                false => positions.direction(),
+            },
+        }
+    }
+
+    /// The recorded direction, unless the active cluster has lost the topic. A deleted topic has no clients.
+    fn in_use(&self) -> Direction {
+        match self.recorded {
+            Direction::Source if self.facts.source.log == Log::Absent => Direction::Open,
+            Direction::Destination if self.facts.destination.log == Log::Absent => Direction::Open,
+            direction => direction,
+        }
+    }
+
+    /// The side of a stop of all topics that has no record of its command, and that no later command has turned.
+    fn of_unrecorded_command_for_all(&self) -> Direction {
+        let (site, position) = match self.in_use() {
+            Direction::Source => (&self.facts.source, &self.positions.theirs),
+            Direction::Destination => (&self.facts.destination, &self.positions.ours),
+            Direction::Conflict | Direction::Open => return Direction::Open,
+        };
+
+        let was_for_all = site
+            .record
+            .as_ref()
+            .is_some_and(|record| record.stopped_with_all);
+        match was_for_all && position.phase.has_turn() && position.own().is_none() {
+            true => self.recorded,
+            false => Direction::Open,
+        }
+    }
+
+    /// The direction of a topic that only one mirror has had, and that no command has moved.
+    fn of_first_turn(&self) -> Direction {
+        match (self.positions.ours.phase, self.positions.theirs.phase) {
+            (Phase::Copying, Phase::New) | (Phase::New, Phase::Copying) => self.in_use(),
+            _ => Direction::Open,
+        }
+    }
+
+    /// The position of the pair, as far as it is about this destination.
+    fn theirs(&self) -> Position {
+        match self.positions.link {
+            Link::OtherCluster => Position::default(),
+            _ => self.positions.theirs,
+        }
+    }
+
+    fn is_theirs(&self) -> bool {
+        let theirs = self.theirs();
+        theirs.phase.is_unfinished() || theirs.has_claim
+    }
+
+    /// True if the view still shows a turn of the pair that has ended before the turn of this mirror.
+    fn has_old_view(&self) -> bool {
+        let theirs = self.theirs();
+        theirs.phase.is_unfinished() && (1..self.positions.ours.turn).contains(&theirs.turn)
+    }
+
+    fn plan(&self, pair: &Pair<'_>) -> TopicPlan {
+        let Positions { ours, theirs, .. } = self.positions;
+        let act = self.act(pair);
+        let direction = match act {
+            Act::Wait(Reason::Conflict) => Direction::Conflict,
+            _ => self.recorded,
+        };
+
+        let fence = self.standby(pair);
+        let repair = match fence {
+            // The operator has seen the records that this repair removes.
+            Err(NoStandby::NoCommand) if self.facts.is_repair_allowed => Ok(Standby(())),
+            permission => permission,
+        };
+
+        TopicPlan {
+            direction,
+            act,
+            phase: ours.phase,
+            phase_of_pair: self.theirs().phase,
+            fence,
+            repair,
+            next_turn: self.next_turn(),
+            source_command: theirs.own().or(pair.new_topics.theirs.own()),
+            destination_command: ours.own().or(pair.new_topics.ours.own()),
+        }
+    }
+
+    fn standby(&self, pair: &Pair<'_>) -> Result<Standby, NoStandby> {
+        if self.positions.ours.phase != Phase::Copying || self.recorded != Direction::Source {
+            return Err(NoStandby::NotCopied);
+        }
+        if self.positions.link == Link::Unreadable
+            || self.has_old_view()
+            || self.facts.held_configs == HeldConfigs::Unknown
+        {
+            return Err(NoStandby::Unread);
+        }
+
+        let theirs = self.theirs();
+        let has_command = theirs.phase.has_turn()
+            || theirs.own().is_some()
+            || self.facts.is_chosen
+            || pair.new_direction == Direction::Source;
+        match has_command {
+            true => Ok(Standby(())),
+            false => Err(NoStandby::NoCommand),
+        }
+    }
+
+    fn next_turn(&self) -> Option<Commands> {
+        let link = self.positions.link;
+        if link == Link::Unreadable || self.is_theirs() {
+            return None;
+        }
+
+        // The records of an earlier topic of this name count too, so that the numbers never go down.
+        let records = [&self.facts.source.record, &self.facts.destination.record];
+        let last = records
+            .into_iter()
+            .flatten()
+            .map(|record| record.turn)
+            .max();
+        let turn = match link.counts_turns() {
+            true => last.unwrap_or(0).saturating_add(1),
+            false => 0,
+        };
+        Some(self.positions.as_standby(turn))
+    }
+
+    fn act(&self, pair: &Pair<'_>) -> Act {
+        let Positions { link, ours, .. } = self.positions;
+        let destination = self.facts.destination.log;
+
+        match ours.phase {
+            Phase::Copying if self.facts.held_configs == HeldConfigs::Removed => {
+                return Act::Release;
+            }
+            // Without the end of the pair's turn, the topic would look like a loop, and its history would be old.
+            Phase::Copying if self.has_old_view() => return Act::Wait(Reason::OldView),
+            Phase::Copying | Phase::Stopping => return Act::Copy,
+            // A stop adds a topic without a claim, so it must not meet a turn of the pair, nor records of clients.
+            Phase::Adding if !self.theirs().phase.has_turn() && !self.is_theirs() => {
+                return match destination.is_written() {
+                    Some(false) => Act::Copy,
+                    Some(true) => Act::Wait(Reason::Undecided),
+                    None => Act::Wait(Reason::LogUnread),
+                };
+            }
+            Phase::Adding | Phase::New | Phase::LeftToClients | Phase::Stopped => {}
+        }
+
+        if self.recorded == Direction::Conflict {
+            return Act::Wait(Reason::Conflict);
+        }
+        if link == Link::Unreadable {
+            return Act::Wait(Reason::PairUnread);
+        }
+        if self.is_theirs() {
+            return Act::Wait(Reason::TheirTurn);
+        }
+        if self.facts.source.log == Log::Unknown || destination == Log::Unknown {
+            return Act::Wait(Reason::LogUnread);
+        }
+        if self.facts.source.log == Log::Absent || !self.facts.is_selected {
+            return Act::Wait(Reason::NotAtSource);
+        }
+
+        if link == Link::OtherCluster {
+            return self.without_pair(pair);
+        }
+        let has_lost_turns = !ours.phase.has_turn()
+            && self.facts.destination.stopped_before_deletion.is_some()
+            && destination != Log::Absent;
+        if has_lost_turns || ours.phase == Phase::Adding {
+            return Act::Wait(Reason::Undecided);
+        }
+
+        match ours.phase.has_turn() || self.theirs().phase.has_turn() {
+            true => self.after_stop(),
+            false => self.as_new_topic(pair),
+        }
+    }
+
+    /// The act while the pair copies from another cluster. Only a command at this site keeps the mirror from a topic.
+    fn without_pair(&self, pair: &Pair<'_>) -> Act {
+        if self.positions.ours.phase == Phase::LeftToClients || self.has_unrelated_source() {
+            Act::Wait(Reason::Undecided)
+        } else if self.recorded == Direction::Destination {
+            Act::Wait(Reason::ActiveHere)
+        } else if pair.new_direction == Direction::Source {
+            Act::Copy
+        } else {
+            self.as_new_topic(pair)
+        }
+    }
+
+    /// True if the source has another topic than this mirror has stopped, and no way back has created it.
+    fn has_unrelated_source(&self) -> bool {
+        let ours = self.positions.ours;
+        ours.phase == Phase::Stopped
+            && !self.theirs().phase.has_turn()
+            && is_another(self.facts.source.log, [ours.copied_from])
+    }
+
+    /// The act for a topic that at least one mirror has stopped, and that neither has now.
+    fn after_stop(&self) -> Act {
+        let Positions { link, ours, theirs } = self.positions;
+        let destination = self.facts.destination.log;
+
+        if self.has_unrelated_source() {
+            return Act::Wait(Reason::Undecided);
+        }
+        // A pair that does not name this mirror begins its turns by hand, so this mirror takes only its first turn by itself.
+        if link != Link::Mutual && ours.phase.has_turn() {
+            return Act::Wait(Reason::ActiveHere);
+        }
+
+        match self.recorded {
+            Direction::Destination => Act::Wait(Reason::ActiveHere),
+            Direction::Source if link != Link::Mutual => Act::Claim,
+            _ if destination == Log::Absent => Act::Wait(Reason::Deleted),
+            // A topic that somebody has created in place of the stopped topic never was a standby.
+            Direction::Source
+                if !is_another(destination, [ours.copied_into, theirs.copied_from]) =>
+            {
+                Act::Claim
+            }
+            _ => Act::Wait(Reason::Undecided),
+        }
+    }
+
+    /// The act for a topic that no mirror has had. The mirror never begins by itself with a log that has records: they were never a copy.
+    fn as_new_topic(&self, pair: &Pair<'_>) -> Act {
+        let is_only_at_source = self.facts.destination.log == Log::Absent;
+        let direction = match (self.recorded, pair.new_direction) {
+            (Direction::Open, default) | (_, default @ Direction::Conflict) => default,
+            (recorded, _) => recorded,
+        };
+
+        if direction == Direction::Source && is_only_at_source {
+            return Act::Claim;
+        }
+        let logs = self
+            .facts
+            .source
+            .log
+            .is_written()
+            .zip(self.facts.destination.log.is_written());
+        let Some((is_source_written, is_destination_written)) = logs else {
+            return Act::Wait(Reason::LogUnread);
+        };
+
+        // While both clusters have clients, a new topic may belong to either.
+        let may_be_in_use_at_source = self.recorded == Direction::Open && pair.is_source_active;
+        let may_be_in_use_here = self.recorded == Direction::Open && pair.is_destination_active;
+
+        match direction {
+            Direction::Conflict if is_only_at_source => Act::Wait(Reason::OnlyAtStandby),
+            Direction::Conflict => Act::Wait(Reason::Conflict),
+            _ if is_source_written && is_destination_written => Act::Wait(Reason::Undecided),
+
+            Direction::Source if !is_destination_written => Act::Claim,
+            Direction::Source if may_be_in_use_here => Act::Wait(Reason::Empty),
+            Direction::Source => Act::Wait(Reason::Undecided),
+
+            // A switch of all topics takes the topics along that would otherwise stay behind.
+            Direction::Destination if is_only_at_source && pair.snapshot.is_switching_all => {
+                Act::Claim
+            }
+            Direction::Destination if is_source_written && may_be_in_use_at_source => Act::Claim,
+            Direction::Destination if is_only_at_source => Act::Wait(Reason::OnlyAtStandby),
+            Direction::Destination if is_source_written => Act::Wait(Reason::Undecided),
+            Direction::Destination => Act::Wait(Reason::ActiveHere),
+
+            Direction::Open if is_source_written || is_only_at_source => Act::Claim,
+            Direction::Open if pair.snapshot.is_switching_all && !is_destination_written => {
+                Act::Claim
+            }
+            Direction::Open => Act::Wait(Reason::Empty),
+        }
+    }
+
+    fn update(&self, name: &Arc<str>) -> Option<Update> {
+        let positions = &self.positions;
+        let Positions { ours, theirs, .. } = positions;
+
+        let is_standby = ours.phase == Phase::Copying && self.recorded == Direction::Source;
+        let new = if is_standby && positions.has_unaccepted_command() {
+            positions.as_standby(ours.turn)
+        } else if theirs.phase == Phase::Copying && theirs.commands.is_none() && theirs.turn > 0 {
+            // Version 0.3.0 stores no command of this site. It still copies, so its next stop is later than this command.
+            let own = ours.own().filter(|own| own.later_turn.is_none())?;
+            Commands {
+                own: Some(Promotion {
+                    later_turn: Some(theirs.turn),
+                    ..own
+                }),
+                ..ours.commands?
+            }
+        } else {
+            return None;
+        };
+
+        Some(Update {
+            scope: Scope::Topic(Arc::clone(name)),
+            old: self.facts.destination.commands,
+            new,
+        })
+    }
+}
+
+/// True if the records know topics of this name at a cluster, and the listed topic is none of them.
+fn is_another<const N: usize>(log: Log, known: [TopicId; N]) -> bool {
+    let Some(id) = log.id().filter(|id| !id.is_zero()) else {
+        return false;
+    };
+    known.iter().any(|known| !known.is_zero()) && !known.contains(&id)
+}

@@ -1,0 +1,124 @@
+//! The finding about a conflict: the last command of each site, and the records that only each cluster has.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use truemirror_coordinator::Earlier;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::state_topic::commands::{Cause, Promotion};
+use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_kafka::offsets::OffsetKind;
+
+use crate::clusters::Seen;
+use crate::direction::{Direction, in_command, in_words};
+use crate::{Finding, Severity};
+
+impl Direction<'_> {
+    /// A conflict is about both mirrors, so only the verdict on the mirror of this site has it.
+    pub(crate) async fn of_conflict(&self) -> Option<Finding> {
+        let (pairing, plan) = self.pairing.zip(self.plan)?;
+        if !self.is_local || self.conflicts.is_empty() {
+            return None;
+        }
+        let topics: Vec<Arc<str>> = self.conflicts.iter().cloned().collect();
+
+        let planned = || topics.iter().filter_map(|name| plan.topics.get(name));
+        let source_command = planned().filter_map(|topic| topic.source_command);
+        let destination_command = planned().filter_map(|topic| topic.destination_command);
+
+        let (at_source, at_destination) = tokio::join!(
+            self.source
+                .ends(&topics, OffsetKind::HighWatermark, self.patience),
+            self.destination
+                .ends(&topics, OffsetKind::HighWatermark, self.patience),
+        );
+        let mut sites = [
+            self.describe_site(self.source, last_command(source_command), &at_source),
+            self.describe_site(
+                self.destination,
+                last_command(destination_command),
+                &at_destination,
+            ),
+        ];
+        // Both sites show the same text.
+        sites.sort();
+
+        let text = format!(
+            "both clusters have taken over {} without knowing of each other, so both stay writable and neither is copied. {}",
+            in_words(&topics),
+            sites.join(". ")
+        );
+        let remedy = pairing.names.choice(&in_command(&topics));
+        Some(Finding::new(Severity::Obstacle, Code::Conflict, text, remedy).about(topics))
+    }
+
+    fn describe_site(
+        &self,
+        site: &Seen<'_>,
+        command: String,
+        ends: &BTreeMap<Arc<str>, Ends>,
+    ) -> String {
+        let name = site.name;
+        match self.own_offsets(site, ends) {
+            Some(0) => format!("{name}: {command}; no record is only there"),
+            Some(1) => format!("{name}: {command}; at most 1 record is only there"),
+            Some(count) => format!("{name}: {command}; at most {count} records are only there"),
+            None => {
+                format!("{name}: {command}; its records are unknown, because it does not answer")
+            }
+        }
+    }
+
+    /// The offsets of one cluster behind the last offsets that both are known to share. Control records count too.
+    fn own_offsets(&self, site: &Seen<'_>, ends: &BTreeMap<Arc<str>, Ends>) -> Option<i64> {
+        let destination_id = self.destination.cluster.cluster_id();
+        let earlier = Earlier {
+            mirror: self.mirror,
+            here: self.states,
+            there: self.other_states.zip(destination_id.as_ref()),
+        };
+        let id_at = |seen: &Seen<'_>, name: &str| {
+            let listing = seen.listing.as_ref();
+            listing.and_then(|all| all.id_of(name)).unwrap_or_default()
+        };
+
+        let mut count = 0_i64;
+        for name in self.conflicts {
+            if site.listing.as_ref()?.id_of(name).is_none() {
+                continue;
+            }
+            let ends = ends.get(name)?;
+            let partitions = i32::try_from(ends.len()).ok()?;
+            let shared = earlier.shared(
+                name,
+                id_at(self.source, name),
+                id_at(self.destination, name),
+                partitions,
+            );
+
+            for (end, shared) in ends.values().zip(shared) {
+                count = count.saturating_add(end.saturating_sub(shared.below).max(0));
+            }
+        }
+        Some(count)
+    }
+}
+
+/// The latest of one site's commands, in words.
+fn last_command(commands: impl Iterator<Item = Promotion>) -> String {
+    let Some(last) = commands.max_by_key(|command| command.time_ms) else {
+        return "no command is recorded".to_owned();
+    };
+
+    let since_1970 = Duration::from_millis(last.time_ms.unsigned_abs()).min(LATEST_TIME);
+    let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + since_1970);
+    match last.cause {
+        Cause::Switch => format!("switch at {time}"),
+        Cause::Failover => format!("failover at {time}"),
+        Cause::Release => format!("released by hand, found at {time}"),
+    }
+}
+
+/// The end of the year 9999. The format has no later time.
+const LATEST_TIME: Duration = Duration::from_secs(253_402_300_799);

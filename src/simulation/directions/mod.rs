@@ -1,0 +1,184 @@
+//! A search over all orders of the events in a small pair: one topic, two sites, and a few commands and faults. The planner and the
+//! decisions of the state topic are the real ones.
+//!
+//! No step is ever forced. So a dead site, split sites and a late view are all orders in which some steps come late or never. The laws:
+//!
+//! 1. Nothing is removed or fenced at the cluster of the last successful command.
+//! 2. A failover makes the topic writable, whatever its site has read.
+//! 3. Two mirrors never have the topic at once.
+//! 4. From each state the pair becomes ready, by itself or by the command that `status` prints.
+
+mod old_version;
+mod site;
+mod world;
+
+use std::collections::{HashSet, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use self::world::{Budget, Event, World};
+
+/// The events that have led to a broken law.
+#[derive(Debug)]
+struct Fault {
+    law: &'static str,
+    events: Vec<(usize, Event)>,
+}
+
+fn key(world: &World) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    world.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Lets the faults end, and checks that the pair becomes ready. `ready` has the states from which it is known to.
+fn settle(mut world: World, ready: &mut HashSet<u64>) -> Result<(), Fault> {
+    const MOST_EVENTS: usize = 60;
+    world.budget = Budget::default();
+    let (mut passed, mut events) = (Vec::new(), Vec::new());
+
+    while !ready.contains(&key(&world)) && !world.is_ready() {
+        passed.push(key(&world));
+        let next = world
+            .next_without_faults()
+            .filter(|_| events.len() < MOST_EVENTS);
+        let Some((side, event, outcome)) = next else {
+            return Err(Fault {
+                law: "the pair does not become ready",
+                events,
+            });
+        };
+
+        events.push((side, event));
+        world = match outcome {
+            Ok(world) => world,
+            Err(law) => return Err(Fault { law, events }),
+        };
+    }
+
+    ready.extend(passed);
+    Ok(())
+}
+
+/// Visits each state once, the nearest first. Returns the number of states, or the shortest way to a fault.
+fn search(first: World) -> Result<usize, Fault> {
+    let mut seen = HashSet::from([key(&first)]);
+    let mut ready = HashSet::new();
+    let mut due = VecDeque::from([(first, Vec::new())]);
+
+    while let Some((world, events)) = due.pop_front() {
+        // Version 0.3.0 alone prints no remedy that this model knows.
+        if !world.is_all_old()
+            && let Err(fault) = settle(world.clone(), &mut ready)
+        {
+            return Err(Fault {
+                events: [events, fault.events].concat(),
+                ..fault
+            });
+        }
+
+        for side in 0..2 {
+            for event in Event::ALL {
+                let way = || [&events[..], &[(side, event)]].concat();
+                match world.after(side, event) {
+                    Some(Ok(next)) if seen.insert(key(&next)) => due.push_back((next, way())),
+                    Some(Ok(_)) | None => {}
+                    Some(Err(law)) => return Err(Fault { law, events: way() }),
+                }
+            }
+        }
+    }
+    Ok(seen.len())
+}
+
+fn assert_laws_hold(old_sites: [bool; 2], budget: Budget) {
+    match search(World::new(old_sites, budget)) {
+        Ok(states) => println!("{states} states of {budget:?}, with the old sites {old_sites:?}"),
+        Err(Fault { law, events }) => panic!("{law}: {events:?}"),
+    }
+}
+
+/// Each fault multiplies the states, so each has a search of its own.
+fn two_commands() -> Budget {
+    Budget {
+        commands: 2,
+        writes: 1,
+        ..Budget::default()
+    }
+}
+
+#[test]
+fn all_orders_of_three_commands_and_a_restart_keep_the_laws() {
+    let budget = Budget {
+        commands: 3,
+        restarts: 1,
+        ..two_commands()
+    };
+    assert_laws_hold([false; 2], budget);
+}
+
+#[test]
+fn all_orders_with_a_stray_write_keep_the_laws() {
+    let budget = Budget {
+        stray_writes: 1,
+        ..two_commands()
+    };
+    assert_laws_hold([false; 2], budget);
+}
+
+#[test]
+fn all_orders_with_a_release_by_hand_keep_the_laws() {
+    let budget = Budget {
+        releases: 1,
+        ..two_commands()
+    };
+    assert_laws_hold([false; 2], budget);
+}
+
+#[test]
+fn all_orders_with_a_topic_that_is_created_again_keep_the_laws() {
+    let budget = Budget {
+        new_topics: 1,
+        ..two_commands()
+    };
+    assert_laws_hold([false; 2], budget);
+}
+
+#[test]
+fn all_orders_with_a_rebuilt_cluster_keep_the_laws() {
+    let budget = Budget {
+        rebuilds: 1,
+        ..two_commands()
+    };
+    assert_laws_hold([false; 2], budget);
+}
+
+#[test]
+fn all_orders_with_one_old_site_and_its_upgrade_keep_the_laws() {
+    let budget = Budget {
+        commands: 3,
+        upgrades: 1,
+        ..two_commands()
+    };
+    for old_sites in [[true, false], [false, true]] {
+        assert_laws_hold(old_sites, budget);
+    }
+}
+
+#[test]
+fn the_search_finds_both_faults_of_the_old_rule() {
+    let stray_write = Budget {
+        writes: 1,
+        stray_writes: 1,
+        ..Budget::default()
+    };
+
+    for (budget, cause) in [
+        (two_commands(), (0, Event::Failover)),
+        (stray_write, (1, Event::FollowClients)),
+    ] {
+        let fault = search(World::new([true; 2], budget)).unwrap_err();
+        println!("{fault:?}");
+        assert_eq!(fault.law, world::REMOVES_RECORDS);
+        assert!(fault.events.contains(&cause), "{fault:?}");
+    }
+}

@@ -1,0 +1,198 @@
+//! One site of the search: its cluster, its state topic, and the memory of its process.
+
+use std::hash::{Hash, Hasher};
+use std::sync::{Arc, LazyLock};
+
+use truemirror_domain::failback::snapshot;
+use truemirror_domain::shard::{Draft, Shard};
+use truemirror_domain::state_topic::commands::{Commands, Scope};
+use truemirror_domain::state_topic::notes::{AnyRecord, Note};
+use truemirror_domain::state_topic::values::{
+    MirrorValue, StateKey, StateRecord, StateValue, TopicValue,
+};
+use truemirror_domain::types::TopicId;
+
+pub(super) static MIRROR: LazyLock<Arc<str>> = LazyLock::new(|| "mirror".into());
+pub(super) static TOPIC: LazyLock<Arc<str>> = LazyLock::new(|| "topic".into());
+
+/// The content of a state topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Stored {
+    /// Its state epoch is always 0, so that equal states are found equal.
+    pub(super) record: Option<TopicValue>,
+    pub(super) commands: Option<Commands>,
+    pub(super) new_topics: Option<Commands>,
+    pub(super) was_held: bool,
+    pub(super) is_chosen: bool,
+}
+
+impl Hash for Stored {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        if let Some(record) = &self.record {
+            (
+                record.is_copied(),
+                record.is_unfinished(),
+                record.stopped_with_all,
+            )
+                .hash(state);
+            (record.turn, record.claim.map(|claim| claim as u8)).hash(state);
+            (
+                record.restored_configs.len(),
+                record.write_fences.denied.len(),
+            )
+                .hash(state);
+            (record.source_topic_id, record.destination_topic_id).hash(state);
+        }
+        (self.record.is_some(), self.commands, self.new_topics).hash(state);
+        (self.was_held, self.is_chosen).hash(state);
+    }
+}
+
+impl Stored {
+    /// Runs a decision of the coordinator, and applies its records.
+    pub(super) fn decide<T>(&mut self, decision: impl FnOnce(&mut Draft<'_>) -> T) -> T {
+        let shard = self.shard();
+        let mut draft = Draft::new(&shard);
+        let outcome = decision(&mut draft);
+
+        for record in draft.into_all_records() {
+            match record {
+                AnyRecord::Released(StateRecord { value, .. }) => {
+                    self.record = value.map(|value| match value {
+                        StateValue::Topic(topic) => TopicValue {
+                            state_epoch: 0,
+                            ..topic
+                        },
+                        other => panic!("an unexpected record: {other:?}"),
+                    });
+                }
+                AnyRecord::Commands(key, commands) => match key.scope {
+                    Scope::NewTopics => self.new_topics = commands,
+                    Scope::Topic(_) => self.commands = commands,
+                },
+                AnyRecord::Note(key, ends) => match key.note {
+                    Note::Held => self.was_held = ends.is_some(),
+                    Note::Chosen => self.is_chosen = ends.is_some(),
+                    other => panic!("an unexpected note: {other:?}"),
+                },
+            }
+        }
+        outcome
+    }
+
+    fn shard(&self) -> Shard {
+        let mirror = StateRecord {
+            key: StateKey::Mirror {
+                mirror: Arc::clone(&MIRROR),
+            },
+            value: Some(StateValue::Mirror(MirrorValue {
+                pair: Some(Arc::clone(&MIRROR)),
+                ..MirrorValue::default()
+            })),
+        };
+        let topic = StateRecord {
+            key: StateKey::Topic {
+                mirror: Arc::clone(&MIRROR),
+                topic: Arc::clone(&TOPIC),
+            },
+            value: self.record.clone().map(StateValue::Topic),
+        };
+        let note = |note: Note, is_set: bool| {
+            AnyRecord::Note(note.of(&MIRROR, &TOPIC), is_set.then(|| [].into()))
+        };
+
+        let mut shard = Shard::default();
+        for record in [
+            mirror.into(),
+            topic.into(),
+            AnyRecord::Commands(Scope::Topic(Arc::clone(&TOPIC)).of(&MIRROR), self.commands),
+            AnyRecord::Commands(Scope::NewTopics.of(&MIRROR), self.new_topics),
+            note(Note::Held, self.was_held),
+            note(Note::Chosen, self.is_chosen),
+        ] {
+            shard.apply_any(0, record);
+        }
+        shard
+    }
+
+    /// Leaves out the facts that no decision of the pair reads, so that fewer states differ.
+    pub(super) fn as_read_by_pair(&self) -> Self {
+        let mut read = Self {
+            was_held: false,
+            is_chosen: false,
+            ..self.clone()
+        };
+        if let Some(record) = read.record.as_mut().filter(|record| record.is_copied()) {
+            record.write_fences.denied.clear();
+        }
+        read
+    }
+
+    pub(super) fn is_copying(&self) -> bool {
+        self.record.as_ref().is_some_and(TopicValue::is_copied)
+    }
+
+    pub(super) fn is_unfinished(&self) -> bool {
+        self.record.as_ref().is_some_and(TopicValue::is_unfinished)
+    }
+
+    /// The facts for a snapshot, with the topic of the same cluster.
+    pub(super) fn facts(&self, log: Option<&Log>) -> snapshot::Site {
+        snapshot::Site {
+            log: log.map_or(snapshot::Log::Absent, |log| snapshot::Log::Listed {
+                id: log.id,
+                is_written: Some(!log.records.is_empty()),
+            }),
+            record: self.record.clone(),
+            commands: self.commands,
+            ..snapshot::Site::default()
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Log {
+    pub(super) id: TopicId,
+    pub(super) records: Vec<u8>,
+}
+
+/// A turn between its claim and its settlement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Take {
+    pub(super) is_by_operator: bool,
+    /// The process has read the state topic of the pair since the claim.
+    pub(super) has_read: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Site {
+    pub(super) log: Option<Log>,
+    pub(super) stored: Stored,
+    /// ACLs deny writes to the topic.
+    pub(super) is_fenced: bool,
+    /// Somebody has removed the held configs.
+    pub(super) has_lost_configs: bool,
+    /// The other cluster was built anew, and the file of this site does not have its id yet.
+    pub(super) is_halted: bool,
+
+    /// The process has version 0.3.0.
+    pub(super) is_old: bool,
+    /// The state topic of the other site, as the process last read it.
+    pub(super) view: Option<Stored>,
+    pub(super) take: Option<Take>,
+}
+
+impl Site {
+    pub(super) fn restart(&mut self) {
+        self.view = None;
+        self.take = None;
+    }
+
+    /// Removes the record of the topic with its notes and its ACLs.
+    pub(super) fn forget_topic(&mut self) {
+        self.stored.record = None;
+        self.stored.was_held = false;
+        self.stored.is_chosen = false;
+        self.is_fenced = false;
+    }
+}

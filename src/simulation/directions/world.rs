@@ -1,0 +1,672 @@
+//! The events of the search, each as the daemon, an operator or an application does it. The mirror of a site copies into that site.
+
+use std::sync::Arc;
+
+use truemirror_domain::failback::planner::{Act, Plan, TopicPlan, plan};
+use truemirror_domain::failback::snapshot::{
+    self, Direction, HeldConfigs, Link, Snapshot, TopicFacts,
+};
+use truemirror_domain::shard::{Command, StopOptions, TopicChange};
+use truemirror_domain::state_topic::commands::{Cause, Commands};
+use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::ending::{has_ended, is_gone};
+use truemirror_domain::topics::write_fence::FenceChange;
+use truemirror_domain::types::TopicId;
+
+use super::old_version;
+use super::site::{Log, MIRROR, Site, TOPIC, Take};
+
+pub(super) const REMOVES_RECORDS: &str =
+    "a repair removes records at the cluster of the last command";
+const LOCKS_OUT: &str = "a fence locks the applications out";
+const FAILOVER_FAILS: &str = "a failover does not make the topic writable";
+const TWO_MIRRORS: &str = "both mirrors have the topic";
+
+/// The value of a record that no application has written.
+const STRAY: u8 = u8::MAX;
+
+/// How often each event may still happen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Budget {
+    pub(super) commands: u8,
+    pub(super) writes: u8,
+    pub(super) stray_writes: u8,
+    pub(super) restarts: u8,
+    pub(super) releases: u8,
+    pub(super) new_topics: u8,
+    pub(super) rebuilds: u8,
+    pub(super) upgrades: u8,
+}
+
+fn spend(count: &mut u8) -> Option<()> {
+    *count = count.checked_sub(1)?;
+    Some(())
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Event {
+    ReadPair,
+    Settle,
+    Release,
+    Restore,
+    Forget,
+    StoreCommands,
+    Claim,
+    Copy,
+    Fence,
+    Repair,
+    /// Version 0.3.0 stops an empty topic that has a record at the standby.
+    FollowClients,
+
+    AcceptCluster,
+    /// The command that ends a conflict, in favour of the other site.
+    Start,
+
+    Failover,
+    Switch,
+    Write,
+    StrayWrite,
+    Restart,
+    ReleaseByHand,
+    CreateTopicAgain,
+    Rebuild,
+    Upgrade,
+}
+
+impl Event {
+    /// First the steps of the daemon, then the remedies, then commands and faults.
+    pub(super) const ALL: [Self; 22] = [
+        Self::ReadPair,
+        Self::Settle,
+        Self::Release,
+        Self::Restore,
+        Self::Forget,
+        Self::StoreCommands,
+        Self::Claim,
+        Self::Copy,
+        Self::Fence,
+        Self::Repair,
+        Self::FollowClients,
+        Self::AcceptCluster,
+        Self::Start,
+        Self::Failover,
+        Self::Switch,
+        Self::Write,
+        Self::StrayWrite,
+        Self::Restart,
+        Self::ReleaseByHand,
+        Self::CreateTopicAgain,
+        Self::Rebuild,
+        Self::Upgrade,
+    ];
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct World {
+    sites: [Site; 2],
+    pub(super) budget: Budget,
+    /// The site of the last successful command.
+    clients: usize,
+    /// The site of the last command for all topics.
+    new_clients: usize,
+    /// The last command went to a process of version 0.3.0, which has recorded nothing.
+    is_command_lost: bool,
+    /// Counts the commands.
+    now_ms: i64,
+    /// Counts the topics that administrators have created.
+    generation: u8,
+}
+
+/// The next state, or the law that the event breaks.
+type Outcome = Result<World, &'static str>;
+
+/// `None` if the event is not possible now.
+type Step = Option<Result<(), &'static str>>;
+
+const DONE: Step = Some(Ok(()));
+
+fn require(condition: bool) -> Option<()> {
+    condition.then_some(())
+}
+
+impl World {
+    /// A pair before its first start. The first site has an empty topic.
+    pub(super) fn new(old_sites: [bool; 2], budget: Budget) -> Self {
+        let mut world = Self {
+            sites: old_sites.map(|is_old| Site {
+                is_old,
+                ..Site::default()
+            }),
+            budget,
+            clients: 0,
+            new_clients: 0,
+            is_command_lost: false,
+            now_ms: 0,
+            generation: 0,
+        };
+        world.create_topic(0);
+        world
+    }
+
+    pub(super) fn is_all_old(&self) -> bool {
+        self.sites.iter().all(|site| site.is_old)
+    }
+
+    /// True if the standby has the records of the active cluster, and the applications can write.
+    pub(super) fn is_ready(&self) -> bool {
+        let is_ready_with = |active: usize| {
+            let (source, standby) = (&self.sites[active], &self.sites[1 - active]);
+            let records = |site: &Site| site.log.as_ref().map(|log| log.records.clone());
+            standby.stored.is_copying()
+                && !standby.has_lost_configs
+                && !standby.is_halted
+                && records(standby) == records(source)
+                && !source.stored.is_unfinished()
+                && !source.is_halted
+                && !source.is_fenced
+        };
+        is_ready_with(self.clients) || (self.is_command_lost && is_ready_with(1 - self.clients))
+    }
+
+    /// The first step of a daemon that changes something, else the remedy of an operator who knows where the clients are.
+    pub(super) fn next_without_faults(&self) -> Option<(usize, Event, Outcome)> {
+        for event in Event::ALL {
+            for side in 0..2 {
+                let moves_clients = event == Event::Start && side == self.clients;
+                if let Some(outcome) = self.after(side, event).filter(|_| !moves_clients) {
+                    return Some((side, event, outcome));
+                }
+            }
+        }
+        None
+    }
+
+    /// `None` if the event is not possible, or changes nothing.
+    pub(super) fn after(&self, side: usize, event: Event) -> Option<Outcome> {
+        let mut next = self.clone();
+        if let Err(law) = next.apply(side, event)? {
+            return Some(Err(law));
+        }
+
+        let has_topic = |site: &Site| site.stored.is_unfinished() && !site.is_halted;
+        if next.sites.iter().all(has_topic) {
+            return Some(Err(TWO_MIRRORS));
+        }
+        (next != *self).then_some(Ok(next))
+    }
+
+    fn apply(&mut self, side: usize, event: Event) -> Step {
+        match event {
+            Event::ReadPair => self.read_pair(side).and(DONE),
+            Event::Claim => self.claim(side),
+            Event::Start => self.start(side),
+            Event::Settle => self.settle(side),
+            Event::Copy => self.copy(side),
+            Event::Restore => self.restore(side).and(DONE),
+            Event::Fence => self.fence(side),
+            Event::Repair => self.repair(side),
+            Event::Release => self.release(side),
+            Event::StoreCommands => self.store_commands(side),
+            Event::Forget => self.forget(side),
+            Event::FollowClients => self.follow_clients(side),
+            Event::AcceptCluster => self.accept_cluster(side),
+            Event::Failover => self.move_clients(side, Cause::Failover),
+            Event::Switch => self.switch(side),
+            Event::Write => self.write(side),
+            Event::StrayWrite => self.write_stray(side),
+            Event::ReleaseByHand => self.release_by_hand(side),
+            Event::CreateTopicAgain => self.create_topic_again(side),
+            Event::Rebuild => self.rebuild(side),
+            Event::Restart => {
+                spend(&mut self.budget.restarts)?;
+                self.sites[side].restart();
+                DONE
+            }
+            Event::Upgrade => {
+                require(self.sites[side].is_old)?;
+                spend(&mut self.budget.upgrades)?;
+                self.sites[side].is_old = false;
+                self.sites[side].restart();
+                DONE
+            }
+        }
+    }
+
+    fn snapshot(&self, side: usize) -> Snapshot {
+        let (here, there) = (&self.sites[side], &self.sites[1 - side]);
+        let view = here.view.clone().unwrap_or_default();
+        let link = match here.view {
+            None => Link::Unreadable,
+            Some(_) if there.is_halted => Link::OtherCluster,
+            Some(_) => Link::Mutual,
+        };
+
+        let facts = TopicFacts {
+            source: view.facts(there.log.as_ref()),
+            destination: here.stored.facts(here.log.as_ref()),
+            is_selected: true,
+            held_configs: match here.stored.was_held && here.has_lost_configs {
+                true => HeldConfigs::Removed,
+                false => HeldConfigs::Untouched,
+            },
+            is_chosen: here.stored.is_chosen,
+            is_repair_allowed: false,
+        };
+        Snapshot {
+            link,
+            topics: [(Arc::clone(&TOPIC), facts)].into(),
+            source_commands: view.new_topics,
+            destination_commands: here.stored.new_topics,
+            first_active: [Direction::Destination, Direction::Source][side],
+            is_switching_all: false,
+        }
+    }
+
+    fn plan(&self, side: usize) -> Plan {
+        plan(&self.snapshot(side))
+    }
+
+    fn topic_plan(&self, side: usize) -> TopicPlan {
+        self.plan(side).topics[&*TOPIC]
+    }
+
+    /// A command does not list the source.
+    fn command(&mut self, side: usize, cause: Cause) -> Command {
+        let mut snapshot = self.snapshot(side);
+        for facts in snapshot.topics.values_mut() {
+            facts.source.log = snapshot::Log::Unknown;
+        }
+
+        self.now_ms += 1;
+        Command {
+            cause,
+            now_ms: self.now_ms,
+            is_for_all: cause != Cause::Release,
+            snapshot,
+        }
+    }
+
+    fn read_pair(&mut self, side: usize) -> Option<()> {
+        require(!self.sites[side].is_halted)?;
+        let theirs = self.sites[1 - side].stored.as_read_by_pair();
+
+        let site = &mut self.sites[side];
+        site.view = Some(theirs);
+        if let Some(take) = &mut site.take {
+            take.has_read = true;
+        }
+        Some(())
+    }
+
+    /// The record of a turn that the process may begin by its view.
+    fn due_turn(&self, side: usize, is_by_operator: bool) -> Option<Commands> {
+        let site = &self.sites[side];
+        if !site.is_old {
+            let planned = self.topic_plan(side);
+            require(is_by_operator || planned.act == Act::Claim)?;
+            return planned.next_turn;
+        }
+
+        let ours = site.stored.record.as_ref();
+        let theirs = site.view.as_ref()?.record.as_ref();
+        require(match is_by_operator {
+            true => old_version::is_free(theirs),
+            false => {
+                self.sites[1 - side].log.is_some()
+                    && old_version::takes_turn(ours, theirs, site.log.is_some())
+            }
+        })?;
+        Some(Commands {
+            turn: old_version::next_turn(ours, theirs),
+            ..Commands::default()
+        })
+    }
+
+    fn begin_take(&mut self, side: usize, is_by_operator: bool) -> Step {
+        let site = &mut self.sites[side];
+        require(site.take.is_none())?;
+        site.stored
+            .decide(|draft| draft.claim_topic(&MIRROR, &TOPIC))?;
+        site.take = Some(Take {
+            is_by_operator,
+            has_read: false,
+        });
+        DONE
+    }
+
+    /// A round also settles the claim of a killed process.
+    fn claim(&mut self, side: usize) -> Step {
+        let record = self.sites[side].stored.record.as_ref();
+        let has_claim = record.is_some_and(|record| record.claim.is_some());
+        require(has_claim || self.due_turn(side, false).is_some())?;
+        self.begin_take(side, false)
+    }
+
+    fn start(&mut self, side: usize) -> Step {
+        require(self.sites[1 - side].log.is_some() && !self.sites[side].stored.is_unfinished())?;
+
+        // `status` reads both state topics.
+        let mut read = self.clone();
+        read.read_pair(0);
+        read.read_pair(1);
+        let prints_command = |side: usize| {
+            let act = read.topic_plan(side).act;
+            !self.sites[side].is_old && matches!(act, Act::Wait(reason) if reason.needs_operator())
+        };
+        require((0..2).any(prints_command))?;
+
+        self.read_pair(side)?;
+        self.due_turn(side, true)?;
+        self.begin_take(side, true)
+    }
+
+    fn settle(&mut self, side: usize) -> Step {
+        let take = self.sites[side].take.take().filter(|take| take.has_read)?;
+        let turn = self.due_turn(side, take.is_by_operator);
+        let continues = self.topic_plan(side).phase_of_pair.has_turn();
+
+        let site = &mut self.sites[side];
+        let theirs = site.view.as_ref().and_then(|view| view.record.clone());
+        let commands_before = site.stored.commands;
+        let is_started = site.stored.decide(|draft| {
+            let is_started = draft.settle_claim(&MIRROR, &TOPIC, 0, turn);
+            if let Some(theirs) = theirs.filter(|_| is_started && continues) {
+                draft.continue_topics(&MIRROR, &TOPIC, &theirs);
+            }
+            if is_started && take.is_by_operator {
+                draft.set_note(Note::Chosen.of(&MIRROR, &TOPIC), Some([].into()));
+            }
+            is_started
+        });
+        if site.is_old {
+            site.stored.commands = commands_before;
+        }
+
+        if is_started && take.is_by_operator {
+            self.clients = 1 - side;
+            self.is_command_lost = false;
+        }
+        DONE
+    }
+
+    fn create_topic(&mut self, side: usize) {
+        self.sites[side].log = Some(Log {
+            id: TopicId([1 + self.generation * 2 + u8::from(side == 1); 16]),
+            records: Vec::new(),
+        });
+    }
+
+    /// The logs of the source and of the destination, unless the mirror has stopped or one of its topics was replaced.
+    fn copied_logs(&self, side: usize) -> Option<(&Log, Option<&Log>)> {
+        let site = &self.sites[side];
+        let source = self.sites[1 - side].log.as_ref()?;
+        let is_replaced = |record: &TopicValue| {
+            record.is_held() && is_gone(record.source_topic_id, Some(source.id))
+        };
+
+        require(site.view.is_some() && !site.stored.record.as_ref().is_some_and(is_replaced))?;
+        Some((source, site.log.as_ref()))
+    }
+
+    fn copy(&mut self, side: usize) -> Step {
+        let site = &self.sites[side];
+        let is_stopped = site.stored.record.is_some() && !site.stored.is_copying();
+        require(!is_stopped)?;
+        require(match site.is_old {
+            true => site.stored.is_copying(),
+            false => self.topic_plan(side).act == Act::Copy,
+        })?;
+
+        let (source, destination) = self.copied_logs(side)?;
+        require(destination.is_none_or(|copy| source.records.starts_with(&copy.records)))?;
+        let source = source.clone();
+        if destination.is_none() {
+            self.create_topic(side);
+        }
+
+        let site = &mut self.sites[side];
+        let copy = site.log.as_mut()?;
+        copy.records = source.records;
+        let held = TopicValue {
+            source_topic_id: source.id,
+            destination_topic_id: copy.id,
+            restored_configs: vec![("retention.ms".into(), None)],
+            ..TopicValue::default()
+        };
+        let is_old = site.is_old;
+        site.stored.decide(|draft| {
+            draft.remember_within_turn(&MIRROR, &TOPIC, held);
+            if !is_old {
+                draft.note_held(&MIRROR, &TOPIC);
+            }
+        });
+        site.has_lost_configs = false;
+        DONE
+    }
+
+    /// Completes a stop. It needs nothing of the other site.
+    fn restore(&mut self, side: usize) -> Option<()> {
+        let site = &mut self.sites[side];
+        let mut record = site
+            .stored
+            .record
+            .clone()
+            .filter(TopicValue::is_to_be_given_back)?;
+        record.restored_configs.clear();
+
+        site.stored.decide(|draft| {
+            draft.remember_within_turn(&MIRROR, &TOPIC, record);
+            draft.change_fences(&MIRROR, vec![(Arc::clone(&TOPIC), FenceChange::Lifted)]);
+        });
+        site.is_fenced = false;
+        Some(())
+    }
+
+    fn fence(&mut self, side: usize) -> Step {
+        require(
+            self.sites[side].stored.is_copying()
+                && !self.sites[side].is_fenced
+                && !self.sites[side].is_old,
+        )?;
+        self.read_pair(side)?;
+        let standby = self.topic_plan(side).fence.ok()?;
+
+        let change = FenceChange::Deny(standby, vec!["User:application".into()]);
+        let site = &mut self.sites[side];
+        site.stored
+            .decide(|draft| draft.change_fences(&MIRROR, vec![(Arc::clone(&TOPIC), change)]));
+        site.is_fenced = true;
+
+        match side == self.clients && !self.is_command_lost {
+            true => Some(Err(LOCKS_OUT)),
+            false => DONE,
+        }
+    }
+
+    /// The vetoes of the logs are left out, so the direction alone must keep the records.
+    fn repair(&mut self, side: usize) -> Step {
+        require(self.sites[side].stored.is_copying())?;
+        self.read_pair(side)?;
+        require(self.sites[side].is_old || self.topic_plan(side).repair.is_ok())?;
+
+        let (source, copy) = self.copied_logs(side)?;
+        let copy = copy?;
+        let pairs = copy.records.iter().zip(&source.records);
+        let common = pairs.take_while(|(one, other)| one == other).count();
+        require(common < copy.records.len())?;
+
+        self.sites[side].log.as_mut()?.records.truncate(common);
+        match side == self.clients && (!self.is_command_lost || self.is_all_old()) {
+            true => Some(Err(REMOVES_RECORDS)),
+            false => DONE,
+        }
+    }
+
+    fn release(&mut self, side: usize) -> Step {
+        require(self.sites[side].has_lost_configs && self.topic_plan(side).act == Act::Release)?;
+        let command = self.command(side, Cause::Release);
+        let stored = &mut self.sites[side].stored;
+        stored.decide(|draft| draft.release_topics(&MIRROR, vec![Arc::clone(&TOPIC)], &command));
+        DONE
+    }
+
+    fn store_commands(&mut self, side: usize) -> Step {
+        require(!self.sites[side].is_old)?;
+        self.read_pair(side)?;
+        let updates = self.plan(side).updates;
+        require(!updates.is_empty())?;
+        self.sites[side]
+            .stored
+            .decide(|draft| draft.update_commands(&MIRROR, updates));
+        DONE
+    }
+
+    /// Removes the record of topics that are gone, and after it the record of their commands.
+    fn forget(&mut self, side: usize) -> Step {
+        let source = self.sites[1 - side].log.as_ref().map(|log| log.id);
+        let site = &mut self.sites[side];
+        let destination = site.log.as_ref().map(|log| log.id);
+
+        if let Some(record) = &site.stored.record {
+            require(!site.is_halted && has_ended(record, Some(source), destination, true))?;
+            site.forget_topic();
+        } else {
+            let commands = site.stored.commands.take()?;
+            require(commands.own.is_none() || is_gone(commands.topic_id, destination))?;
+        }
+        DONE
+    }
+
+    fn follow_clients(&mut self, side: usize) -> Step {
+        require(self.is_all_old() && self.sites[side].stored.is_copying())?;
+        require(self.sites[side].view.as_ref()?.record.is_none())?;
+        let (source, copy) = self.copied_logs(side)?;
+        require(source.records.is_empty() && !copy?.records.is_empty())?;
+
+        let stored = &mut self.sites[side].stored;
+        stored.decide(|draft| {
+            draft
+                .change_topic(&MIRROR, &TOPIC, TopicChange::Stop, None)
+                .ok()
+        })?;
+        DONE
+    }
+
+    fn accept_cluster(&mut self, side: usize) -> Step {
+        let site = &mut self.sites[side];
+        require(site.is_halted && !site.stored.is_unfinished())?;
+        site.is_halted = false;
+        site.forget_topic();
+        site.restart();
+        DONE
+    }
+
+    fn move_clients(&mut self, side: usize, cause: Cause) -> Step {
+        require(self.sites[side].log.is_some())?;
+        spend(&mut self.budget.commands)?;
+
+        let command = self.command(side, cause);
+        let site = &mut self.sites[side];
+        let command = (!site.is_old).then_some(&command);
+        let options = StopOptions {
+            seen_offset: None,
+            dry_run: false,
+            is_for_all: true,
+            raise_epochs: false,
+        };
+        let before = site.stored.clone();
+        let outcomes = site.stored.decide(|draft| {
+            draft.stop_topics(&MIRROR, &[(Arc::clone(&TOPIC), None)], options, command)
+        });
+        let is_accepted = outcomes.iter().all(Result::is_ok);
+
+        // Version 0.3.0 refuses a topic that it has never had.
+        require(is_accepted || !site.is_old)?;
+        self.is_command_lost = site.is_old && site.stored == before;
+        self.clients = side;
+        self.new_clients = side;
+
+        let mut completed = self.clone();
+        completed.restore(side);
+        let site = &completed.sites[side];
+        match is_accepted && !site.is_fenced && !site.stored.is_unfinished() {
+            true => DONE,
+            false => Some(Err(FAILOVER_FAILS)),
+        }
+    }
+
+    /// A switch needs both sites, and either equal logs or clients that are here already.
+    fn switch(&mut self, side: usize) -> Step {
+        require(self.budget.commands > 0)?;
+        self.read_pair(side)?;
+        let records = |side: usize| self.sites[side].log.as_ref().map(|log| &log.records);
+        let is_complete = self.sites[side].stored.is_copying() && records(0) == records(1);
+        require(match self.topic_plan(side).direction {
+            Direction::Source => is_complete,
+            Direction::Destination => true,
+            Direction::Conflict | Direction::Open => false,
+        })?;
+
+        // The cause changes only the words, and one cause halves the states.
+        self.move_clients(side, Cause::Failover)
+    }
+
+    fn write(&mut self, side: usize) -> Step {
+        let site = &mut self.sites[side];
+        let is_writable = !site.stored.is_unfinished() || site.has_lost_configs;
+        require(side == self.clients && is_writable)?;
+        spend(&mut self.budget.writes)?;
+        site.log.as_mut()?.records.push(self.budget.writes);
+        DONE
+    }
+
+    fn write_stray(&mut self, side: usize) -> Step {
+        let site = &mut self.sites[side];
+        require(side != self.clients && !site.is_fenced)?;
+        spend(&mut self.budget.stray_writes)?;
+        site.log.as_mut()?.records.push(STRAY);
+        DONE
+    }
+
+    /// The last resort of the runbook, while no process runs at this site.
+    fn release_by_hand(&mut self, side: usize) -> Step {
+        let site = &mut self.sites[side];
+        require(site.stored.was_held)?;
+        spend(&mut self.budget.releases)?;
+
+        site.restart();
+        site.has_lost_configs = true;
+        site.is_fenced = false;
+        self.clients = side;
+        DONE
+    }
+
+    /// An administrator deletes the topic at both clusters, and creates it for the applications.
+    fn create_topic_again(&mut self, side: usize) -> Step {
+        let is_starting = |site: &Site| site.take.is_some_and(|take| take.is_by_operator);
+        // After `start` or a release by hand, the commands for the old topic and for new topics can name different clusters.
+        require(
+            side == self.clients && side == self.new_clients && !self.sites.iter().any(is_starting),
+        )?;
+        spend(&mut self.budget.new_topics)?;
+
+        self.generation += 1;
+        self.sites[1 - side].log = None;
+        self.create_topic(side);
+        DONE
+    }
+
+    /// The standby loses its disks and gets another cluster id.
+    fn rebuild(&mut self, side: usize) -> Step {
+        require(side != self.clients)?;
+        spend(&mut self.budget.rebuilds)?;
+
+        self.generation += 1;
+        self.sites[side] = Site::default();
+        let other = &mut self.sites[1 - side];
+        other.is_halted = true;
+        other.restart();
+        DONE
+    }
+}

@@ -1,0 +1,91 @@
+//! Removes the write fence of a switch from the cluster that a failover sends the clients back to, if no mirror has taken that fence over.
+//! Must not remove an ACL that the record of a topic has: the stop of the topic does.
+//!
+//! Only the state topic of the other cluster tells the fence from an equal ACL of an administrator, and that cluster can be dead. A failover
+//! must make its topics writable. So the ACL stays only if it is known to be an administrator's.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tracing::warn;
+use truemirror_coordinator::Pairing;
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::names::abridged;
+use truemirror_domain::topics::read_only::rule;
+use truemirror_domain::topics::write_fence::is_taking_over;
+
+use super::acl_error::AclError;
+use super::denials::Denials;
+use crate::jobs::RoundError;
+use crate::jobs::context::MirrorContext;
+
+/// The most topics that a message names.
+const NAMED: usize = 5;
+
+/// Removes the fences of these stopped topics. The error says what the operator must do.
+pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<(), String> {
+    let mirror = &context.mirror;
+    let Some(pairing) = context.states.pairing(mirror) else {
+        return Ok(());
+    };
+    let destination = &pairing.names.destination;
+    let denials = Denials {
+        cluster: &context.destination,
+        timeout: context.request_timeout,
+    };
+
+    let existing = match denials.existing().await {
+        Ok(existing) => existing,
+        Err(AclError::NoAuthorizer(_)) => return Ok(()),
+        // A pair that may not read the ACLs of this cluster cannot have fenced it.
+        Err(AclError::Round(RoundError::Failed(_) | RoundError::Said(_))) => return Ok(()),
+        Err(AclError::Round(RoundError::Unreached(error) | RoundError::Passing(error))) => {
+            return Err(format!(
+                "the topics are stopped, but {destination} does not show whether they have a write fence: {error}; repeat the command"
+            ));
+        }
+    };
+
+    let model = context.states.model();
+    let copied = model.copied_acls(mirror);
+    topics.retain(|topic| {
+        let record = model.topic(mirror, topic).unwrap_or_default();
+        let is_recorded = record.write_denied || is_taking_over(&record);
+        existing.contains(&rule(topic)) && !is_recorded && !copied.contains(&rule(topic))
+    });
+    if topics.is_empty() {
+        return Ok(());
+    }
+
+    if let Some(fenced) = fenced_by_pair(&pairing).await {
+        topics.retain(|topic| fenced.contains(topic));
+    }
+    if topics.is_empty() {
+        return Ok(());
+    }
+
+    let rules: Vec<AclRule> = topics.iter().map(rule).collect();
+    let names = abridged(&topics, NAMED);
+    if denials.remove(&rules).await.is_err() {
+        return Err(format!(
+            "the topics are stopped, but truemirror cannot remove the write fence of {names} at {destination}; repeat the command, or run: {}",
+            context.destination.tools().allow_writes_to_each(&topics)
+        ));
+    }
+    warn!(
+        %mirror, topics = names,
+        "the failover has removed the ACL that denied Write to all users at {destination}, as the write fence of a switch does. If an \
+         administrator had closed these topics, create the ACL again"
+    );
+    Ok(())
+}
+
+/// The topics that the pair has fenced at this cluster; `None` if its state topic cannot be read.
+async fn fenced_by_pair(pairing: &Pairing) -> Option<BTreeSet<Arc<str>>> {
+    if !pairing.read_to_end().await {
+        return None;
+    }
+    let mut theirs = pairing.their_topics();
+    theirs.retain(|_, record| record.write_fences.at_source.is_some());
+    Some(theirs.into_keys().collect())
+}

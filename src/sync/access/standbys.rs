@@ -1,0 +1,43 @@
+//! Gets the proofs that a fence at the destination demands. Must not make one for a pair: `domain::failback::planner` does.
+
+use std::sync::Arc;
+
+use truemirror_domain::failback::planner::{NoStandby, Standby};
+
+use super::acl_error::AclError;
+use crate::jobs::RoundError;
+use crate::jobs::context::MirrorContext;
+
+/// Those of `topics` that may be fenced now. While a fact is not read, the error makes the job try again soon.
+pub(super) async fn standbys(
+    context: &MirrorContext,
+    topics: Vec<Arc<str>>,
+) -> Result<Vec<(Arc<str>, Standby)>, AclError> {
+    if topics.is_empty() {
+        return Ok(Vec::new());
+    }
+    let Some(pairing) = context.states.pairing(&context.mirror) else {
+        let all = topics
+            .into_iter()
+            .map(|topic| (topic, Standby::without_pair()));
+        return Ok(all.collect());
+    };
+    let unread = |reason: String| AclError::Round(RoundError::Unreached(reason));
+
+    let plan = Box::pin(context.states.current_plan(&pairing)).await;
+    let plan = plan.map_err(|error| unread(error.to_string()))?;
+
+    let mut standbys = Vec::new();
+    for topic in topics {
+        match plan.topics.get(&topic).map(|planned| planned.fence) {
+            Some(Ok(standby)) => standbys.push((topic, standby)),
+            Some(Err(NoStandby::Unread)) => {
+                return Err(unread(format!(
+                    "it is not known yet whether topic {topic} is a standby"
+                )));
+            }
+            Some(Err(NoStandby::NotCopied | NoStandby::NoCommand)) | None => {}
+        }
+    }
+    Ok(standbys)
+}

@@ -1,0 +1,185 @@
+//! The record of a pair's commands, as bytes and back. Must not interpret it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use truemirror_domain::state_topic::commands::{Cause, Commands, CommandsKey, Promotion, Scope};
+
+use self::fields::{CommandsFields, KeyFields};
+use crate::bounded::{EncodeError, Reader, Writer};
+use crate::schema::Field;
+use crate::state_record::{KEY, StateRecordError, VALUE, VERSION};
+
+pub(crate) const COMMANDS: i16 = 41;
+
+/// Stands for an absent time or turn.
+const NONE: i8 = -1;
+
+#[expect(unreachable_pub, reason = "wire_struct makes public structs")]
+mod fields {
+    use std::sync::Arc;
+
+    use truemirror_domain::types::TopicId;
+
+    use crate::schema::wire_struct;
+
+    wire_struct! {
+        /// Key of type 41.
+        pub struct KeyFields {
+            mirror_name: Arc<str> [0..],
+            /// Null for new topics.
+            topic_name: Option<Arc<str>> [0..],
+        }
+    }
+
+    wire_struct! {
+        /// Value of type 41.
+        pub struct CommandsFields {
+            turn: i32 [0..],
+            topic_id: TopicId [0..],
+            /// The time of the own command; -1 at the standby.
+            time_ms: i64 [0..],
+            /// 0: failover, 1: switch, 2: release by hand.
+            cause: i8 [0..],
+            /// -1 if it is not known.
+            later_turn: i32 [0..],
+            /// The time of the accepted command, or -1.
+            seen_ms: i64 [0..],
+            is_released: bool [0..],
+        }
+    }
+}
+
+pub(crate) fn encode(
+    key: &CommandsKey,
+    value: Option<&Commands>,
+) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+    let fields = KeyFields {
+        mirror_name: Arc::clone(&key.mirror),
+        topic_name: match &key.scope {
+            Scope::NewTopics => None,
+            Scope::Topic(topic) => Some(Arc::clone(topic)),
+        },
+    };
+    let mut key = Writer::new();
+    key.put_i16(COMMANDS);
+    fields.encode(KEY, &mut key);
+
+    let value = value.map(|commands| {
+        let mut value = Writer::new();
+        value.put_i16(VERSION);
+        to_fields(commands).encode(VALUE, &mut value);
+        value.into_bytes()
+    });
+    Ok((key.into_bytes()?, value.transpose()?))
+}
+
+pub(crate) fn decode(
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<(CommandsKey, Option<Commands>), StateRecordError> {
+    let mut key = Reader::new(key.clone());
+    key.i16()?;
+    let fields = KeyFields::decode(KEY, &mut key)?;
+    key.finish()?;
+    let key = CommandsKey {
+        mirror: fields.mirror_name,
+        scope: fields.topic_name.map_or(Scope::NewTopics, Scope::Topic),
+    };
+
+    let Some(value) = value else {
+        return Ok((key, None));
+    };
+    let mut value = Reader::new(value.clone());
+    let version = value.i16()?;
+    if version != VERSION {
+        return Err(StateRecordError::NewerVersion {
+            type_id: COMMANDS,
+            version,
+        });
+    }
+    let fields = CommandsFields::decode(VALUE, &mut value)?;
+    value.finish()?;
+    Ok((key, Some(from_fields(&fields))))
+}
+
+fn to_fields(commands: &Commands) -> CommandsFields {
+    let own = commands.own;
+    CommandsFields {
+        turn: commands.turn,
+        topic_id: commands.topic_id,
+        time_ms: own.map_or(NONE.into(), |own| own.time_ms),
+        cause: match own.map(|own| own.cause) {
+            None | Some(Cause::Failover) => 0,
+            Some(Cause::Switch) => 1,
+            Some(Cause::Release) => 2,
+        },
+        later_turn: own.and_then(|own| own.later_turn).unwrap_or(NONE.into()),
+        seen_ms: commands.seen_ms.unwrap_or(NONE.into()),
+        is_released: commands.is_released,
+    }
+}
+
+fn from_fields(fields: &CommandsFields) -> Commands {
+    let own = Promotion {
+        time_ms: fields.time_ms,
+        cause: match fields.cause {
+            1 => Cause::Switch,
+            2 => Cause::Release,
+            _ => Cause::Failover,
+        },
+        later_turn: Some(fields.later_turn).filter(|turn| *turn >= 0),
+    };
+    Commands {
+        turn: fields.turn,
+        topic_id: fields.topic_id,
+        own: Some(own).filter(|own| own.time_ms >= 0),
+        seen_ms: Some(fields.seen_ms).filter(|time| *time >= 0),
+        is_released: fields.is_released,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::state_topic::notes::AnyRecord;
+    use truemirror_domain::types::TopicId;
+
+    use super::*;
+    use crate::{note_record, state_record};
+
+    #[test]
+    fn commands_come_back_and_released_versions_leave_them_alone() {
+        let promoted = Commands {
+            turn: 3,
+            topic_id: TopicId([7; 16]),
+            own: Some(Promotion {
+                time_ms: 1_700_000_000_000,
+                cause: Cause::Release,
+                later_turn: Some(4),
+            }),
+            seen_ms: Some(5),
+            is_released: true,
+        };
+        let keys: [(Scope, &[u8]); 2] = [
+            (Scope::NewTopics, &[0, 41, 0, 1, b'm', 255, 255]),
+            (Scope::Topic("t".into()), &[0, 41, 0, 1, b'm', 0, 1, b't']),
+        ];
+        for (scope, bytes) in keys {
+            for commands in [None, Some(Commands::default()), Some(promoted)] {
+                let record = AnyRecord::Commands(scope.clone().of(&"m".into()), commands);
+                let (key, value) = note_record::encode(&record).unwrap();
+
+                assert_eq!(key, bytes);
+                assert_eq!(
+                    note_record::decode(Some(&key), value.as_ref()).unwrap(),
+                    record
+                );
+                let released = state_record::decode(Some(&key), value.as_ref());
+                assert!(matches!(
+                    released,
+                    Err(StateRecordError::UnknownType(COMMANDS))
+                ));
+            }
+        }
+    }
+}
