@@ -81,6 +81,7 @@ impl View {
             is_impaired: !self.group.lease().may_decide()
                 || !self.states.model().is_loaded()
                 || *self.group.paths().borrow() != Paths::default(),
+            is_loading: !self.states.model().is_loaded(),
             peers: self
                 .others()
                 .iter()

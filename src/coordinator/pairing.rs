@@ -8,10 +8,9 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use truemirror_config::{FullConfig, Mirror};
-use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::failback::paired_acls::PairedAcls;
-use truemirror_domain::failback::planner::{Act, Plan, Reason, plan};
+use truemirror_domain::failback::planner::{Plan, plan};
 use truemirror_domain::failback::snapshot::{
     Direction, HeldConfigs, Link, Site, Snapshot, TopicFacts,
 };
@@ -142,14 +141,8 @@ impl Pairing {
             return listings;
         };
 
-        // The content of a log matters only until a mirror has had the topic.
-        let is_new = |phase: Phase| !phase.has_turn() || phase == Phase::Adding;
         let mut new = self.plan_by(&listings).topics;
-        new.retain(|_, topic| {
-            topic.act != Act::Wait(Reason::PairUnread)
-                && is_new(topic.phase)
-                && is_new(topic.phase_of_pair)
-        });
+        new.retain(|_, topic| topic.needs_logs);
         let new: Vec<Arc<str>> = new.into_keys().collect();
 
         if let Some(listing) = &mut listings.source {

@@ -144,6 +144,8 @@ pub struct Report {
     pub mirrors: Vec<Verdict>,
     /// The process has a broken path, or no contact to its group. Another process may serve commands better.
     pub is_impaired: bool,
+    /// The process has not read the state topic to its end, so it may describe old states or none.
+    pub is_loading: bool,
     /// The mirrors that the process coordinates. It serves their commands without a path to another process.
     pub coordinates: Vec<String>,
     /// The listeners of the other processes.

@@ -94,12 +94,19 @@ impl MirrorService {
             topics.entry(key.topic).or_default().push(partition);
         }
         // A topic without a recorded partition would be missing, and the stop would look complete. Every topic has partition 0.
-        for (topic, _) in desired.iter().filter(|(_, one)| one.stop_adds.is_some()) {
+        for (topic, record) in &desired {
+            let is_fenced =
+                record.desired == DesiredState::Stopped && !record.write_fences.denied.is_empty();
+            let reason = match record.stop_adds {
+                Some(_) => ADDING,
+                None if is_fenced => LIFTING,
+                None => continue,
+            };
             topics.entry(Arc::clone(topic)).or_insert_with(|| {
                 vec![DescribedMirrorPartition {
                     partition_index: 0,
                     state_value: PartitionState::Stopping.name().into(),
-                    error_message: Some(ADDING.into()),
+                    error_message: Some(reason.into()),
                     state_epoch: -1,
                     ..DescribedMirrorPartition::default()
                 }]

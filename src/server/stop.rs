@@ -90,8 +90,9 @@ impl MirrorService {
         let additions = additions.collect();
 
         let pairing = self.states.pairing(mirror);
+        // A command that finds no topic fails, so it must not move the new topics.
         let command = pairing.as_ref().map(|pairing| Command {
-            is_for_all: is_for_all(&request),
+            is_for_all: is_for_all(&request) && !recorded.is_empty(),
             ..pairing.command(Cause::Failover, None)
         });
         let mut outcomes = self.stop_topics(&request, additions, command).await?;
@@ -119,7 +120,10 @@ impl MirrorService {
         let mut command = None;
         if let Some(pairing) = &pairing {
             let destination = pairing.list_destination().await.ok_or_else(unlisted)?;
-            let promoting = command.insert(pairing.command(Cause::Failover, Some(&destination)));
+            let promoting = command.insert(Command {
+                is_for_all: is_for_all(&request) && recorded.is_empty(),
+                ..pairing.command(Cause::Failover, Some(&destination))
+            });
             for (name, facts) in &promoting.snapshot.topics {
                 if facts.is_selected && is_meant(name) {
                     new.entry(Arc::clone(name)).or_default();

@@ -6,9 +6,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_host as host;
+use truemirror_readiness::Depth;
 use truemirror_wire::mirror_rpc::DescribedMirror;
 
 use super::change::write;
+use super::findings::report;
 use super::members::{find, gather};
 use super::server::{OperateError, ServerArgs};
 use super::show::state_of;
@@ -39,6 +41,30 @@ fn unwritable(mirror: &DescribedMirror, topics: &[Arc<str>]) -> Option<String> {
     })
 }
 
+/// The same by the state topic as it is now.
+async fn ask(
+    server: &ServerArgs,
+    mirror: &str,
+    topics: &[Arc<str>],
+) -> Result<Option<String>, OperateError> {
+    let describe = async || {
+        let all = gather(server, Some(mirror)).await?;
+        Ok::<_, OperateError>(unwritable(find(&all, mirror)?, topics))
+    };
+    if let Some(reason) = describe().await? {
+        return Ok(Some(reason));
+    }
+
+    // A process that has just started describes no topic at all. So only a description after its loading counts.
+    let request = Depth::Names.request(Some(mirror), server.timeout);
+    if report(server, &request, server.timeout).await?.is_loading {
+        return Ok(Some(
+            "the process is still reading the state topic".to_owned(),
+        ));
+    }
+    describe().await
+}
+
 /// True if the topics become writable within `--timeout`. A process may restart meanwhile.
 pub(super) async fn until_writable(
     server: &ServerArgs,
@@ -49,9 +75,7 @@ pub(super) async fn until_writable(
     topics.dedup();
     let begun = Instant::now();
     loop {
-        let gathered = gather(server, Some(mirror)).await;
-        let open = gathered.and_then(|all| Ok(unwritable(find(&all, mirror)?, &topics)));
-        let reason = match open {
+        let reason = match ask(server, mirror, &topics).await {
             Ok(None) => {
                 let line = format!(
                     "mirror {mirror}: {} writable\n",

@@ -233,30 +233,39 @@ impl Positions {
             theirs.copied_into = topic_id;
         }
 
-        Self {
+        Self::new(
             link,
-            ours: Position::of_topic(&facts.destination, facts.source.log),
+            Position::of_topic(&facts.destination, facts.source.log),
             theirs,
-        }
+        )
     }
 
     pub(super) fn of_new_topics(snapshot: &Snapshot) -> Self {
-        Self {
-            link: snapshot.link,
-            ours: Position::of_new_topics(snapshot.destination_commands),
-            theirs: Position::of_new_topics(snapshot.source_commands),
-        }
+        Self::new(
+            snapshot.link,
+            Position::of_new_topics(snapshot.destination_commands),
+            Position::of_new_topics(snapshot.source_commands),
+        )
+    }
+
+    fn new(link: Link, ours: Position, theirs: Position) -> Self {
+        let theirs = match link {
+            Link::Unreadable => Position::default(),
+            // Its turns are with another cluster, such as this one before it was built anew. Its command still says where clients are.
+            Link::OtherCluster => Position {
+                commands: theirs.own().and(theirs.commands),
+                ..Position::default()
+            },
+            Link::NeverRan | Link::OneSided | Link::Mutual => theirs,
+        };
+        Self { link, ours, theirs }
     }
 
     /// The cluster of the last command. Without the records of the pair, it is the last command that this site knows.
     pub(super) fn direction(&self) -> Direction {
         let Self { ours, theirs, .. } = self;
-        let their_role = match self.link {
-            Link::Unreadable | Link::OtherCluster => Role::Unassigned,
-            Link::NeverRan | Link::OneSided | Link::Mutual => theirs.role(),
-        };
 
-        match (ours.role(), their_role) {
+        match (ours.role(), theirs.role()) {
             // One of the records is old. The site with the later turn is the standby.
             (Role::Standby, Role::Standby) => later_side(ours.turn.cmp(&theirs.turn)).reversed(),
             (Role::Standby, _) => Direction::Source,
@@ -272,7 +281,7 @@ impl Positions {
     fn between_two_commands(&self) -> Direction {
         let Self { ours, theirs, .. } = self;
         let has_commands = ours.own().is_some() || theirs.own().is_some();
-        if !has_commands || !self.link.counts_turns() {
+        if !has_commands || self.link == Link::OneSided {
             return later_side(ours.order_of_turns(theirs));
         }
 

@@ -46,7 +46,9 @@ impl Restraint {
                 "a client has written to the destination topic again since its last repair"
             }
             Self::NoCommand => {
-                "no switch, failover or start has sent the clients of this topic to the source"
+                return "no command has made the destination the standby of this topic, so the topic stays. If its clients use the \
+                        destination, run truemirror failover for it; else move its producers to the source, then run truemirror recover"
+                    .to_owned();
             }
             Self::Original(offsets) => {
                 return format!(

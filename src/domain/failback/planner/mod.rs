@@ -14,8 +14,8 @@
 //! - The turn began because of a command that is known to be the later one, or because an operator has chosen the side.
 //! - The state topic of the pair is read, and the copy was not released by hand.
 //!
-//! **The content of logs** gives a direction only to a topic that has none: a new topic that only one cluster has written is copied into
-//! the empty log. Such a copy gets no `Standby` unless the commands agree.
+//! **The content of logs** gives a direction only to a topic that has none: a new topic with records that the other cluster lacks is
+//! copied there. Such a copy gets no `Standby` unless the commands agree.
 
 #[cfg(test)]
 mod tests;
@@ -110,6 +110,8 @@ pub struct TopicPlan {
     pub repair: Result<Standby, NoStandby>,
     /// The record with which a new turn would begin; `None` unless the pair is known to leave the topic free.
     pub next_turn: Option<Commands>,
+    /// True if the plan can depend on whether the logs have records.
+    pub needs_logs: bool,
     /// The last commands of both sites.
     pub source_command: Option<Promotion>,
     pub destination_command: Option<Promotion>,
@@ -178,7 +180,6 @@ struct Pair<'s> {
     new_topics: Positions,
     new_direction: Direction,
     is_source_active: bool,
-    is_destination_active: bool,
 }
 
 pub fn plan(snapshot: &Snapshot) -> Plan {
@@ -189,13 +190,13 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
         .collect();
 
     let new_topics = Positions::of_new_topics(snapshot);
-    let is_active = |side| topics.iter().any(|topic| topic.in_use() == side);
     let pair = Pair {
         snapshot,
         new_topics,
         new_direction: direction_of_new_topics(snapshot, &new_topics, &topics),
-        is_source_active: is_active(Direction::Source),
-        is_destination_active: is_active(Direction::Destination),
+        is_source_active: topics
+            .iter()
+            .any(|topic| topic.in_use() == Direction::Source),
     };
 
     let mut plan = Plan {
@@ -249,7 +250,7 @@ fn direction_of_new_topics(
 
     // The records do not say it: the state is older than they are, or an operator has ended a conflict topic by topic.
     let of_all_topics = only_side(topics.iter().map(Topic::in_use));
-    if of_all_topics != Direction::Open {
+    if of_all_topics != Direction::Open && topics.iter().any(Topic::was_moved) {
         return of_all_topics;
     }
     if recorded == Direction::Conflict {
@@ -265,29 +266,25 @@ fn direction_of_new_topics(
 
 /// The cluster that clients used when the pair began.
 fn first_start(snapshot: &Snapshot, topics: &[Topic<'_>]) -> Direction {
-    let never_moved = only_side(topics.iter().map(Topic::of_first_turn));
-    if never_moved != Direction::Open {
-        return never_moved;
-    }
-    if snapshot.first_active != Direction::Open {
-        return snapshot.first_active;
+    let first_turns = || topics.iter().filter(|topic| !topic.was_moved());
+    let is_copied_from = |side| first_turns().any(|topic| topic.in_use() == side);
+
+    // The file can be younger than the copies.
+    let named = snapshot.first_active;
+    if named != Direction::Open && !is_copied_from(named.reversed()) {
+        return named;
     }
 
-    // Two files are alike. If only one cluster has records, clients use it.
+    // Two files are alike. If only one cluster has originals with records, clients use it. An empty topic says nothing.
     let (mut is_source_written, mut is_destination_written) = (false, false);
-    for topic in topics.iter().filter(|topic| topic.facts.is_selected) {
-        let logs = topic
-            .facts
-            .source
-            .log
-            .is_written()
-            .zip(topic.facts.destination.log.is_written());
-        let Some((at_source, at_destination)) = logs else {
+    for topic in first_turns().filter(|topic| topic.facts.is_selected) {
+        let Some((at_source, at_destination)) = topic.are_logs_written() else {
             return Direction::Open;
         };
-        is_source_written |= at_source;
-        is_destination_written |= at_destination;
+        is_source_written |= at_source && topic.recorded != Direction::Destination;
+        is_destination_written |= at_destination && topic.recorded != Direction::Source;
     }
+
     match (is_source_written, is_destination_written) {
         (true, false) => Direction::Source,
         (false, true) => Direction::Destination,
@@ -360,30 +357,34 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The direction of a topic that only one mirror has had, and that no command has moved.
-    fn of_first_turn(&self) -> Direction {
-        match (self.positions.ours.phase, self.positions.theirs.phase) {
-            (Phase::Copying, Phase::New) | (Phase::New, Phase::Copying) => self.in_use(),
-            _ => Direction::Open,
-        }
+    /// True if a command has named this topic.
+    fn was_moved(&self) -> bool {
+        let Positions { ours, theirs, .. } = self.positions;
+        let has_command = |position: Position| {
+            position.own().is_some()
+                || (position.phase.has_turn() && position.phase != Phase::Copying)
+        };
+        has_command(ours) || has_command(theirs) || self.facts.is_chosen
     }
 
-    /// The position of the pair, as far as it is about this destination.
-    fn theirs(&self) -> Position {
-        match self.positions.link {
-            Link::OtherCluster => Position::default(),
-            _ => self.positions.theirs,
-        }
+    /// Whether the topic ever had a record at the source, and at the destination.
+    fn are_logs_written(&self) -> Option<(bool, bool)> {
+        let TopicFacts {
+            source,
+            destination,
+            ..
+        } = self.facts;
+        source.log.is_written().zip(destination.log.is_written())
     }
 
     fn is_theirs(&self) -> bool {
-        let theirs = self.theirs();
+        let theirs = self.positions.theirs;
         theirs.phase.is_unfinished() || theirs.has_claim
     }
 
     /// True if the view still shows a turn of the pair that has ended before the turn of this mirror.
     fn has_old_view(&self) -> bool {
-        let theirs = self.theirs();
+        let theirs = self.positions.theirs;
         theirs.phase.is_unfinished() && (1..self.positions.ours.turn).contains(&theirs.turn)
     }
 
@@ -406,13 +407,23 @@ impl<'s> Topic<'s> {
             direction,
             act,
             phase: ours.phase,
-            phase_of_pair: self.theirs().phase,
+            phase_of_pair: self.positions.theirs.phase,
             fence,
             repair,
             next_turn: self.next_turn(),
+            needs_logs: self.needs_logs(pair),
             source_command: theirs.own().or(pair.new_topics.theirs.own()),
             destination_command: ours.own().or(pair.new_topics.ours.own()),
         }
+    }
+
+    /// The content of a log matters until a mirror has had the topic, or until the first start of the pair is recorded.
+    fn needs_logs(&self, pair: &Pair<'_>) -> bool {
+        let Positions { link, ours, theirs } = self.positions;
+        let is_new = |phase: Phase| !phase.has_turn() || phase == Phase::Adding;
+        let is_first_start = pair.new_topics.direction() == Direction::Open && !self.was_moved();
+
+        link != Link::Unreadable && (is_first_start || (is_new(ours.phase) && is_new(theirs.phase)))
     }
 
     fn standby(&self, pair: &Pair<'_>) -> Result<Standby, NoStandby> {
@@ -426,12 +437,7 @@ impl<'s> Topic<'s> {
             return Err(NoStandby::Unread);
         }
 
-        let theirs = self.theirs();
-        let has_command = theirs.phase.has_turn()
-            || theirs.own().is_some()
-            || self.facts.is_chosen
-            || pair.new_direction == Direction::Source;
-        match has_command {
+        match self.was_moved() || pair.new_direction == Direction::Source {
             true => Ok(Standby(())),
             false => Err(NoStandby::NoCommand),
         }
@@ -469,7 +475,7 @@ impl<'s> Topic<'s> {
             Phase::Copying if self.has_old_view() => return Act::Wait(Reason::OldView),
             Phase::Copying | Phase::Stopping => return Act::Copy,
             // A stop adds a topic without a claim, so it must not meet a turn of the pair, nor records of clients.
-            Phase::Adding if !self.theirs().phase.has_turn() && !self.is_theirs() => {
+            Phase::Adding if !self.positions.theirs.phase.has_turn() && !self.is_theirs() => {
                 return match destination.is_written() {
                     Some(false) => Act::Copy,
                     Some(true) => Act::Wait(Reason::Undecided),
@@ -505,7 +511,7 @@ impl<'s> Topic<'s> {
             return Act::Wait(Reason::Undecided);
         }
 
-        match ours.phase.has_turn() || self.theirs().phase.has_turn() {
+        match ours.phase.has_turn() || self.positions.theirs.phase.has_turn() {
             true => self.after_stop(),
             false => self.as_new_topic(pair),
         }
@@ -515,7 +521,7 @@ impl<'s> Topic<'s> {
     fn without_pair(&self, pair: &Pair<'_>) -> Act {
         if self.positions.ours.phase == Phase::LeftToClients || self.has_unrelated_source() {
             Act::Wait(Reason::Undecided)
-        } else if self.recorded == Direction::Destination {
+        } else if self.positions.ours.phase.has_turn() || self.recorded == Direction::Destination {
             Act::Wait(Reason::ActiveHere)
         } else if pair.new_direction == Direction::Source {
             Act::Copy
@@ -528,7 +534,7 @@ impl<'s> Topic<'s> {
     fn has_unrelated_source(&self) -> bool {
         let ours = self.positions.ours;
         ours.phase == Phase::Stopped
-            && !self.theirs().phase.has_turn()
+            && !self.positions.theirs.phase.has_turn()
             && is_another(self.facts.source.log, [ours.copied_from])
     }
 
@@ -570,19 +576,13 @@ impl<'s> Topic<'s> {
         if direction == Direction::Source && is_only_at_source {
             return Act::Claim;
         }
-        let logs = self
-            .facts
-            .source
-            .log
-            .is_written()
-            .zip(self.facts.destination.log.is_written());
-        let Some((is_source_written, is_destination_written)) = logs else {
+        let Some((is_source_written, is_destination_written)) = self.are_logs_written() else {
             return Act::Wait(Reason::LogUnread);
         };
 
-        // While both clusters have clients, a new topic may belong to either.
-        let may_be_in_use_at_source = self.recorded == Direction::Open && pair.is_source_active;
-        let may_be_in_use_here = self.recorded == Direction::Open && pair.is_destination_active;
+        // While both clusters have clients, a new topic may belong to either. A topic that both have waits: one record can be a mistake.
+        let is_in_use_at_source =
+            is_source_written && self.recorded == Direction::Open && pair.is_source_active;
 
         match direction {
             Direction::Conflict if is_only_at_source => Act::Wait(Reason::OnlyAtStandby),
@@ -590,15 +590,15 @@ impl<'s> Topic<'s> {
             _ if is_source_written && is_destination_written => Act::Wait(Reason::Undecided),
 
             Direction::Source if !is_destination_written => Act::Claim,
-            Direction::Source if may_be_in_use_here => Act::Wait(Reason::Empty),
             Direction::Source => Act::Wait(Reason::Undecided),
 
             // A switch of all topics takes the topics along that would otherwise stay behind.
-            Direction::Destination if is_only_at_source && pair.snapshot.is_switching_all => {
-                Act::Claim
+            Direction::Destination if is_only_at_source => {
+                match is_in_use_at_source || pair.snapshot.is_switching_all {
+                    true => Act::Claim,
+                    false => Act::Wait(Reason::OnlyAtStandby),
+                }
             }
-            Direction::Destination if is_source_written && may_be_in_use_at_source => Act::Claim,
-            Direction::Destination if is_only_at_source => Act::Wait(Reason::OnlyAtStandby),
             Direction::Destination if is_source_written => Act::Wait(Reason::Undecided),
             Direction::Destination => Act::Wait(Reason::ActiveHere),
 
