@@ -155,6 +155,10 @@ impl Applications {
         &self.acknowledged - &self.expired
     }
 
+    pub(super) fn acknowledge(&mut self, records: impl IntoIterator<Item = u64>) {
+        self.acknowledged.extend(records);
+    }
+
     pub(super) fn expire(&mut self, records: impl IntoIterator<Item = u64>) {
         self.expired.extend(records);
     }

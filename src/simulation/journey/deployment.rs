@@ -72,6 +72,8 @@ pub(super) struct Deployment {
     pub(super) fill_method: Option<&'static str>,
     /// Further lines of `[[mirror]]`.
     pub(super) keys: String,
+    /// The cluster that the single file of a pair calls the source.
+    pub(super) first_active: Option<String>,
     refresh_interval: &'static str,
     processes: Vec<Process>,
     /// The process for the next command, if an error has advised another one.
@@ -96,6 +98,7 @@ impl Deployment {
             is_installed: false,
             fill_method: None,
             keys: String::new(),
+            first_active: None,
             refresh_interval: one_of(&["2s", "5s", "5s", "30s"]),
             processes: (first_port..).take(count).map(Process::new).collect(),
             next_listener: Rc::default(),
@@ -157,7 +160,10 @@ impl Deployment {
         let parse = |text: &String| {
             FullConfig::parse("journey.toml", text).unwrap_or_else(|errors| panic!("{errors}"))
         };
-        PARSED.with_borrow_mut(|parsed| parsed.entry(text).or_insert_with_key(parse).clone())
+        let mut config =
+            PARSED.with_borrow_mut(|parsed| parsed.entry(text).or_insert_with_key(parse).clone());
+        config.first_active.clone_from(&self.first_active);
+        config
     }
 
     /// Plans three processes. Returns their ports, which also name their hosts.
@@ -165,6 +171,11 @@ impl Deployment {
         let ports = [0, 1, 2].map(|place| self.processes[0].port + place);
         self.processes = ports.map(Process::new).into();
         ports
+    }
+
+    /// The port of a process also names its host.
+    pub(super) fn hosts(&self) -> Vec<u16> {
+        self.processes.iter().map(|process| process.port).collect()
     }
 
     pub(super) fn settings(&self) -> Settings {

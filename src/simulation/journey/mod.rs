@@ -10,7 +10,7 @@
 //! | `runbook/old_sources` | the same for logs with prefixes, holes and gaps, under each `method` |
 //! | `runbook/cut_paths` | the same for three hosts with a faulty network |
 //! | `runbook/one_way` | a mirror with a prefix or a late start |
-//! | `runbook/life` | a pair whose topics, groups, rights and clusters change |
+//! | `runbook/life` | a pair whose topics, groups, rights and clusters change, and whose sites die or are split |
 //! | `runbook/remedies` | the operator who knows only `status` |
 //! | `world` | the events that happen at any moment |
 //! | `applications` | producers and consumer groups |

@@ -443,6 +443,12 @@ impl World {
         });
     }
 
+    pub(super) fn delete_topic(&self, cluster: &Kafka, name: &str) {
+        self.damage(cluster, |state| {
+            state.delete_topic(name);
+        });
+    }
+
     /// A cluster loses all topics and groups, and keeps its id.
     pub(super) fn wipe(&self, cluster: &Kafka) {
         self.damage(cluster, |state| {

@@ -199,6 +199,12 @@ impl Kafka {
         running.shutdown().await;
     }
 
+    /// The ports of the brokers.
+    pub(crate) fn ports(&self) -> Vec<u16> {
+        let port = |address: &String| address.split_once(':').unwrap().1.parse().unwrap();
+        self.bootstrap_servers().iter().map(port).collect()
+    }
+
     /// Starts all nodes. Each partition gets a new leader epoch.
     pub(crate) fn start(&self) {
         let brokers = self.change(|state| {

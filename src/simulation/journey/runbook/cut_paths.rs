@@ -48,14 +48,7 @@ impl<'w> Operator<'w> {
 
 /// The first host keeps its paths.
 fn cut(world: &World, hosts: [u16; 3]) {
-    let brokers = |at: usize| {
-        Vec::from_iter(
-            world.clusters[at]
-                .bootstrap_servers()
-                .iter()
-                .map(|address| address.split_once(':').unwrap().1.parse::<u16>().unwrap()),
-        )
-    };
+    let brokers = |at: usize| world.clusters[at].ports();
     let (host, kind) = (one_of(&hosts[1..]), one_of(&[Cut::Silent, Cut::Refused]));
     let paths: Vec<_> = match below(4) {
         0 => brokers(0).into_iter().map(|port| (host, port)).collect(),

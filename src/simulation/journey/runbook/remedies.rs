@@ -78,13 +78,7 @@ impl Operator<'_> {
     }
 
     /// A remedy can ask which cluster has the original.
-    pub(super) async fn decide(
-        &self,
-        text: &str,
-        topic: &str,
-        side: usize,
-        used_at: Option<usize>,
-    ) {
+    async fn decide(&self, text: &str, topic: &str, side: usize, used_at: Option<usize>) {
         let named = behind(text, "--bootstrap-server ")
             .map(|address| usize::from(address.starts_with('b')));
         if text.contains("--remove --force --deny-principal 'User:*'")
@@ -116,7 +110,7 @@ impl Operator<'_> {
             self.world.clusters[1 - used_at].change(|state| state.widen(topic, count));
         } else if let Some(side) = deletes_at {
             info!(side, topic, "the operator deletes a topic");
-            self.world.clusters[side].change(|state| state.delete_topic(topic));
+            self.world.delete_topic(&self.world.clusters[side], topic);
         }
     }
 

@@ -1,9 +1,10 @@
 //! The ordinary life of a pair: administrators, deployment tools and forgotten jobs change both clusters between the switches.
 
-use std::cell::Cell;
+mod disasters;
+
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use tokio::time::Instant;
 use tokio::time::sleep;
 use tracing::info;
 use truemirror_domain::access::acls::{AclRule, Operation, Permission};
@@ -14,35 +15,56 @@ use truemirror_domain::types::TopicPartition;
 use super::Operator;
 use super::remedies::KEYS;
 use crate::chance::{below, chance, millis_below, one_of};
-use crate::journey::applications::numbers;
+use crate::journey::applications::{Numbers, numbers};
 use crate::journey::world::{Events, World};
-use crate::kafka::{APPLICATIONS, Commit, Configs};
+use crate::kafka::{APPLICATIONS, Commit, Configs, Kafka};
+use crate::network;
 
 /// A topic that applications use.
 struct Used {
     side: usize,
     id: TopicId,
-    /// The end of the first partition after the last write.
-    end: Cell<i64>,
+    /// The records that the first partition had when the applications came, and those that they have written since.
+    records: RefCell<Numbers>,
     /// Readers, and whether they have their right.
     rights: BTreeMap<AclRule, bool>,
+}
+
+impl Used {
+    /// The applications begin to use the topic of this cluster.
+    fn take(&mut self, cluster: &Kafka, name: &str, side: usize) {
+        let state = cluster.state();
+        let topic = &state.topics[name];
+        self.side = side;
+        self.id = topic.id;
+        self.records = numbers(&topic.partitions[0].log).into();
+    }
 }
 
 struct Life<'w> {
     operator: Operator<'w>,
     world: &'w World,
     used: BTreeMap<&'static str, Used>,
-    /// The cluster of new topics.
+    /// The cluster of new topics: that of the last command for all topics.
     main: usize,
     steps: usize,
-    has_rebuilt: bool,
+    /// The paths of the processes can be cut.
+    has_network: bool,
 }
 
 pub(in crate::journey) async fn live(world: &World) {
+    let has_network = chance(30);
+    if has_network {
+        network::start();
+    }
+    // Two files do not say which cluster is active at the first start. Then the first records do, so they come before the start.
+    let has_one_file = chance(50);
     for (cluster, mirror) in world.clusters.iter().zip(&world.mirrors) {
         cluster.state().add_authorizer();
         let mut mirror = mirror.borrow_mut();
-        (mirror.keys, mirror.is_installed) = (KEYS.to_owned(), true);
+        mirror.keys = KEYS.to_owned();
+        mirror.is_installed = has_one_file;
+        mirror.first_active = has_one_file.then(|| world.clusters[0].bootstrap_servers().remove(0));
         mirror.configure(|settings| settings.on_divergence = one_of(&["recreate", "truncate"]));
     }
     let mut life = Life {
@@ -51,10 +73,13 @@ pub(in crate::journey) async fn live(world: &World) {
         used: BTreeMap::new(),
         main: 0,
         steps: 0,
-        has_rebuilt: false,
+        has_network,
     };
     life.create("t0").await;
     life.write("t0", 0);
+    for mirror in &world.mirrors {
+        mirror.borrow_mut().is_installed = true;
+    }
     life.settle().await;
     world
         .events
@@ -85,12 +110,13 @@ impl Life<'_> {
             return self.create(name).await;
         };
         let cluster = &self.world.clusters[side];
-        match below(14) {
+        let has_one_side = self.used.values().all(|used| used.side == self.main);
+        match below(17) {
             0..3 if name != "t0" => {
                 self.used.remove(name);
                 for side in sides(side) {
                     info!(side, name, "an administrator deletes a topic");
-                    self.world.clusters[side].change(|state| state.delete_topic(name));
+                    self.world.delete_topic(&self.world.clusters[side], name);
                     pause().await;
                 }
             }
@@ -114,25 +140,19 @@ impl Life<'_> {
             }
             7 => self.switch(Some(name), 1 - side).await,
             8 | 9 => self.switch(None, 1 - self.main).await,
-            10 if self.has_records(name, side) && self.has_records(name, 1 - side) => {
+            10 => {
                 for _ in 0..=below(3) {
                     self.write(name, 1 - side);
                     pause().await;
                 }
             }
-            11 if chance(40) && self.used.values().all(|used| used.side == self.main) => {
-                self.rebuild(1 - self.main).await
-            }
+            11 if chance(40) && has_one_side => self.rebuild(1 - self.main).await,
             12 => self.settle().await,
-            _ => self.write(name, side),
+            13 => Box::pin(self.lose_main_cluster()).await,
+            14 if self.has_network => Box::pin(self.split_sites()).await,
+            15 if chance(40) && has_one_side => Box::pin(self.release_by_hand()).await,
+            _ => self.write_when_allowed(name, side).await,
         }
-    }
-
-    fn has_records(&self, name: &str, side: usize) -> bool {
-        self.world.clusters[side]
-            .state()
-            .partition(name, 0)
-            .is_ok_and(|found| found.log.end() > 0)
     }
 
     async fn create(&mut self, name: &'static str) {
@@ -151,27 +171,12 @@ impl Life<'_> {
             Used {
                 side,
                 id,
-                end: Cell::new(0),
+                records: RefCell::default(),
                 rights: BTreeMap::new(),
             },
         );
-        // While both clusters are active, only a record shows the side of a topic.
-        if chance(60) || self.used.values().any(|used| used.side != side) {
-            let begun = Instant::now();
-            let is_denied = || clusters[side].state().denies_write(name, APPLICATIONS);
-            self.operator
-                .until(async || match is_denied() {
-                    // The fence of the old topic stays until the operator has accepted the new cluster.
-                    true if self.has_rebuilt && begun.elapsed() > super::STEP_LIMIT / 3 => {
-                        Err(format!(
-                            "a new topic is not writable: {name}: {:?}",
-                            self.follow_remedies().await
-                        ))
-                    }
-                    true => Err(format!("a new topic is not writable: {name}")),
-                    false => Ok(()),
-                })
-                .await;
+        if chance(60) {
+            self.await_writable(name, side).await;
             if chance(25) {
                 info!(side, name, "the topic is old");
                 clusters[side].change(|state| {
@@ -186,20 +191,47 @@ impl Life<'_> {
         }
     }
 
-    /// At the active side, the group with the name of the topic reads the record.
+    /// The ACLs of a deleted topic stay until truemirror has seen the deletion. No operator helps.
+    async fn await_writable(&self, name: &str, side: usize) {
+        let is_denied = || {
+            self.world.clusters[side]
+                .state()
+                .denies_write(name, APPLICATIONS)
+        };
+        self.operator
+            .until(async || match is_denied() {
+                true => Err(format!("a new topic is not writable: {name}")),
+                false => Ok(()),
+            })
+            .await;
+    }
+
+    async fn write_when_allowed(&self, name: &str, side: usize) {
+        if self.used[name].records.borrow().is_empty() {
+            self.await_writable(name, side).await;
+        }
+        self.write(name, side);
+    }
+
+    /// Only the standby may refuse. At the active side, the group with the name of the topic reads the record.
     fn write(&self, name: &str, side: usize) {
         let (cluster, partition) = (&self.world.clusters[side], TopicPartition::new(name, 0));
+        let is_active = self.used[name].side == side;
         if cluster.state().denies_write(name, APPLICATIONS) {
+            assert!(!is_active, "a fence locks the applications of {name} out");
             return;
         }
+
         info!(side, name, "a producer writes");
-        self.world
-            .applications
-            .borrow_mut()
-            .write_as_forgotten(cluster, &partition, false);
-        if self.used[name].side == side {
+        let mut applications = self.world.applications.borrow_mut();
+        let written = applications.write_as_forgotten(cluster, &partition, false);
+        if self.world.mirrors[side].borrow().settings().rescue {
+            applications.acknowledge(written);
+        }
+
+        if is_active {
             let offset = cluster.state().partition(name, 0).unwrap().log.end();
-            self.used[name].end.set(offset);
+            self.used[name].records.borrow_mut().extend(written);
             cluster.state().group(name).offsets.insert(
                 partition,
                 Commit {
@@ -229,7 +261,6 @@ impl Life<'_> {
     }
 
     async fn rebuild(&mut self, side: usize) {
-        self.has_rebuilt = true;
         let cluster = &self.world.clusters[side];
         cluster.kill().await;
         self.world.wipe(cluster);
@@ -264,10 +295,6 @@ impl Life<'_> {
     async fn switch(&mut self, only: Option<&str>, to: usize) {
         let is_moved =
             |name: &str, used: &Used| used.side != to && only.is_none_or(|only| only == name);
-        if !self.used.iter().any(|(name, used)| is_moved(name, used)) {
-            self.main = to;
-            return;
-        }
         let words = format!(
             "switch --yes --timeout 20s {}{}",
             only.map_or_else(|| "--all".to_owned(), |name| format!("--topics {name}")),
@@ -280,13 +307,6 @@ impl Life<'_> {
                     outcome if outcome.is_done() => Ok(()),
                     outcome => {
                         let followed = self.follow_remedies().await;
-                        if let (Ok(()), Err(refusal), Some(name)) =
-                            (&followed, &outcome.result, only)
-                        {
-                            self.operator
-                                .decide(&refusal.to_string(), name, 1 - to, Some(1 - to))
-                                .await;
-                        }
                         Err(format!("a switch fails: {followed:?} {outcome:?}"))
                     }
                 }
@@ -324,15 +344,18 @@ impl Life<'_> {
                 !new.denies_write(name, APPLICATIONS),
                 "{name} is not writable after a switch"
             );
-            (used.side, used.id) = (to, new.topics[*name].id);
+
+            drop((old, new));
+            used.take(&self.world.clusters[to], name, to);
         }
-        if self.used.values().all(|used| used.side == to) {
+        if only.is_none() {
             self.main = to;
         }
         self.check();
     }
 
     fn check(&self) {
+        self.operator.assert_nothing_is_lost();
         for (name, used) in &self.used {
             let state = self.world.clusters[used.side].state();
             assert_eq!(
@@ -340,9 +363,11 @@ impl Life<'_> {
                 Some(used.id),
                 "{name} is in use, and was deleted"
             );
+            let removed =
+                &*used.records.borrow() - &numbers(&state.topics[*name].partitions[0].log);
             assert!(
-                state.topics[*name].partitions[0].log.end() >= used.end.get(),
-                "{name} is in use, and was truncated"
+                removed.is_empty(),
+                "{name} is in use, and has lost records: {removed:?}"
             );
             for (rule, has) in &used.rights {
                 assert_eq!(

@@ -1,0 +1,151 @@
+//! The disasters in the life of a pair: deaths, split sites and a release by hand. The next one can come before the pair has recovered.
+
+use std::collections::BTreeMap;
+
+use tokio::time::sleep;
+use tracing::info;
+use truemirror_cli::operate::OperateError;
+use truemirror_domain::topics::write_fence::is_denial;
+
+use super::{Life, pause};
+use crate::chance::{below, chance, millis_below, one_of};
+use crate::journey::deployment::Outcome;
+use crate::journey::runbook::restart;
+use crate::kafka::{APPLICATIONS, Configs};
+use crate::network::{self, Cut};
+
+impl Life<'_> {
+    /// The cluster of the new topics dies. Its replacement may die too before it returns.
+    pub(super) async fn lose_main_cluster(&mut self) {
+        let mut dead = self.main;
+        self.kill(dead).await;
+        self.fail_over(1 - dead).await;
+
+        if chance(40) {
+            self.kill(1 - dead).await;
+            self.revive(dead).await;
+            self.fail_over(dead).await;
+            dead = 1 - dead;
+        }
+        self.revive(dead).await;
+    }
+
+    /// Neither site reaches the other cluster, and operators fail over at either site.
+    pub(super) async fn split_sites(&mut self) {
+        let cut = one_of(&[Cut::Silent, Cut::Refused]);
+        info!(?cut, "the sites are split");
+        for mirror in &self.world.mirrors {
+            let mirror = mirror.borrow();
+            for host in mirror.hosts() {
+                let paths = mirror
+                    .source
+                    .ports()
+                    .into_iter()
+                    .map(|port| ((host, port), cut));
+                network::change(|cuts| cuts.extend(paths));
+            }
+        }
+
+        for _ in 0..=below(2) {
+            pause().await;
+            self.fail_over(below(2)).await;
+        }
+
+        info!("the sites reach each other again");
+        network::change(BTreeMap::clear);
+    }
+
+    /// The last resort of the runbook: the active cluster is dead, and no process runs beside the standby.
+    pub(super) async fn release_by_hand(&mut self) {
+        let (dead, to) = (self.main, 1 - self.main);
+        self.settle().await;
+        // The processes read the end of the last hold.
+        sleep(millis_below(1_000) + super::super::POLL * 4).await;
+        self.settle().await;
+
+        self.kill(dead).await;
+        let beside = &self.world.mirrors[dead];
+        beside.borrow_mut().is_installed = false;
+        beside.borrow_mut().kill_all();
+        pause().await;
+
+        info!(to, "an operator releases the copies by hand");
+        self.world.clusters[to].change(|state| {
+            state.acls.retain(|rule| !is_denial(rule));
+            for name in self.used.keys() {
+                state.topics.get_mut(*name).unwrap().configs = Configs::new();
+            }
+        });
+        self.move_applications(to);
+
+        beside.borrow_mut().is_installed = true;
+        pause().await;
+        self.revive(dead).await;
+        self.settle().await;
+    }
+
+    async fn kill(&self, side: usize) {
+        info!(side, "a cluster goes down");
+        self.world.clusters[side].kill().await;
+        pause().await;
+    }
+
+    /// The processes beside the cluster may have lived on, with their view of the other site.
+    async fn revive(&self, side: usize) {
+        if chance(60) {
+            self.world.mirrors[1 - side].borrow_mut().kill_all();
+        }
+        restart(&self.world.clusters[side]).await;
+        pause().await;
+    }
+
+    /// The command must succeed, whatever the site has heard of the other one.
+    async fn fail_over(&mut self, to: usize) {
+        let words = "failover --all --yes --wait";
+        let has_ended = |outcome: &Outcome| {
+            outcome.is_done() || matches!(outcome.result, Err(OperateError::NoTopic { .. }))
+        };
+        let outcome = self
+            .operator
+            .command(&self.world.mirrors[1 - to], words, has_ended)
+            .await;
+
+        // A cluster that was built anew may have no topic yet. The applications then stay where they are.
+        if !outcome.is_done() {
+            let state = self.world.clusters[to].state();
+            let has_topic = self
+                .used
+                .keys()
+                .any(|name| state.topics.contains_key(*name));
+            return assert!(!has_topic, "a failover finds no topic");
+        }
+
+        self.main = to;
+        self.move_applications(to);
+        pause().await;
+        self.check();
+    }
+
+    /// The applications create the topics that the cluster lacks, and may write at once.
+    fn move_applications(&mut self, to: usize) {
+        let cluster = &self.world.clusters[to];
+        for (name, used) in &mut self.used {
+            let is_copy = cluster.state().topics.contains_key(*name);
+            assert!(
+                !is_copy || !cluster.state().denies_write(name, APPLICATIONS),
+                "{name} is not writable after a failover"
+            );
+
+            cluster.change(|state| state.create_topic(name, 1, Configs::new()));
+            used.take(cluster, name, to);
+            // The last changes of rights may not have arrived.
+            used.rights.clear();
+        }
+
+        for name in self.used.keys() {
+            if chance(70) && !cluster.state().denies_write(name, APPLICATIONS) {
+                self.write(name, to);
+            }
+        }
+    }
+}
