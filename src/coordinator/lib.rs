@@ -25,6 +25,7 @@
 
 mod actor;
 mod claims;
+mod compaction;
 pub mod copies;
 mod decisions;
 mod earlier;
@@ -74,6 +75,7 @@ use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
 
 use self::actor::{Actor, Decision, Identity};
+pub use self::compaction::compaction_notes;
 pub use self::earlier::Earlier;
 use self::forgetting::FORGET_PAUSE;
 pub use self::groups::LastRounds;

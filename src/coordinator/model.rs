@@ -16,7 +16,7 @@ use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords};
 use truemirror_domain::state_topic::late_start;
 use truemirror_domain::state_topic::notes::AnyRecord;
 use truemirror_domain::state_topic::notes::Note;
-use truemirror_domain::state_topic::notes::NoteKey;
+use truemirror_domain::state_topic::notes::{NoteKey, notes_about};
 use truemirror_domain::state_topic::route;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{
@@ -132,6 +132,12 @@ impl ReadModel {
             .map(|(_, note)| late_start::first_offset(note, name.partition, ids))
             .max()
             .unwrap_or(0)
+    }
+
+    /// The notes of one kind about a topic, by mirror. Includes deleted mirrors.
+    pub(super) fn notes_about(&self, note: Note, topic: &Arc<str>) -> BTreeMap<Arc<str>, Ends> {
+        let in_shard = |followed: &Followed| notes_about(followed.shown().notes(), note, topic);
+        self.read().iter().flat_map(in_shard).collect()
     }
 
     /// Starts to read a topic with this many partitions. Shows the states of an earlier topic, partition by partition, until a coordinator

@@ -200,6 +200,8 @@ impl Previews {
                 at_destination.topic_id,
                 partitions,
             ),
+            compaction: &earlier
+                .compaction_notes(name, [at_source.topic_id, at_destination.topic_id]),
             has_write_fence: earlier.has_write_fence(name),
             restored_configs: &model
                 .topic(mirror, name)

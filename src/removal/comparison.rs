@@ -47,7 +47,7 @@ impl Subject<'_> {
         let of = |message: &dyn std::fmt::Display| format!("partition {index}: {message}");
         match self
             .both()
-            .foresee(&key, &state, self.shared, policy, timeout)
+            .foresee(&key, &state, self.shared, self.compaction, policy, timeout)
             .await
         {
             Alignment::Equal(agreed) => match agreed.source_ends_at {
@@ -67,10 +67,8 @@ impl Subject<'_> {
     pub async fn surpluses(&self, partitions: Vec<i32>) -> Result<Vec<(i32, Surplus)>, Unknown> {
         let mut found = Vec::new();
         for index in partitions {
-            let partition = self.partition(index);
-            let surplus = self
-                .both()
-                .surplus(&partition, self.shared(index), self.options());
+            let sides = self.sides(index);
+            let surplus = sides.surplus(self.shared(index));
             let surplus = Box::pin(surplus).await.map_err(Unknown::of)?;
             found.extend(surplus.map(|surplus| (index, surplus)));
         }
@@ -81,10 +79,8 @@ impl Subject<'_> {
     pub async fn own_offsets(&self) -> Result<Vec<(i32, i64)>, Unknown> {
         let mut found = Vec::new();
         for index in self.common_partitions() {
-            let partition = self.partition(index);
-            let from = self
-                .both()
-                .own_from(&partition, self.shared(index), self.options());
+            let sides = self.sides(index);
+            let from = sides.own_from(self.shared(index));
             found.push((index, Box::pin(from).await.map_err(Unknown::of)?));
         }
         Ok(found)

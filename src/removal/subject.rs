@@ -9,6 +9,7 @@ use truemirror_config::{Mirror, NamePatterns};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::records::align::Shared;
+use truemirror_domain::records::compaction::CompactionNotes;
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::topics::desired::Wanted;
 use truemirror_domain::topics::rescue::rescue_topic;
@@ -17,7 +18,7 @@ use truemirror_kafka::cluster::{Cluster, Side, TopicMetadata};
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::VisibleReader;
 use truemirror_rescue::RescueParts;
-use truemirror_verify::{BothTopics, Ends, VerifyOptions, read_ends};
+use truemirror_verify::{BothTopics, Ends, Sides, VerifyOptions, read_ends};
 
 /// How long a partition may be without a leader that responds.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -72,6 +73,8 @@ pub struct Subject<'a> {
     pub states: &'a [(i32, PartitionValue)],
     /// By partition: the records that both logs have from an earlier copy.
     pub shared: &'a [Shared],
+    /// The notes that explain the holes of a topic that is not compacted any more.
+    pub compaction: &'a CompactionNotes,
     /// The recorded values that `stop` sets back.
     pub restored_configs: &'a [Wanted],
     /// The write fence of a switch hides our right to write. The mirror takes the fence over before it removes anything.
@@ -123,6 +126,13 @@ impl<'a> Subject<'a> {
             source_id: self.at_source.topic_id,
             destination_id: self.at_destination.topic_id,
         }
+    }
+
+    /// Both logs of a partition.
+    pub(super) fn sides(&self, index: i32) -> Sides {
+        let compacted_below = self.compaction.compacted_below(index, self.shared(index));
+        let sides = self.both().sides(&self.partition(index), self.options());
+        sides.once_compacted_below(compacted_below)
     }
 
     /// The arguments of a rescue into `rescue_topic`.

@@ -289,17 +289,17 @@ impl Request {
         };
         let mut is_proved = false;
         if from < end {
-            let mut found = self.compare_from(from, false).await;
-            // Each side of a compacted topic may lack records that the other still has.
-            if matches!(&found, Err(AlignError::Records(mismatch)) if mismatch.is_one_sided())
-                && (self
-                    .sides
-                    .compaction(Side::Source)
-                    .await
-                    .map_err(Unreadable)?)
-                .is_some()
+            let mut found = self.compare_from(from, 0).await;
+            // Where the topic is or was compacted, each side may lack records that the other still has.
+            if let Err(AlignError::Records(mismatch)) = &found
+                && mismatch.is_one_sided()
             {
-                found = self.compare_from(from, true).await;
+                let at_source = self.sides.compaction(Side::Source).await;
+                let is_compacted_now = at_source.map_err(Unreadable)?.is_some();
+                let compacted_below = self.sides.compacted_below(is_compacted_now);
+                if mismatch.offset < compacted_below {
+                    found = self.compare_from(from, compacted_below).await;
+                }
             }
             let was_read = !matches!(found, Err(Unreadable(_)));
             if was_read && self.source_leader_epoch() != leader_epoch {
@@ -393,14 +393,18 @@ impl Request {
         Ownership::new(self.ours.clone()).adopted_below(adopted_below)
     }
 
-    async fn compare_from(&self, from: i64, compacted: bool) -> Result<Comparison, AlignError> {
+    async fn compare_from(
+        &self,
+        from: i64,
+        compacted_below: i64,
+    ) -> Result<Comparison, AlignError> {
         // A running round that is not adopted has recorded a difference. The keys must show that compaction explains missing records.
-        if compacted && self.shared.running().is_some() && !self.is_adopted() {
-            return self.compare_all(from, compacted).await;
+        if from < compacted_below && self.shared.running().is_some() && !self.is_adopted() {
+            return self.compare_all(from, compacted_below).await;
         }
-        match self.compare_tail(from, compacted).await? {
+        match self.compare_tail(from, compacted_below).await? {
             Some(compared) => Ok(compared),
-            None => self.compare_all(from, compacted).await,
+            None => self.compare_all(from, compacted_below).await,
         }
     }
 
@@ -442,7 +446,7 @@ impl Request {
     async fn compare_tail(
         &self,
         floor: i64,
-        compacted: bool,
+        compacted_below: i64,
     ) -> Result<Option<Comparison>, AlignError> {
         let end = self.destination_log_end_offset;
         // A stop looks for the transactions that it has left out, so it reads as far back as it can.
@@ -463,7 +467,7 @@ impl Request {
         let mut logs = self.zip(window.from, source_bytes);
         logs.zip.fill(DESTINATION, window.batches);
         // All batches were copied or compared before, so compaction removed the records that one side lacks.
-        let mut compared = self.compare_logs(logs, compacted).await?;
+        let mut compared = self.compare_logs(logs, compacted_below).await?;
         // That does not hold for a new round: another mirror can have replaced the end of the source's log since the stop.
         let mut is_doubtful = !self.is_adopted() && compared.keys.lacks(Side::Destination);
         // A filler can stand for a record that an earlier leader of the source had cleaned. The source then has a later record of its key.
@@ -480,14 +484,16 @@ impl Request {
     }
 
     /// Compares all records. Batches of other producers can be adopted if they have the source's records.
-    async fn compare_all(&self, from: i64, compacted: bool) -> Result<Comparison, AlignError> {
+    async fn compare_all(&self, from: i64, compacted_below: i64) -> Result<Comparison, AlignError> {
         let end = self.destination_log_end_offset;
         // The destination has lost copied records. Its cleaner can have removed older records of their keys before.
-        let from = match compacted && end < self.shared.below {
+        let from = match from < compacted_below && end < self.shared.below {
             true => from,
             false => proof_start(self.copy_from(from), self.shared.below).await?,
         };
-        let mut compared = self.compare_logs(self.zip(from, 0), compacted).await?;
+        let mut compared = self
+            .compare_logs(self.zip(from, 0), compacted_below)
+            .await?;
         ensure(self.lacking_for_good(&mut compared).await?)?;
         Ok(compared)
     }
@@ -508,12 +514,12 @@ impl Request {
     async fn compare_logs(
         &self,
         mut logs: ZipReader,
-        is_compacted: bool,
+        compacted_below: i64,
     ) -> Result<Comparison, AlignError> {
         let mut ownership = self.ownership();
         let mut compared = Comparison::new(Rules {
             shared: self.shared,
-            is_compacted,
+            compacted_below,
             common_end: self.shared.below,
             stops: self.stops,
             has_bulk_fillers: self.has_bulk_fillers,

@@ -1,5 +1,6 @@
 //! Compares the records of a partition's two logs. Must not choose the offsets to read, nor act on a difference.
 
+use truemirror_domain::records::compaction::ALL_OFFSETS;
 use truemirror_kafka::cluster::Side;
 use truemirror_kafka::record_format::differing_parts;
 use truemirror_kafka::records::reader::{ReadError, VisibleReader};
@@ -21,13 +22,21 @@ pub enum Mismatch {
 #[derive(Debug)]
 pub struct Comparer {
     missing: Option<Missing>,
+    /// No cleaner has worked from this offset on.
+    compacted_below: i64,
 }
 
 impl Comparer {
     /// For a topic that is `compacted`, or not.
     pub fn new(compacted: bool) -> Self {
+        Self::compacted_below(if compacted { ALL_OFFSETS } else { 0 })
+    }
+
+    /// For a topic that was compacted below this offset.
+    pub(crate) fn compacted_below(offset: i64) -> Self {
         Self {
-            missing: compacted.then(Missing::default),
+            missing: (offset > 0).then(Missing::default),
+            compacted_below: offset,
         }
     }
 
@@ -50,6 +59,9 @@ impl Comparer {
             (None, Some(record)) => (Side::Destination, Side::Source, record),
             (None, None) => return None,
         };
+        if record.offset >= self.compacted_below {
+            return Some(Mismatch::Only(has));
+        }
         let Some(missing) = &mut self.missing else {
             return Some(Mismatch::Only(has));
         };

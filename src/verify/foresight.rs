@@ -6,6 +6,7 @@ use truemirror_domain::append::producer_id;
 use truemirror_domain::failback::history::stopped_ends;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::records::align::Shared;
+use truemirror_domain::records::compaction::CompactionNotes;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
 use truemirror_kafka::cluster::Side;
 
@@ -21,6 +22,7 @@ impl BothTopics<'_> {
         key: &MirrorPartition,
         state: &PartitionValue,
         shared: &[Shared],
+        compaction: &CompactionNotes,
         policy: OnDivergence,
         timeout: Duration,
     ) -> Alignment {
@@ -36,8 +38,11 @@ impl BothTopics<'_> {
         let place = usize::try_from(partition.partition).ok();
         let own = place.and_then(|place| shared.get(place).copied());
         let own = own.unwrap_or_default();
+        let compacted_below = compaction.compacted_below(partition.partition, own);
         let request = Request {
-            sides: self.to_align(partition, timeout),
+            sides: self
+                .to_align(partition, timeout)
+                .once_compacted_below(compacted_below),
             ours: (0..=state.producer_generation)
                 .map(|generation| producer_id(&key.mirror, partition, generation))
                 .collect(),

@@ -149,14 +149,24 @@ pub async fn verify(
     options: &VerifyOptions,
     progress: &Arc<Progress>,
 ) -> Result<VerifyReport, VerifyError> {
-    let unknown = |_: &TopicPartition, _| Shared::default();
+    let unknown = |_: &TopicPartition, _| PartitionHistory::default();
     verify_with_history(source, destination, wanted, &unknown, options, progress).await
 }
 
-/// The history of a partition, by the ids of its source topic and its destination topic.
-pub type HistoryOf<'a> = &'a (dyn Fn(&TopicPartition, (TopicId, TopicId)) -> Shared + Send + Sync);
+/// The facts about a partition that only the state topics have.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PartitionHistory {
+    pub shared: Shared,
+    /// The topic was compacted below this offset, whatever its `cleanup.policy` is now.
+    pub compacted_below: i64,
+}
 
-/// Like [`verify`]. Aborted transactions and retention of a time when the destination was an ordinary topic are no difference.
+/// The history of a partition, by the ids of its source topic and its destination topic.
+pub type HistoryOf<'a> =
+    &'a (dyn Fn(&TopicPartition, (TopicId, TopicId)) -> PartitionHistory + Send + Sync);
+
+/// Like [`verify`]. Aborted transactions and retention of a time when the destination was an ordinary topic are no difference, nor
+/// are the holes of an earlier compaction.
 pub async fn verify_with_history(
     source: &Cluster,
     destination: &Cluster,
@@ -205,12 +215,15 @@ pub async fn verify_with_history(
                     source_id,
                     destination_id,
                 };
+                let history = history(tp, (source_id, destination_id));
+                let sides = both.sides(tp, *options);
+                let sides = sides.once_compacted_below(history.compacted_below);
                 let job = PartitionCheck {
-                    sides: both.sides(tp, *options),
                     progress: Arc::clone(progress),
                     sample: None,
-                    shared: history(tp, (source_id, destination_id)),
-                    compacted: compacted.contains_key(&tp.topic),
+                    shared: history.shared,
+                    compacted_below: sides.compacted_below(compacted.contains_key(&tp.topic)),
+                    sides,
                     guarantees: compacted.get(&tp.topic).copied().unwrap_or_default(),
                     source_ends,
                     destination_ends,

@@ -27,7 +27,8 @@ pub(super) struct PartitionCheck {
     /// Compare only these offsets.
     pub(super) sample: Option<LogRange>,
     pub(super) shared: Shared,
-    pub(super) compacted: bool,
+    /// The topic is or was compacted below this offset.
+    pub(super) compacted_below: i64,
     pub(super) guarantees: Guarantees,
     pub(super) source_ends: Ends,
     pub(super) destination_ends: Ends,
@@ -174,7 +175,7 @@ impl PartitionCheck {
     ) -> Result<(), Unread> {
         let plan = self.plan();
         let sides = &self.sides;
-        let mut comparer = Comparer::new(self.compacted);
+        let mut comparer = Comparer::compacted_below(self.compacted_below);
         report.lag_offsets = plan.lag_offsets;
         // Aborted records of the destination's own clients are no difference. A committed read ends at an open transaction.
         let committed = plan.range.start < self.shared.written_by_clients_below()
@@ -225,7 +226,7 @@ impl PartitionCheck {
         }
         if difference.is_none() && transactional {
             // Only a foreign writer uses transactions at the destination. An aborted one hides its records from read_committed consumers.
-            let mut comparer = Comparer::new(self.compacted);
+            let mut comparer = Comparer::compacted_below(self.compacted_below);
             let mut pass = Pass::new(sides, plan.range, true);
             difference = pass
                 .run(&mut comparer, Guarantees::default(), counted)

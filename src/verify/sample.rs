@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::records::align::Shared;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Side};
 
@@ -10,7 +9,7 @@ use super::guarantees::Guarantees;
 use super::partition::PartitionCheck;
 use super::report::{LogRange, Outcome, PartitionReport};
 use super::sides::Sides;
-use super::{BothTopics, VerifyOptions};
+use super::{BothTopics, PartitionHistory, VerifyOptions};
 
 /// Some offsets of one partition, and both clusters.
 #[derive(Clone, Debug)]
@@ -34,13 +33,13 @@ pub struct Sample {
 impl Sample {
     /// Compares these offsets, as far as both logs have them. An error becomes the outcome.
     pub async fn compare(self) -> PartitionReport {
-        self.compare_with_history(Shared::default()).await
+        self.compare_with_history(PartitionHistory::default()).await
     }
 
     /// Like [`Sample::compare`], for a destination that may have been an ordinary topic before.
     #[truemirror_host::boxed]
     #[doc(hidden)]
-    pub async fn compare_with_history(self, shared: Shared) -> PartitionReport {
+    pub async fn compare_with_history(self, history: PartitionHistory) -> PartitionReport {
         let both = BothTopics {
             source: &self.source,
             destination: &self.destination,
@@ -48,6 +47,7 @@ impl Sample {
             destination_id: self.destination_topic_id,
         };
         let sides = both.sides(&self.partition, self.options);
+        let sides = sides.once_compacted_below(history.compacted_below);
         let (source_ends, destination_ends) = match sides.both_ends().await {
             Ok(ends) => ends,
             Err(reason) => {
@@ -57,25 +57,32 @@ impl Sample {
         let job = PartitionCheck {
             progress: Arc::default(),
             sample: Some(self.offsets),
-            shared,
-            compacted: false,
+            shared: history.shared,
+            compacted_below: 0,
             guarantees: Guarantees::default(),
             source_ends,
             destination_ends,
             sides,
         };
         let report = job.clone().run().await;
-        // Each side of a compacted topic may lack records that the other still has.
-        if !matches!(report.outcome, Outcome::Different(_)) || !may_be_compacted(&job.sides).await {
+        if !matches!(report.outcome, Outcome::Different(_)) {
+            return report;
+        }
+
+        // Where the topic is or was compacted, each side may lack records that the other still has.
+        let is_compacted_now = may_be_compacted(&job.sides).await;
+        let compacted_below = job.sides.compacted_below(is_compacted_now);
+        if self.offsets.start >= compacted_below {
             return report;
         }
         let compacted = PartitionCheck {
-            compacted: true,
+            compacted_below,
             ..job
         };
         let mut report = compacted.run().await;
         if let Outcome::Different(difference) = &report.outcome
             && difference.only_at_destination
+            && difference.offset < Some(compacted_below)
         {
             report.outcome = Outcome::Uncertain {
                 reason: "the source may have deleted the key".to_owned(),

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_domain::records::compaction::ALL_OFFSETS;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Side};
 use truemirror_kafka::records::log::Log;
@@ -50,7 +51,9 @@ pub struct BothTopics<'a> {
 }
 
 impl BothTopics<'_> {
-    pub(super) fn sides(self, partition: &TopicPartition, options: VerifyOptions) -> Sides {
+    /// Both logs of one partition.
+    #[doc(hidden)]
+    pub fn sides(self, partition: &TopicPartition, options: VerifyOptions) -> Sides {
         let log = |cluster, id| {
             let mut log = Log::new(cluster, partition, id).with_timeout(options.request_timeout);
             log.options.fetch_bytes = options.fetch_bytes;
@@ -61,6 +64,7 @@ impl BothTopics<'_> {
             source: log(self.source, self.source_id),
             destination: log(self.destination, self.destination_id),
             options,
+            noted_compaction_end: 0,
         }
     }
 
@@ -82,6 +86,8 @@ pub struct Sides {
     pub(super) source: Log,
     pub(super) destination: Log,
     pub(super) options: VerifyOptions,
+    /// The state topics say that the topic was compacted below this offset.
+    pub(super) noted_compaction_end: i64,
 }
 
 impl Sides {
@@ -89,9 +95,25 @@ impl Sides {
         &self.source.partition
     }
 
+    /// Adds the [bound](truemirror_domain::records::compaction::CompactionNotes::compacted_below) of an earlier compaction.
+    pub fn once_compacted_below(self, offset: i64) -> Self {
+        Self {
+            noted_compaction_end: offset,
+            ..self
+        }
+    }
+
+    /// Below this offset either log may lack records that a cleaner has removed.
+    pub(super) fn compacted_below(&self, is_compacted_now: bool) -> i64 {
+        match is_compacted_now {
+            true => ALL_OFFSETS,
+            false => self.noted_compaction_end,
+        }
+    }
+
     /// The logs of another partition of the topic.
     pub(super) fn of_partition(&self, index: i32) -> Self {
-        let mut other = self.clone();
+        let mut other = self.clone().once_compacted_below(0);
         other.source.partition.partition = index;
         other.destination.partition.partition = index;
         other

@@ -76,20 +76,7 @@ impl BothTopics<'_> {
         shared: Shared,
         options: VerifyOptions,
     ) -> Result<Option<Surplus>, NoSurplus> {
-        let sides = self.sides(partition, options);
-        let logs = Uncompared::read(&sides, shared).await;
-        let logs = logs.map_err(NoSurplus::new)?;
-        let surplus = match search(&logs).await {
-            Err(error) if error.hole_from.is_some() && compaction(&sides).await?.1.is_some() => {
-                return Box::pin(whole_log_with_hole(logs, error)).await.map(Some);
-            }
-            found => found?,
-        };
-        if surplus.from >= surplus.end {
-            return Ok(None);
-        }
-        let from = batch_end_below(&sides, logs.destination.log_start, surplus.from).await?;
-        Ok(Some(Surplus { from, ..surplus }))
+        self.sides(partition, options).surplus(shared).await
     }
 
     /// The first offset at which the destination can have a record that the source never had; the end of its log if it has none.
@@ -102,8 +89,33 @@ impl BothTopics<'_> {
         shared: Shared,
         options: VerifyOptions,
     ) -> Result<i64, NoSurplus> {
-        let sides = self.sides(partition, options);
-        let logs = Uncompared::read(&sides, shared).await;
+        self.sides(partition, options).own_from(shared).await
+    }
+}
+
+impl Sides {
+    /// See [`BothTopics::surplus`].
+    pub async fn surplus(&self, shared: Shared) -> Result<Option<Surplus>, NoSurplus> {
+        let logs = Uncompared::read(self, shared).await;
+        let logs = logs.map_err(NoSurplus::new)?;
+        let surplus = match search(&logs).await {
+            Err(error)
+                if error.hole_from.is_some() && cleaning(&logs).await?.guarantees.is_some() =>
+            {
+                return Box::pin(whole_log_with_hole(logs, error)).await.map(Some);
+            }
+            found => found?,
+        };
+        if surplus.from >= surplus.end {
+            return Ok(None);
+        }
+        let from = batch_end_below(self, logs.destination.log_start, surplus.from).await?;
+        Ok(Some(Surplus { from, ..surplus }))
+    }
+
+    /// See [`BothTopics::own_from`].
+    pub async fn own_from(&self, shared: Shared) -> Result<i64, NoSurplus> {
+        let logs = Uncompared::read(self, shared).await;
         Ok(search(&logs.map_err(NoSurplus::new)?).await?.own_from)
     }
 }
@@ -120,9 +132,12 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
 
     let first = source.log_start.max(destination.log_start);
     let end = source.last_stable.min(destination.last_stable);
-    let (compacted, guarantees) = compaction(sides).await?;
+    let Cleaning {
+        compacted_below,
+        guarantees,
+    } = cleaning(logs).await?;
     // In a compacted log, no difference shows that a side has lost its tail and got other records.
-    let below = match compacted {
+    let below = match first < compacted_below {
         true => logs.copied_end().await?,
         false => shared.below,
     };
@@ -140,13 +155,14 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     }
     let mut rules = Rules {
         shared,
-        is_compacted: compacted,
+        compacted_below,
         common_end: below,
         ..Rules::default()
     };
     let mut compared = compare(sides, start..end, committed, rules).await?;
     let found = compared.outcome();
-    if found.cut.is_some_and(|cut| cut < below) || !found.is_proved && !compacted && start > first {
+    let lacks_proof = !found.is_proved && start >= compacted_below && start > first;
+    if found.cut.is_some_and(|cut| cut < below) || lacks_proof {
         // A side has lost records since, so the logs can differ earlier.
         rules.common_end = 0;
         compared = compare(sides, first..end, committed, rules).await?;
@@ -265,11 +281,26 @@ async fn hole_start(sides: &Sides, start: i64, in_hole: i64) -> Result<i64, NoSu
     }
 }
 
-/// Whether the source compacts the topic, as an alignment asks. And the guarantees, if a cleaner works on one of both logs.
-async fn compaction(sides: &Sides) -> Result<(bool, Option<Guarantees>), NoSurplus> {
-    let at = async |side| sides.compaction(side).await.map_err(NoSurplus::new);
+/// The work of the cleaners on both logs.
+struct Cleaning {
+    /// The same bound that an alignment has.
+    compacted_below: i64,
+    /// `None` if no cleaner works on one of both logs, or has worked on offsets that the destination still has.
+    guarantees: Option<Guarantees>,
+}
+
+async fn cleaning(logs: &Uncompared<'_>) -> Result<Cleaning, NoSurplus> {
+    let at = async |side| logs.sides.compaction(side).await.map_err(NoSurplus::new);
     let source = at(Side::Source).await?;
-    Ok((source.is_some(), at(Side::Destination).await?.or(source)))
+    let destination = at(Side::Destination).await?;
+    let compacted_below = logs.sides.compacted_below(source.is_some());
+
+    // The configs of an earlier compaction are unknown, so it guarantees nothing.
+    let earlier = (logs.destination.log_start < compacted_below).then(Guarantees::default);
+    Ok(Cleaning {
+        compacted_below,
+        guarantees: destination.or(source).or(earlier),
+    })
 }
 
 async fn compare(

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn notes_come_back_and_released_versions_leave_them_alone() {
-        for (note, type_id) in Note::ALL.into_iter().zip((30_u8..=37).chain([40, 50])) {
+        let type_ids = (30_u8..=37).chain([40, 50, 60]);
+        for (note, type_id) in Note::ALL.into_iter().zip(type_ids) {
             for ends in [None, Some([].into()), Some([(2, 7)].into())] {
                 let record = AnyRecord::Note(note.of(&"m".into(), &"t".into()), ends);
                 let (key, value) = encode(&record).unwrap();

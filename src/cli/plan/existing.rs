@@ -96,6 +96,8 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
                 at_destination.topic_id,
                 partitions,
             ),
+            compaction: &earlier
+                .compaction_notes(name, [at_source.topic_id, at_destination.topic_id]),
             has_write_fence: earlier.has_write_fence(name),
             restored_configs: &pair
                 .states

@@ -17,7 +17,8 @@ use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, ClusterError, Topics};
 use truemirror_kafka::network::connect::BadAddress;
 use truemirror_verify::{
-    Progress, ProgressView, VerifyError, VerifyOptions, VerifyReport, verify_with_history,
+    PartitionHistory, Progress, ProgressView, VerifyError, VerifyOptions, VerifyReport,
+    verify_with_history,
 };
 
 use super::ConfigArgs;
@@ -163,14 +164,21 @@ async fn verify_mirror(
         here: &here,
         there: there.as_ref().zip(cluster_id.as_ref()),
     };
-    let history =
-        |partition: &TopicPartition, ids| earlier.renewed(partition, ids, Shared::default());
+    let history = |partition: &TopicPartition, ids| {
+        let shared = earlier.renewed(partition, ids, Shared::default());
+        let notes = earlier.compaction_notes(&partition.topic, ids.into());
+        PartitionHistory {
+            shared,
+            compacted_below: notes.compacted_below(partition.partition, shared),
+        }
+    };
     let progress = Arc::new(Progress::default());
     let work = verify_with_history(&source, destination, &wanted, &history, &options, &progress);
     let mut report = with_progress(&mirror.name, &progress, work).await?;
     if is_unread && !report.is_equal() {
         report.notes.push(format!(
-            "truemirror cannot read the topic {} of a cluster, so aborted transactions and retention of an old source count as differences",
+            "truemirror cannot read the topic {} of a cluster, so aborted transactions and retention of an old source count as differences, \
+             and so do the holes of a topic that is not compacted any more",
             config.state.topic
         ));
     }

@@ -2,5 +2,6 @@
 
 pub mod aborted;
 pub mod align;
+pub mod compaction;
 pub mod plan;
 pub mod verification;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use super::{Draft, Refusal};
 use crate::failback::history::History;
-use crate::state_topic::notes::Note;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{
     MirrorValue, StateKey, StateValue, StoppedTopicValue, TopicValue,
@@ -63,7 +62,7 @@ impl Draft<'_> {
     /// Writes a tombstone for each key of the mirror in this state partition. Keeps a record of its stopped topics, which belong to clients,
     /// with the history of their partitions.
     pub fn forget_mirror(&mut self, mirror: &Arc<str>) {
-        self.remove_notes(|key| key.mirror == *mirror && key.note != Note::LateStart);
+        self.remove_notes(|key| key.mirror == *mirror && !key.note.outlives_mirror());
         self.remove_commands(mirror);
         let keys = self.keys_of(mirror);
         let mut stopped: BTreeMap<&Arc<str>, StoppedTopicValue> = BTreeMap::new();

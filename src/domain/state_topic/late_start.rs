@@ -1,6 +1,7 @@
 //! A copy that begins behind the start of its source. Must not look up offsets.
 
 use crate::state_topic::group_records::Ends;
+use crate::state_topic::notes::{ID_PLACES, packed_id, with_ids};
 use crate::types::TopicId;
 
 /// `mirror.topics.start`
@@ -13,24 +14,16 @@ pub enum Start {
     Time(i64),
 }
 
-/// In the note of a late start, these places have a half of the topic ids of the original and of the copy.
-const IDS: [i32; 2] = [-1, -2];
-
-fn half(id: TopicId) -> i64 {
-    id.0.last_chunk().copied().map_or(0, i64::from_be_bytes)
-}
-
 /// The note for these first offsets. `ids` has the original first.
-pub fn note(mut offsets: Ends, ids: [TopicId; 2]) -> Ends {
-    offsets.extend(IDS.into_iter().zip(ids.map(half)));
-    offsets
+pub fn note(offsets: Ends, ids: [TopicId; 2]) -> Ends {
+    with_ids(offsets, ids)
 }
 
 /// A cluster that shows no topic id can have any.
 fn has_ids(note: &Ends, ids: [TopicId; 2]) -> bool {
-    IDS.iter()
+    ID_PLACES.iter()
         .zip(ids)
-        .all(|(place, id)| id.is_zero() || note.get(place) == Some(&half(id)))
+        .all(|(place, id)| id.is_zero() || note.get(place) == Some(&packed_id(id)))
 }
 
 /// True if the note is about these two topics, and not about earlier topics of their name. The order does not matter: on a way back, the

@@ -11,9 +11,10 @@ use truemirror_domain::append::{Comparison, producer_id};
 use truemirror_domain::partition::{Event, Incomparable};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::late_start::Start;
-use truemirror_verify::BothTopics;
+use truemirror_domain::state_topic::notes::Note;
 use truemirror_verify::alignment::{Alignment, Request, align};
 use truemirror_verify::bounds::read_bounds;
+use truemirror_verify::{BothTopics, PartitionHistory};
 
 use crate::context::Context;
 use crate::effects::Effects;
@@ -177,18 +178,20 @@ fn send_together(
 }
 
 fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
-    let (shared, generations) = (
-        partition.shared(cx),
-        0..=partition.recorded().value().producer_generation,
-    );
+    let PartitionHistory {
+        shared,
+        compacted_below,
+    } = partition.history(cx);
+    let generations = 0..=partition.recorded().value().producer_generation;
     let both = BothTopics {
         source: &cx.parts.source,
         destination: &cx.parts.destination,
         source_id: partition.source_topic_id(),
         destination_id: partition.destination_topic_id(),
     };
+    let sides = both.to_align(partition.name(), cx.parts.request_timeout);
     Request {
-        sides: both.to_align(partition.name(), cx.parts.request_timeout),
+        sides: sides.once_compacted_below(compacted_below),
         ours: generations
             .map(|generation| producer_id(&cx.name, partition.name(), generation))
             .collect(),

@@ -137,7 +137,7 @@ fn compare(partition: &Partition, offsets: Range<i64>, cx: &Context, effects: &m
     };
     // This runs in a task of its own, because the mirror's task must not wait while records are decompressed and compared.
     let (mut task, tag) = (JoinSet::new(), partition.tag());
-    task.spawn(sample.compare_with_history(partition.shared(cx)));
+    task.spawn(sample.compare_with_history(partition.history(cx)));
     effects.send(async move {
         Response::Verified(tag, offsets, task.join_next().await.and_then(Result::ok))
     });

@@ -1,13 +1,14 @@
 //! Reads and records the [history](truemirror_domain::failback::history) of a partition. Must not interpret the history.
 
 use tracing::warn;
-use truemirror_coordinator::Earlier;
+use truemirror_coordinator::{Earlier, compaction_notes};
 use truemirror_domain::failback::history::{OwnRound, behind_stop, stopped_ends};
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicId;
+use truemirror_verify::PartitionHistory;
 use truemirror_verify::alignment::Agreed;
 
 use super::Partition;
@@ -32,6 +33,19 @@ impl Partition {
         let known = entry.map(|entry| entry.shared(self.name.partition));
         let shared = earlier(cx).renewed(&self.name, self.ids(), known.unwrap_or_default());
         shared.with_state(self.recorded.value())
+    }
+
+    /// The newest round, and the offsets that a cleaner may have worked on.
+    pub(crate) fn history(&self, cx: &Context) -> PartitionHistory {
+        let here = cx.parts.states.model();
+        let there = cx.upstream.model();
+        let notes = compaction_notes(&cx.name, here, there, &self.name.topic, self.ids().into());
+
+        let shared = self.shared(cx);
+        PartitionHistory {
+            shared,
+            compacted_below: notes.compacted_below(self.name.partition, shared),
+        }
     }
 
     /// See [`stopped_ends`]. The other partitions matter only if this partition `ends_as_stopped`.

@@ -24,6 +24,7 @@ use truemirror_kafka::consumer_groups::offsets::logs;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
+use super::compaction::{note_compaction, note_end_of_compaction};
 use super::context::Context;
 use super::describe::{at_destination, at_source, count, destination_configs, source_configs};
 use super::hand_over::{take_over, wait_for_take_over};
@@ -158,6 +159,13 @@ async fn hold(
         ..TopicValue::default()
     };
     context.write_record(topic, remembered).await?;
+
+    let ids = [source_topic_id, destination_topic_id];
+    let is_compacted = tombstones_kept(&source.effective).is_some();
+    if is_compacted {
+        note_compaction(context, topic, ids).await?;
+    }
+
     if !missing.is_empty() {
         let changes: Vec<_> = missing
             .iter()
@@ -182,6 +190,9 @@ async fn hold(
     if !missing.is_empty() {
         let set: Vec<_> = missing.iter().map(|(k, v)| format!("{k}={v}")).collect();
         info!(mirror = %context.mirror, %topic, set = %set.join(" "), "topic configs held");
+    }
+    if !is_compacted {
+        Box::pin(note_end_of_compaction(context, topic, ids)).await?;
     }
     if let Some(pairing) = &context.pairing {
         pairing.set_held(Arc::clone(topic));

@@ -6,6 +6,7 @@
 
 mod additions;
 mod batches;
+mod compaction;
 mod context;
 mod create;
 mod describe;

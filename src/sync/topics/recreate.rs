@@ -17,6 +17,7 @@ use truemirror_kafka::cluster::Side;
 use truemirror_removal::{Extent, Subject, Verdict};
 use truemirror_wire::error_code::ErrorCode;
 
+use super::compaction;
 use super::context::Context;
 use super::create::{create, create_from_record};
 use super::describe::{at_destination, at_source, count, wait_for_leaders};
@@ -157,6 +158,7 @@ async fn act(
             at_destination: &there,
             states: &partitions,
             shared,
+            compaction: &compaction::notes(context, topic, [source_topic_id, there.topic_id]),
             restored_configs: &remembered.restored_configs,
             has_write_fence: false,
         };

@@ -20,8 +20,8 @@ use super::zip::{DESTINATION, Pair, SOURCE, Step, Zip};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rules {
     pub(super) shared: Shared,
-    /// The source compacts the topic, so each log can lack records that the other still has.
-    pub(super) is_compacted: bool,
+    /// The topic is or was compacted below this offset, so each log can lack records there that the other still has.
+    pub(super) compacted_below: i64,
     /// Both logs had the same records below this offset.
     pub(super) common_end: i64,
     /// A stop reads uncommitted records at the source, and may have left transactions out.
@@ -47,11 +47,16 @@ enum Finding {
 }
 
 impl Rules {
+    fn is_compacted_at(self, offset: i64) -> bool {
+        offset < self.compacted_below
+    }
+
     fn find(self, pair: Pair<'_>) -> Finding {
+        let is_compacted = self.is_compacted_at(pair.offset);
         let (lacking, batch) = match pair.records() {
             _ if pair.is_equal() => return Finding::Equal,
-            (None, _) if self.is_compacted => (Side::Source, pair.source.batch),
-            (_, None) if self.is_compacted => (Side::Destination, pair.destination.batch),
+            (None, _) if is_compacted => (Side::Source, pair.source.batch),
+            (_, None) if is_compacted => (Side::Destination, pair.destination.batch),
             _ => return Finding::Different,
         };
         let (shared, offset) = (self.shared, pair.offset);
@@ -92,7 +97,7 @@ impl Rules {
 /// The records of both logs at an offset at which they differ.
 #[derive(Clone, Debug)]
 pub(super) struct Mismatch {
-    offset: i64,
+    pub(super) offset: i64,
     records: [Option<Record>; 2],
     producer_id: ProducerId,
     finding: Finding,
@@ -155,7 +160,7 @@ impl Comparison {
             doubt: None,
             is_over: false,
             outcome: Outcome::default(),
-            keys: Comparer::new(rules.is_compacted),
+            keys: Comparer::compacted_below(rules.compacted_below),
         }
     }
 
@@ -253,7 +258,8 @@ impl Comparison {
         let is_hidden = |batch: &VisibleBatch| batch.transactional && batch.records.is_empty();
         let is_left_out = self.rules.stops
             && pair.destination.record.is_none()
-            && (!self.rules.is_compacted || pair.destination.batch.is_some_and(is_hidden));
+            && (!self.rules.is_compacted_at(pair.offset)
+                || pair.destination.batch.is_some_and(is_hidden));
         let batch = pair
             .source
             .batch

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+use truemirror_domain::records::compaction::ALL_OFFSETS;
 use truemirror_domain::state_topic::round::{Author, Fact, History};
 use truemirror_domain::types::TopicId;
 
@@ -65,7 +66,7 @@ fn difference(
 fn compacted(shared: Shared) -> Rules {
     Rules {
         shared,
-        is_compacted: true,
+        compacted_below: ALL_OFFSETS,
         common_end: shared.below,
         ..Rules::default()
     }
@@ -101,6 +102,29 @@ fn round(author: Author, copied_end: i64, log_end: Option<i64>) -> Shared {
         ..History::unknown((TopicId::default(), TopicId::default()))
     };
     Shared::of([Fact { history, author }])
+}
+
+#[test]
+fn holes_are_no_difference_only_below_the_end_of_the_compaction() {
+    let whole = [record(0, "a"), record(1, "a"), record(2, "a")];
+    let cleaned = [record(0, "a"), record(2, "a")];
+
+    for (compacted_below, expected) in [(0, Some(1)), (1, Some(1)), (2, None)] {
+        let rules = Rules {
+            compacted_below,
+            ..compacted(round(Author::Itself, 3, None))
+        };
+        for (source, destination) in [(&whole[..], &cleaned[..]), (&cleaned, &whole)] {
+            let compared = compare(rules, source, destination);
+            assert_eq!(verdict(&compared), expected, "{compacted_below}");
+            assert_eq!(compared.outcome().cut, expected, "{compacted_below}");
+        }
+
+        // `verify` has only the comparison of keys.
+        let mut keys = Comparer::compacted_below(compacted_below);
+        let mismatch = keys.compare(whole[1].records.first(), None);
+        assert_eq!(mismatch.is_some(), expected.is_some(), "{compacted_below}");
+    }
 }
 
 #[test]

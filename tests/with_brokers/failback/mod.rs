@@ -1,5 +1,6 @@
 //! The way back: topics that continue, are truncated or are created again, and the rescue of their records.
 
+mod compaction;
 mod existing_topics;
 mod pairs;
 mod recreate;

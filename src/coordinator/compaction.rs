@@ -1,0 +1,93 @@
+//! Reads the notes about the [compaction](truemirror_domain::records::compaction) of a topic from the state topics of both clusters.
+//! Must not interpret their offsets.
+
+use std::sync::Arc;
+
+use truemirror_domain::records::compaction::{CompactionNotes, is_about};
+use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::types::TopicId;
+
+use super::{Earlier, ReadModel};
+
+/// The notes that `mirror` goes by for the topics with these ids. `here` is the state topic of its destination, `there` that of its source.
+pub fn compaction_notes(
+    mirror: &Arc<str>,
+    here: &ReadModel,
+    there: Option<&ReadModel>,
+    topic: &Arc<str>,
+    ids: [TopicId; 2],
+) -> CompactionNotes {
+    let noted_in = |model: &ReadModel| {
+        let mut notes = model.notes_about(Note::Compacted, topic);
+        notes.retain(|_, note| is_about(note, ids));
+        notes
+    };
+
+    let mut at_destination = noted_in(here);
+    let at_source = there.map(noted_in).unwrap_or_default();
+
+    let own = at_destination.remove(mirror);
+    let others = at_destination.into_values().chain(at_source.into_values());
+    CompactionNotes {
+        own,
+        others: others.collect(),
+    }
+}
+
+impl Earlier<'_> {
+    /// See [`compaction_notes`].
+    #[doc(hidden)]
+    pub fn compaction_notes(&self, topic: &Arc<str>, ids: [TopicId; 2]) -> CompactionNotes {
+        let there = self.there.map(|(model, _)| model);
+        compaction_notes(self.mirror, self.here, there, topic, ids)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::records::compaction::{closed_note, open_note};
+    use truemirror_domain::shard::{Draft, Shard};
+    use truemirror_domain::state_topic::group_records::Ends;
+
+    use super::*;
+
+    const A: TopicId = TopicId([1; 16]);
+    const B: TopicId = TopicId([2; 16]);
+    const OTHER: TopicId = TopicId([3; 16]);
+
+    /// A state topic with these notes, each with its mirror and its topic.
+    fn model(notes: &[(&str, &str, &Ends)]) -> ReadModel {
+        let shard = Shard::default();
+        let mut draft = Draft::new(&shard);
+        for (mirror, topic, ends) in notes {
+            let key = Note::Compacted.of(&(*mirror).into(), &(*topic).into());
+            draft.set_note(key, Some((*ends).clone()));
+        }
+
+        let model = ReadModel::default();
+        model.begin(1);
+        let records = (0..).zip(draft.into_all_records()).collect();
+        model.take(0, records, 9, true);
+        model
+    }
+
+    #[test]
+    fn the_notes_of_all_mirrors_at_both_clusters_count_if_they_name_one_of_the_topics() {
+        let own = open_note([A, B]);
+        let earlier = closed_note([(0, 5)].into(), [A, B]);
+        let reverse = closed_note([(0, 7)].into(), [B, A]);
+        let unrelated = open_note([OTHER, OTHER]);
+        let here = model(&[
+            ("a", "s", &own),
+            ("m", "s", &earlier),
+            ("m", "t", &own),
+            ("m2", "t", &earlier),
+            ("z", "t", &unrelated),
+        ]);
+        let there = model(&[("m", "t", &reverse)]);
+
+        let found = compaction_notes(&"m".into(), &here, Some(&there), &"t".into(), [A, B]);
+        assert_eq!(found.own, Some(own));
+        assert_eq!(found.others, [earlier, reverse]);
+    }
+}

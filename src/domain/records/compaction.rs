@@ -1,0 +1,163 @@
+//! The offsets of a topic that a cleaner may have worked on. Must not read configs or logs.
+//!
+//! Kafka keeps the holes of a log when `cleanup.policy` changes from `compact` to `delete`, and each replica has cleaned at its own times.
+//! So the present policy does not explain them, and a note remembers the earlier one. The note is *open* while the topic is compacted. After
+//! the change it is *closed*: it has the ends of the source's partitions at that time.
+
+use super::align::Shared;
+use crate::state_topic::group_records::Ends;
+use crate::state_topic::notes::{ID_PLACES, packed_id, with_ids};
+use crate::types::TopicId;
+
+/// The bound of a topic that is still compacted.
+pub const ALL_OFFSETS: i64 = i64::MAX;
+
+/// The note of a topic that is compacted now. `ids` has the source first.
+pub fn open_note(ids: [TopicId; 2]) -> Ends {
+    with_ids(Ends::new(), ids)
+}
+
+/// The note of a topic whose compaction has ended when its partitions had these `ends`.
+pub fn closed_note(ends: Ends, ids: [TopicId; 2]) -> Ends {
+    with_ids(ends, ids)
+}
+
+/// True if the note has no end of a partition.
+pub fn is_open(note: &Ends) -> bool {
+    note.keys().all(|place| ID_PLACES.contains(place))
+}
+
+/// True if the note names one of these topics, in either role. One is enough: a log keeps its holes when the other topic is created again.
+pub fn is_about(note: &Ends, ids: [TopicId; 2]) -> bool {
+    let is_noted = |id: TopicId| {
+        let mut noted = ID_PLACES.iter().filter_map(|place| note.get(place));
+        !id.is_zero() && noted.any(|packed| *packed == packed_id(id))
+    };
+    ids.into_iter().any(is_noted)
+}
+
+/// The notes about the compaction of one topic, from the state topics of both clusters.
+#[derive(Clone, Debug, Default)]
+pub struct CompactionNotes {
+    /// The note of the mirror that compares the logs.
+    pub own: Option<Ends>,
+    /// The notes of other mirrors, such as the one in the opposite direction.
+    pub others: Vec<Ends>,
+}
+
+impl CompactionNotes {
+    /// Below this offset a cleaner may have removed records from either log of the partition. 0 if the topic was never seen compacted.
+    pub fn compacted_below(&self, partition: i32, shared: Shared) -> i64 {
+        let bound = |note: &Ends, while_open: i64| match is_open(note) {
+            true => while_open,
+            // A partition that was added after the change has no end in the note.
+            false => note.get(&partition).copied().unwrap_or(0),
+        };
+
+        // A stopped or deleted mirror does not close its note. So that note counts only for the offsets of earlier rounds.
+        let of_earlier_rounds = match (shared.running(), shared.fact) {
+            (Some(running), _) => running.written_from,
+            (None, Some(stopped)) => stopped.history.log_end.unwrap_or(shared.below),
+            (None, None) => 0,
+        };
+
+        let own = self.own.iter().map(|note| bound(note, ALL_OFFSETS));
+        let others = self.others.iter();
+        let others = others.map(|note| bound(note, of_earlier_rounds));
+        own.chain(others).max().unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state_topic::round::{Author, Fact, History};
+
+    const A: TopicId = TopicId([1; 16]);
+    const B: TopicId = TopicId([2; 16]);
+    const NEW: TopicId = TopicId([3; 16]);
+
+    #[test]
+    fn a_note_counts_in_both_directions_until_both_topics_are_replaced() {
+        let none = TopicId::default();
+        for (noted, asked, counts) in [
+            ([A, B], [A, B], true),
+            ([A, B], [B, A], true),
+            ([A, B], [A, NEW], true),
+            ([A, B], [NEW, NEW], false),
+            ([none, B], [none, NEW], false),
+        ] {
+            assert_eq!(is_about(&open_note(noted), asked), counts, "{asked:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_offsets_from_the_time_of_the_compaction_count() {
+        let open = open_note([A, B]);
+        let closed = closed_note([(0, 80)].into(), [A, B]);
+        let round = |author, log_end| {
+            let history = History {
+                written_from: 50,
+                copied_end: 100,
+                log_end,
+                ..History::unknown((A, B))
+            };
+            Shared::of([Fact { history, author }])
+        };
+        let running = round(Author::Itself, None);
+        let returning = round(Author::Reverse, Some(101));
+
+        for (case, own, other, partition, shared, below) in [
+            ("never compacted", None, None, 0, running, 0),
+            (
+                "change not seen yet",
+                Some(&open),
+                None,
+                0,
+                running,
+                ALL_OFFSETS,
+            ),
+            ("changed", Some(&closed), None, 0, running, 80),
+            ("later partition", Some(&closed), None, 1, running, 0),
+            (
+                "changed before the stop",
+                None,
+                Some(&closed),
+                0,
+                returning,
+                80,
+            ),
+            (
+                "changed after the stop",
+                None,
+                Some(&open),
+                0,
+                returning,
+                101,
+            ),
+            ("the way back runs", None, Some(&open), 0, running, 50),
+            (
+                "compacted again",
+                Some(&closed),
+                Some(&open),
+                0,
+                returning,
+                101,
+            ),
+            (
+                "no common round",
+                None,
+                Some(&open),
+                0,
+                Shared::default(),
+                0,
+            ),
+        ] {
+            let notes = CompactionNotes {
+                own: own.cloned(),
+                others: Vec::from_iter(other.cloned()),
+            };
+            assert_eq!(notes.compacted_below(partition, shared), below, "{case}");
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Records that a topic is compacted, and where its logs ended when that changed. Must not compare logs.
+
+use std::sync::Arc;
+
+use tracing::info;
+use truemirror_coordinator::compaction_notes;
+use truemirror_domain::records::compaction::{
+    CompactionNotes, closed_note, is_about, is_open, open_note,
+};
+use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::offsets::OffsetKind;
+
+use super::context::Context;
+use super::step_error::StepError;
+
+/// Opens the note of a compacted source topic. Must come before the copy is compacted too. `ids` has the source first.
+pub(super) async fn note_compaction(
+    context: &Context,
+    topic: &Arc<str>,
+    ids: [TopicId; 2],
+) -> Result<(), StepError> {
+    let note = Some(open_note(ids));
+    context.set_note(Note::Compacted, topic, note).await
+}
+
+/// Closes an open note. Must come after the leaders of both clusters have ended the compaction: no cleaner touches later offsets then.
+pub(super) async fn note_end_of_compaction(
+    context: &Context,
+    topic: &Arc<str>,
+    ids: [TopicId; 2],
+) -> Result<(), StepError> {
+    let mirror = &context.mirror;
+    let note = context
+        .states
+        .note_here(mirror, Note::Compacted, Arc::clone(topic));
+    let Some(note) = note.await?.filter(is_open) else {
+        return Ok(());
+    };
+
+    // Both topics were created again since, so no log has the holes that the note explains.
+    if !is_about(&note, ids) {
+        return context.set_note(Note::Compacted, topic, None).await;
+    }
+
+    // A partition without a leader must not hold up the copy of the others. The note then stays open until the next hold, which removes
+    // nothing: comparisons only accept more holes meanwhile.
+    let requests = &context.requests;
+    let ends = requests.ends(&context.source, topic, OffsetKind::HighWatermark);
+    let Ok(ends) = ends.await else {
+        return Ok(());
+    };
+
+    let closed = Some(closed_note(ends, ids));
+    context.set_note(Note::Compacted, topic, closed).await?;
+    info!(%mirror, %topic, "topic is not compacted any more: holes below its present ends count as no difference");
+    Ok(())
+}
+
+/// The notes about the topics with these ids.
+pub(super) fn notes(context: &Context, topic: &Arc<str>, ids: [TopicId; 2]) -> CompactionNotes {
+    let here = context.states.model();
+    compaction_notes(&context.mirror, here, context.upstream.model(), topic, ids)
+}

@@ -1,0 +1,86 @@
+//! A topic that is not compacted any more keeps the holes that one cleaner has left. They are no difference, in either direction.
+
+use crate::support::checker::read_all;
+use crate::support::daemon::{Daemon, config};
+use crate::support::ends::wait_for_same_end;
+use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
+use crate::support::operate::offline;
+use crate::support::poll_until;
+use crate::support::producer::TestRecord;
+use crate::support::status::wait_mirrored;
+use crate::support::steps::{end, end_of, produce, restart, stop_and_time};
+
+/// A cleaner leaves the active segment alone, so only a topic with these configs gets holes.
+const CLEANS_AT_ONCE: [(&str, Option<&str>); 2] = [
+    ("segment.ms", Some("1")),
+    ("min.cleanable.dirty.ratio", Some("0.0")),
+];
+
+/// A mirror that fails at a difference, and copies none of [`CLEANS_AT_ONCE`].
+fn start(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) -> Daemon {
+    let text = config(&source.bootstrap(), &destination.bootstrap(), &[topic], "");
+    let table = "[mirror.topics]\nconfig_exclude = [\"segment.ms\", \"min.cleanable.dirty.ratio\"]";
+    Daemon::start(&text.replace("[mirror.topics]", table))
+}
+
+/// Writes the next version of the only key, and waits for its copy.
+async fn copy_version(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) {
+    produce(source, topic, 0, &[TestRecord::new("key", "value")]).await;
+    wait_for_same_end(
+        &source.direct_bootstrap(),
+        &destination.direct_bootstrap(),
+        &[topic],
+    )
+    .await;
+}
+
+async fn assert_verified(daemon: &Daemon) {
+    let (code, printed) = offline("verify", &daemon.config_file(), &["--mirror", "test"]).await;
+    assert_eq!(code, Some(0), "{printed}");
+}
+
+async fn holes_stay_no_difference(old: &KafkaCluster, new: &KafkaCluster, cleaned: &KafkaCluster) {
+    let topic = unique("once-compacted");
+    let configs = ConfigOf::Topic(topic.clone());
+    old.create_topic(&topic, 1, 1, &[("cleanup.policy", "compact")])
+        .await;
+    let mut forth = start(old, new, &topic);
+    wait_mirrored(&mut forth, &topic, 0).await;
+    copy_version(old, new, &topic).await;
+
+    cleaned.alter_config(&configs, &CLEANS_AT_ONCE).await;
+    poll_until("one cleaner has left holes", async || {
+        copy_version(old, new, &topic).await;
+        let left = read_all(&cleaned.direct_bootstrap(), &topic, "read_committed").await;
+        let has_holes = i64::try_from(left.len()).unwrap() < end_of(cleaned, &topic).await;
+        has_holes.then_some(()).ok_or_else(String::new)
+    })
+    .await;
+
+    old.alter_config(&configs, &[("cleanup.policy", Some("delete"))])
+        .await;
+    forth
+        .wait_logged(&["topic is not compacted any more"])
+        .await;
+    restart(&mut forth).await;
+    copy_version(old, new, &topic).await;
+    assert_verified(&forth).await;
+
+    stop_and_time(&mut forth, &topic, 1).await;
+    end(&mut forth).await;
+    let back = start(new, old, &topic);
+    copy_version(new, old, &topic).await;
+    assert_verified(&back).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_holes_at_the_source_are_no_difference() {
+    let (old, new) = shared_pair().await;
+    holes_stay_no_difference(old, new, old).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_holes_at_the_destination_are_no_difference() {
+    let (old, new) = shared_pair().await;
+    holes_stay_no_difference(old, new, new).await;
+}
