@@ -2,6 +2,8 @@
 
 use futures::{StreamExt, stream};
 use truemirror_domain::failback::history::behind_stop;
+use truemirror_domain::failback::transactions::RecordedFailure;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_takeover::Cut;
 use truemirror_verify::Surplus;
@@ -56,10 +58,14 @@ impl Subject<'_> {
             },
             Alignment::Unavailable(message) => Verdict::Unknown(of(&message)),
             Alignment::InUse { reason, .. } => Verdict::Differs(of(&reason)),
-            Alignment::Stop(failure) => match failure.diverged_at() {
-                Some(_) => Verdict::Differs(of(&failure)),
-                None => Verdict::Fails(of(&failure)),
-            },
+            Alignment::Stop(failure) => {
+                let recorded = RecordedFailure::of(&failure, policy);
+                let message = of(&Reason::read(&recorded.reason).text);
+                match recorded.diverged_at {
+                    Some(_) => Verdict::Differs(message),
+                    None => Verdict::Fails(message),
+                }
+            }
         }
     }
 

@@ -17,6 +17,7 @@ use truemirror_kafka::admin::{
 };
 use truemirror_kafka::cluster::{Lane, Side, Topics};
 use truemirror_kafka::network::connection::Connection;
+use truemirror_kafka::offsets::transactions::{Listing, listing};
 use truemirror_rescue::create_rescue_topic;
 use truemirror_verify::Surplus;
 use truemirror_wire::error_code::ErrorCode;
@@ -126,6 +127,11 @@ impl Subject<'_> {
                 resource: Resource::Cluster,
                 purpose: "write the control records that the copy needs (from Kafka 3.8 on, Alter is enough)",
             });
+        }
+
+        let transactions = listing(self.destination, self.settings.request_timeout).await;
+        if transactions.map_err(Unknown)? == Listing::Denied {
+            found.push(Obstacle::hidden_transactions());
         }
         Ok(found)
     }

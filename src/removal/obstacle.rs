@@ -31,9 +31,20 @@ pub enum Resource {
     Cluster,
     Topic(String),
     TopicPrefix(String),
+    TransactionalIds,
 }
 
 impl Obstacle {
+    /// Without this right the coordinators show no transaction, which would look like none being open.
+    pub fn hidden_transactions() -> Self {
+        Self::Right {
+            side: Side::Destination,
+            operations: vec!["Describe"],
+            resource: Resource::TransactionalIds,
+            purpose: "see that no open transaction will write its marker into the new copy",
+        }
+    }
+
     /// The obstacle with its remedy.
     pub fn message(&self, source: &Cluster, destination: &Cluster) -> String {
         match self {
@@ -47,6 +58,10 @@ impl Obstacle {
                 let (name, arguments) = match resource {
                     Resource::Cluster => ("the cluster".to_owned(), vec!["--cluster"]),
                     Resource::Topic(topic) => (format!("topic {topic}"), vec!["--topic", topic]),
+                    Resource::TransactionalIds => (
+                        "all transactional ids".to_owned(),
+                        vec!["--transactional-id", "*"],
+                    ),
                     Resource::TopicPrefix(prefix) => (
                         format!("the topics {prefix}*"),
                         [["--topic", prefix], PREFIXED].concat(),

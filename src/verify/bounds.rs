@@ -22,6 +22,13 @@ pub struct Bounds {
     pub(super) destination: [i64; 2],
 }
 
+impl Bounds {
+    pub const fn destination_last_stable_offset(&self) -> i64 {
+        let [_, last_stable_offset] = self.destination;
+        last_stable_offset
+    }
+}
+
 /// Reads both logs of all `partitions`, with two requests to each leader. Returns the look-up of a partition.
 pub async fn read_bounds(
     source: &Cluster,

@@ -40,6 +40,7 @@ pub mod status;
 pub mod steps;
 pub mod stillness;
 pub mod streams;
+pub mod transactions;
 
 use std::sync::OnceLock;
 use std::time::Duration;

@@ -10,3 +10,4 @@ pub mod recreate;
 pub mod release;
 pub mod restraint;
 pub mod snapshot;
+pub mod transactions;

@@ -7,8 +7,7 @@ use truemirror_config::NameFilter;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::switch::Event;
 use truemirror_domain::state_topic::switch::SwitchOptions;
-use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::offsets::transactions::open_transactions;
+use truemirror_kafka::offsets::transactions::{awaited, open_transactions};
 use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::groups::SwitchRounds;
 use truemirror_sync::jobs::RoundError;
@@ -61,13 +60,9 @@ impl Switcher {
         let context = self.context();
         let open = open_transactions(&context.source, context.request_timeout).await;
         let mut open = open.map_err(Event::Waiting)?.into_iter();
-        match open.find(|(_, topic)| topics.binary_search(topic).is_ok()) {
+        match open.find(|marker| topics.binary_search(&marker.partition.topic).is_ok()) {
             None => Ok(()),
-            Some((id, topic)) => Err(Event::Waiting(format!(
-                "transactional.id {} has an open transaction in topic {topic} at the source; end the transaction, or wait for its \
-                 transaction.timeout.ms",
-                in_prose(&id)
-            ))),
+            Some(marker) => Err(Event::Waiting(awaited(&context.source, &marker))),
         }
     }
 

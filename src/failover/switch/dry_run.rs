@@ -14,8 +14,7 @@ use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, has_members, list_groups};
-use truemirror_kafka::offsets::log_ends::by_leader;
-use truemirror_kafka::offsets::{OffsetKind, describe_producers};
+use truemirror_kafka::offsets::{OffsetKind, transactions};
 use truemirror_sync::groups::read_all;
 use truemirror_wire::switch_record::SwitchResult;
 
@@ -148,26 +147,17 @@ impl Switcher {
 
     async fn producers(&self, names: &[TopicPartition]) -> Result<Vec<String>, String> {
         let context = self.context();
-        let leaders = by_leader(&context.source, names);
-        let requests = leaders.into_iter().map(|(leader, parts)| async move {
-            let parts: Vec<_> = parts.into_iter().map(|(name, _)| name).collect();
-            let connection = context.source.broker(leader, Lane::Control).await;
-            let connection = connection.map_err(|error| chain(&error).to_string())?;
-            let found = describe_producers(&connection, &parts, context.request_timeout).await;
-            found.map_err(|error| chain(&error).to_string())
-        });
-        let responses = join_all(requests).await;
+        let known =
+            transactions::producers(&context.source, names, context.request_timeout).await?;
         let since_ms = (context.wall_clock_ms)().saturating_sub(RECENT_MS);
         let mut producers: BTreeMap<i64, (BTreeSet<Arc<str>>, bool)> = BTreeMap::new();
-        for response in responses {
-            for (name, states) in response? {
-                for state in states.map_err(|error| format!("{name}: {error}"))? {
-                    let is_open = state.current_txn_start_offset >= 0;
-                    if is_open || state.last_timestamp >= since_ms {
-                        let (topics, open) = producers.entry(state.producer_id.0).or_default();
-                        topics.insert(Arc::clone(&name.topic));
-                        *open |= is_open;
-                    }
+        for (name, states) in known {
+            for state in states {
+                let is_open = state.current_txn_start_offset >= 0;
+                if is_open || state.last_timestamp >= since_ms {
+                    let (topics, open) = producers.entry(state.producer_id.0).or_default();
+                    topics.insert(Arc::clone(&name.topic));
+                    *open |= is_open;
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! Commands of Kafka's own tools that an operator can paste into a shell. Must not run them, nor decide which rights are needed.
 
 use truemirror_domain::topics::prefix::TopicPrefix;
+use truemirror_domain::types::TopicPartition;
 
 use crate::cluster::{Cluster, ClusterOptions, Side};
 use crate::network::dial::Secured;
@@ -162,6 +163,16 @@ impl Tools {
     pub fn describe_topic(&self, topic: &str) -> String {
         let command = self.command("kafka-topics.sh");
         format!("{command} --describe --topic {}", quoted(self.topic(topic)))
+    }
+
+    /// The command that aborts the transaction that begins at this offset.
+    pub fn abort_transaction(&self, name: &TopicPartition, start_offset: i64) -> String {
+        format!(
+            "{} abort --topic {} --partition {} --start-offset {start_offset}",
+            self.command("kafka-transactions.sh"),
+            quoted(self.topic(&name.topic)),
+            name.partition
+        )
     }
 
     /// The command that removes the ACL of `read_only = "acl"` from a topic.

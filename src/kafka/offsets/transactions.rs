@@ -1,19 +1,26 @@
-//! Requests the transactional ids of producers, and the partitions of open transactions. Must not change a transaction.
+//! Requests the transactional ids of producers, and the open transactions that coordinators and leaders know. Must not change a transaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    DescribeTransactionsRequest, ListTransactionsRequest, ProducerId as Id,
+    DescribeTransactionsRequest, ListTransactionsRequest, MetadataRequest, ProducerId as Id,
 };
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::types::{BrokerId, ProducerId};
+use truemirror_domain::failback::transactions::{PendingMarker, UndecidedRecords};
+use truemirror_domain::types::{BrokerId, ProducerId, TopicPartition};
 use truemirror_wire::api::admin::text;
+use truemirror_wire::api::producers::ProducerState;
 use truemirror_wire::error_code::ErrorCode;
 
+use super::describe_producers;
+use super::log_ends::by_leader;
+use crate::cluster::tools::in_prose;
 use crate::cluster::{Cluster, Lane};
+use crate::network::connection::Connection;
 
 /// The states of a transaction whose markers are not all written.
 const OPEN: [&str; 4] = [
@@ -23,8 +30,18 @@ const OPEN: [&str; 4] = [
     "PrepareEpochFence",
 ];
 
-/// A transactional id, and a topic that will get a marker of its transaction.
-pub type OpenTransaction = (Arc<str>, Arc<str>);
+/// The leaders of this topic are the transaction coordinators.
+const TRANSACTION_STATE: &str = "__transaction_state";
+
+/// Which transactions the coordinators of a cluster list for us.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Listing {
+    Complete,
+    /// We lack Describe on all transactional ids. Coordinators leave out the others without an error.
+    Denied,
+    /// The brokers are older than Kafka 3.0, and list none.
+    Unsupported,
+}
 
 /// The transactional ids of those producers that a broker names. A broker names only ids on which we have the right Describe.
 pub async fn transactional_ids(
@@ -51,13 +68,21 @@ pub async fn transactional_ids(
         .collect()
 }
 
-/// The topics that open transactions have added, also without a record. A broker names only ids on which we have the right Describe, and
+/// The partitions that open transactions have added, also without a record. A broker names only ids on which we have the right Describe, and
 /// none before Kafka 3.0.
 pub async fn open_transactions(
     cluster: &Cluster,
     timeout: Duration,
-) -> Result<Vec<OpenTransaction>, String> {
+) -> Result<Vec<PendingMarker>, String> {
     let brokers: Vec<BrokerId> = cluster.leaders().brokers.keys().copied().collect();
+    open_at_each(cluster, &brokers, timeout).await
+}
+
+async fn open_at_each(
+    cluster: &Cluster,
+    brokers: &[BrokerId],
+    timeout: Duration,
+) -> Result<Vec<PendingMarker>, String> {
     let requests = brokers
         .iter()
         .map(|broker| open_at(cluster, *broker, timeout));
@@ -72,19 +97,132 @@ pub async fn open_transactions(
     Ok(open)
 }
 
+/// Like [`open_transactions`], but fails unless every coordinator is among the brokers that are asked. While a cluster starts, the
+/// transactions of a coordinator without a leader are in no response.
+pub async fn pending_markers(
+    cluster: &Cluster,
+    timeout: Duration,
+) -> Result<Vec<PendingMarker>, String> {
+    let connection = cluster.any(Lane::Control).await;
+    let connection = connection.map_err(|error| chain(&error).to_string())?;
+    let topic = MetadataRequestTopic::default().with_name(Some(text(TRANSACTION_STATE)));
+    let request = MetadataRequest::default()
+        .with_topics(Some(vec![topic]))
+        .with_allow_auto_topic_creation(false);
+    let response = connection.call(&request, timeout).await;
+    let response = response.map_err(|error| chain(&error).to_string())?;
+
+    let brokers: Vec<_> = response
+        .brokers
+        .iter()
+        .map(|broker| BrokerId(broker.node_id.0))
+        .collect();
+
+    // The response has no partitions if the cluster never had a transaction, or if we may not describe the topic.
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    if let Some(unled) = partitions.find(|one| !brokers.contains(&BrokerId(one.leader_id.0))) {
+        return Err(format!(
+            "partition {} of {TRANSACTION_STATE} has no leader at the {}",
+            unled.partition_index,
+            cluster.side()
+        ));
+    }
+
+    // The next try needs the address of a broker that has just joined.
+    let pending = open_at_each(cluster, &brokers, timeout).await;
+    pending.inspect_err(|_| cluster.request_refresh())
+}
+
+/// Finds out whether [`open_transactions`] is complete.
+pub async fn listing(cluster: &Cluster, timeout: Duration) -> Result<Listing, String> {
+    let connection = cluster.any(Lane::Control).await;
+    let connection = connection.map_err(|error| chain(&error).to_string())?;
+    if !lists_transactions(&connection) {
+        return Ok(Listing::Unsupported);
+    }
+
+    // Only an ACL for all ids matches this name. Each broker checks the right before it looks for the id.
+    let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![text("*")]);
+    let response = connection.call(&request, timeout).await;
+    let response = response.map_err(|error| chain(&error).to_string())?;
+    match response
+        .transaction_states
+        .first()
+        .map(|state| ErrorCode(state.error_code))
+    {
+        Some(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED) => Ok(Listing::Denied),
+        Some(_) => Ok(Listing::Complete),
+        None => Err(format!(
+            "the {} gives an empty response to DescribeTransactions",
+            cluster.side()
+        )),
+    }
+}
+
+/// The producers that the leaders of these partitions know. Fails unless every leader responds.
+pub async fn producers(
+    cluster: &Cluster,
+    names: &[TopicPartition],
+    timeout: Duration,
+) -> Result<BTreeMap<TopicPartition, Vec<ProducerState>>, String> {
+    let leaders = by_leader(cluster, names).into_iter();
+    let requests = leaders.map(|(leader, led)| async move {
+        let led: Vec<_> = led.into_iter().map(|(name, _)| name).collect();
+        let connection = cluster.broker(leader, Lane::Control).await;
+        let connection = connection.map_err(|error| chain(&error).to_string())?;
+        let found = describe_producers(&connection, &led, timeout).await;
+        found.map_err(|error| chain(&error).to_string())
+    });
+
+    let mut found = BTreeMap::new();
+    for response in join_all(requests).await {
+        for (name, states) in response? {
+            let states = states.map_err(|error| format!("{name}: {error}"))?;
+            found.insert(name, states);
+        }
+    }
+
+    match names.iter().find(|name| !found.contains_key(*name)) {
+        Some(name) => Err(format!("{name} has no leader at the {}", cluster.side())),
+        None => Ok(found),
+    }
+}
+
+/// The transactions that have records in these partitions, and no marker yet.
+pub async fn undecided_records(
+    cluster: &Cluster,
+    names: &[TopicPartition],
+    timeout: Duration,
+) -> Result<Vec<UndecidedRecords>, String> {
+    let mut found = Vec::new();
+    for (partition, mut states) in producers(cluster, names, timeout).await? {
+        states.retain(|state| state.current_txn_start_offset >= 0);
+        states.sort_by_key(|state| state.current_txn_start_offset);
+        found.extend(states.into_iter().map(|state| UndecidedRecords {
+            partition: partition.clone(),
+            producer_id: state.producer_id,
+            start_offset: state.current_txn_start_offset,
+        }));
+    }
+    Ok(found)
+}
+
+fn lists_transactions(connection: &Connection) -> bool {
+    connection.version_of::<ListTransactionsRequest>().is_ok()
+        && connection
+            .version_of::<DescribeTransactionsRequest>()
+            .is_ok()
+}
+
 async fn open_at(
     cluster: &Cluster,
     broker: BrokerId,
     timeout: Duration,
-) -> Result<Vec<OpenTransaction>, String> {
+) -> Result<Vec<PendingMarker>, String> {
     let connection = cluster.broker(broker, Lane::Control).await;
     let connection = connection.map_err(|error| chain(&error).to_string())?;
     let mut open = Vec::new();
-    if connection.version_of::<ListTransactionsRequest>().is_err()
-        || connection
-            .version_of::<DescribeTransactionsRequest>()
-            .is_err()
-    {
+    if !lists_transactions(&connection) {
         return Ok(open);
     }
     let states = OPEN.into_iter().map(text).collect();
@@ -102,14 +240,34 @@ async fn open_at(
     let described = described.map_err(|error| chain(&error).to_string())?;
     for state in described.transaction_states {
         ensure_coordinator(ErrorCode(state.error_code))?;
+        // The transaction has ended since the first request.
+        if !OPEN.contains(&state.transaction_state.as_str()) {
+            continue;
+        }
+
         let id: Arc<str> = Arc::from(state.transactional_id.as_str());
-        for added in state.topics {
-            if OPEN.contains(&state.transaction_state.as_str()) && !added.partitions.is_empty() {
-                open.push((Arc::clone(&id), Arc::from(added.topic.as_str())));
-            }
+        for added in &state.topics {
+            let topic: Arc<str> = Arc::from(added.topic.as_str());
+            open.extend(added.partitions.iter().map(|index| PendingMarker {
+                transactional_id: Arc::clone(&id),
+                producer_id: ProducerId(state.producer_id.0),
+                partition: TopicPartition::of(&topic, *index),
+            }));
         }
     }
     Ok(open)
+}
+
+/// Says that the cluster waits for this marker, and what ends the wait.
+pub fn awaited(cluster: &Cluster, marker: &PendingMarker) -> String {
+    format!(
+        "transactional.id {} has an open transaction in topic {} at the {} (partition {}); end the transaction, or wait for its \
+         transaction.timeout.ms",
+        in_prose(&marker.transactional_id),
+        marker.partition.topic,
+        cluster.side(),
+        marker.partition.partition
+    )
 }
 
 /// A coordinator that moves or loads may have transactions that it does not show. Other errors do not pass by a retry.

@@ -8,6 +8,8 @@ use truemirror_domain::types::{ProducerId, TopicId, TopicPartition};
 
 use super::reader::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
 use crate::cluster::{Cluster, Lane};
+use crate::offsets::OffsetKind;
+use crate::offsets::log_ends::LogEnds;
 
 #[derive(Clone, Debug)]
 pub struct Log {
@@ -60,20 +62,51 @@ impl Log {
     }
 
     /// True if a client has written the batch at `offset`, or the first batch that the log still has behind it. A log that has lost
-    /// all these batches counts as written by a client.
+    /// all these batches counts as written by a client. The marker of a client's transaction does not count: a coordinator writes it, also
+    /// long after the client has gone. The first batch behind such markers decides then.
     pub async fn is_of_client(&self, offset: i64) -> Result<bool, ReadError> {
-        let writer = match self.writer_at(offset).await {
+        let batch = match self.batch_at(offset).await {
             Err(ReadError::OutOfRange {
                 log_start,
                 high_watermark,
                 ..
             }) if log_start > offset => match log_start < high_watermark {
-                true => self.writer_at(log_start).await?,
+                true => self.batch_at(log_start).await?,
                 false => return Ok(true),
             },
-            writer => writer?,
+            batch => batch?,
         };
+        let Some(batch) = batch.filter(|batch| !is_of_truemirror(batch.producer_id)) else {
+            return Ok(false);
+        };
+        if batch.aborts.is_none() {
+            return Ok(true);
+        }
+
+        let timeout = self.options.request_timeout;
+        let ends = LogEnds::new(
+            &self.cluster,
+            Lane::Compare,
+            timeout,
+            [OffsetKind::HighWatermark],
+        );
+        // Records of a client may follow the marker. In doubt they do, which keeps the topic.
+        let Ok([end]) = ends.of(&self.partition).await else {
+            return Ok(true);
+        };
+        let writer = self.first_writer(batch.end_offset..end).await?;
         Ok(writer.is_some_and(|id| !is_of_truemirror(id)))
+    }
+
+    /// The producer of the first batch in `range` that is no control batch.
+    pub async fn first_writer(&self, range: Range<i64>) -> Result<Option<ProducerId>, ReadError> {
+        let mut reader = self.read(range, false).sparing();
+        while let Some(batch) = reader.next().await? {
+            if batch.aborts.is_none() {
+                return Ok(Some(batch.producer_id));
+            }
+        }
+        Ok(None)
     }
 
     /// The producer of the batch at `offset`.

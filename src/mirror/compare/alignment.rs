@@ -5,9 +5,11 @@ use std::future::ready;
 use std::sync::Arc;
 
 use futures::FutureExt;
+use futures::future::OptionFuture;
 use tokio::time::Instant;
 use tracing::debug;
 use truemirror_domain::append::{Comparison, producer_id};
+use truemirror_domain::failback::transactions::RecordedFailure;
 use truemirror_domain::partition::{Event, Incomparable};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::late_start::Start;
@@ -16,6 +18,7 @@ use truemirror_verify::alignment::{Alignment, Request, align};
 use truemirror_verify::bounds::read_bounds;
 use truemirror_verify::{BothTopics, PartitionHistory};
 
+use super::markers::{self, Coordinators, follows_clients};
 use crate::context::Context;
 use crate::effects::Effects;
 use crate::keys::{FetcherKey, Tag};
@@ -38,6 +41,7 @@ const NOT_LISTED: &str = "both clusters have not listed the topic since its star
 #[derive(Debug, Default)]
 pub(crate) struct Aligner {
     pairs: BTreeMap<FetcherKey, Comparisons>,
+    coordinators: Coordinators,
 }
 
 /// The comparisons between one pair of leaders.
@@ -105,7 +109,7 @@ impl Aligner {
                 }
             }
             if !together.is_empty() {
-                send_together(pair, together, cx, effects);
+                send_together(pair, together, &mut self.coordinators, cx, effects);
             }
         }
     }
@@ -158,6 +162,7 @@ fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
 fn send_together(
     pair: FetcherKey,
     requests: Vec<(Tag, Request)>,
+    coordinators: &mut Coordinators,
     cx: &Context,
     effects: &mut Effects,
 ) {
@@ -166,13 +171,34 @@ fn send_together(
         .map(|(_, one)| one.sides.partition().clone());
     let (names, source) = (names.collect::<Vec<_>>(), cx.parts.source.clone());
     let (destination, timeout) = cx.destination();
-    let read = async move { Arc::new(read_bounds(&source, &destination, &names, timeout).await) };
+    let needs_markers = requests.iter().any(|(_, request)| follows_clients(request));
+    let lookup = needs_markers.then(|| coordinators.ask(&destination));
+
+    let read = async move {
+        let markers = OptionFuture::from(lookup).await;
+        let bounds = read_bounds(&source, &destination, &names, timeout).await;
+        (markers, Arc::new(bounds))
+    };
     let read = read.boxed().shared();
     for (tag, request) in requests {
         let read = read.clone();
+        let destination = cx.parts.destination.clone();
         effects.send(async move {
-            let bounds = read.await(request.sides.partition());
-            Response::Aligned(pair, tag, align(request, bounds).await)
+            let (markers, bounds_of) = read.await;
+            let bounds = bounds_of(request.sides.partition());
+            let cause_to_wait = match (&markers, &bounds) {
+                (Some(markers), Ok(bounds)) if follows_clients(&request) => {
+                    markers::cause_to_wait(&destination, &request, markers, bounds)
+                }
+                _ => None,
+            };
+
+            // A difference is reported at once. Its repair waits for the transactions by itself.
+            let alignment = match (align(request, bounds).await, cause_to_wait) {
+                (Alignment::Equal(_), Some(cause)) => Alignment::Unavailable(cause),
+                (alignment, _) => alignment,
+            };
+            Response::Aligned(pair, tag, alignment)
         });
     }
 }
@@ -230,9 +256,10 @@ fn evaluate(
             let lasted = differs_since.get_or_insert_with(Instant::now).elapsed();
             // A difference that may pass by itself does not count yet: both logs are compared again later.
             if !failure.may_pass(!partition.recorded().is_new(), lasted) {
+                let recorded = RecordedFailure::of(&failure, cx.parts.config.policy.on_divergence);
                 return Comparison::Differs {
-                    reason: failure.reason(),
-                    offset: failure.diverged_at(),
+                    reason: recorded.reason,
+                    offset: recorded.diverged_at,
                 };
             }
             format!(

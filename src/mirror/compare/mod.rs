@@ -1,6 +1,7 @@
 //! Compares copies with their source: before the first append, and in the background. Must not repair a difference.
 
 mod alignment;
+mod markers;
 mod verification;
 
 pub(super) use self::alignment::Aligner;

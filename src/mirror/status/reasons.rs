@@ -15,7 +15,6 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::PartitionStatus;
 use truemirror_domain::throughput::memory_need::memory_need;
 use truemirror_domain::topics::read_only::LIFTING;
-use truemirror_kafka::cluster::tools::quoted;
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::context::Context;
@@ -307,15 +306,12 @@ fn open_transaction(partition: &Partition, cx: &Context) -> Option<String> {
         let at = UNIX_EPOCH + Duration::from_millis(u64::try_from(ms).unwrap_or(0));
         format!(" since {}", humantime::format_rfc3339_seconds(at))
     });
-    let command = cx.parts.source.tools().command("kafka-transactions.sh");
     let offset = open.start_offset;
+    let command = cx.parts.source.tools().abort_transaction(name, offset);
     Some(format!(
         "waits for a transaction that producer id {} (epoch {}) has open at the source from offset {offset}{since}; if nobody will \
-         end it, abort it: {command} abort --topic {} --partition {} --start-offset {offset}",
-        open.producer_id,
-        open.producer_epoch,
-        quoted(cx.parts.source.tools().topic(&name.topic)),
-        name.partition,
+         end it, abort it: {command}",
+        open.producer_id, open.producer_epoch,
     ))
 }
 

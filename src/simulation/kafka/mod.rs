@@ -11,6 +11,7 @@ pub(crate) mod log;
 mod partition;
 mod records;
 mod topics;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::DefaultHasher;
@@ -301,6 +302,7 @@ requests! {
         admin::DescribeGroupsRequest => describe_groups,
         admin::OffsetFetchRequest => offset_fetch,
         admin::ListTransactionsRequest => list_transactions,
+        admin::DescribeTransactionsRequest => describe_transactions,
         producers::InitProducerIdRequest => init_producer_id,
         membership::FindCoordinatorRequest => find_coordinator,
         membership::HeartbeatRequest => heartbeat,

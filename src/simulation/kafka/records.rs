@@ -4,12 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::list_transactions_response::TransactionState;
-use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_domain::types::{BrokerId, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
 use truemirror_host::random::random;
-use truemirror_wire::api::admin::text;
 use truemirror_wire::api::delete_records::*;
 use truemirror_wire::api::fetch::*;
 use truemirror_wire::api::leader_epoch::{
@@ -497,20 +494,6 @@ impl State {
             topics: topics.collect(),
             ..DescribeProducersResponse::default()
         }
-    }
-
-    /// Each producer in the filter has a transactional id.
-    pub(super) fn list_transactions(
-        &self,
-        request: ListTransactionsRequest,
-    ) -> ListTransactionsResponse {
-        let states = request.producer_id_filters.into_iter().map(|id| {
-            TransactionState::default()
-                .with_transactional_id(text(&format!("application-{}", id.0)))
-                .with_producer_id(id)
-                .with_transaction_state("CompleteCommit".into())
-        });
-        ListTransactionsResponse::default().with_transaction_states(states.collect())
     }
 
     pub(super) fn init_producer_id(&self, _: InitProducerIdRequest) -> InitProducerIdResponse {

@@ -34,6 +34,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod topic;
+mod transactions;
 mod truncate;
 mod turns;
 

@@ -28,6 +28,7 @@ use super::reasons::{self, begin_anew, give_up, partition_states, show_obstacle}
 use super::rescue::{Which, save_records};
 use super::restraint::{note_repair, restraint};
 use super::step_error::{StepError, refused};
+use super::transactions::{ensure_transactions_ended, ensure_transactions_ended_or_alive};
 use super::truncate::{
     REMOVED, RepairError, check_later_steps, foresee_truncation, give_partitions_back,
     permit_repair, truncate,
@@ -222,6 +223,7 @@ fn kept_equal(subject: &Subject<'_>) -> Acted {
 /// Marks the topic if it still differs, and if its repair can be completed. Until then its other partitions go on.
 async fn begin(context: &Context, subject: &Subject<'_>) -> Result<Acted, RepairError> {
     let (topic, topic_id) = (subject.name, subject.at_destination.topic_id);
+    ensure_transactions_ended_or_alive(subject).await?;
     let mut confirmed = None;
     for (index, value) in subject.states {
         if let Some(found) = divergence(value).filter(|found| found.differs_in(topic_id))
@@ -267,6 +269,7 @@ async fn save_and_delete(
 ) -> Result<Acted, RepairError> {
     let (topic, there) = (subject.name, subject.at_destination);
     let source_topic_id = subject.at_source.topic_id;
+    ensure_transactions_ended(subject).await?;
     let mut saved_ends = None;
     if context.settings.rescue {
         saved_ends = Some(subject.ends(Side::Destination).await?);
@@ -280,6 +283,8 @@ async fn save_and_delete(
     }
     check_later_steps(subject, Extent::Topic).await?;
     let standby = permit_repair(context, topic).await?;
+    // The rescue and the comparison can have taken long.
+    ensure_transactions_ended(subject).await?;
     // The next act saves the records that a producer has written meanwhile.
     if let Some(saved) = saved_ends
         && saved != subject.ends(Side::Destination).await?

@@ -18,6 +18,7 @@ use truemirror_verify::Surplus;
 use super::context::Context;
 use super::rescue::{Which, save_records};
 use super::step_error::StepError;
+use super::transactions::ensure_no_marker_follows;
 
 /// Rounds until no partition has a surplus. The end of a log can have the end of an earlier transaction, which is then removed, too.
 /// The cleaner can also remove records between a comparison and the cut.
@@ -217,6 +218,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             let closed = context.states.close_rescue(mirror, name).await;
             return Ok(closed.map_err(StepError::from)?);
         }
+        Box::pin(ensure_no_marker_follows(subject)).await?;
         check_cuts(context, subject, &found).await?;
         if context.settings.rescue && saved != found {
             let record = context.read_record(topic).await?.unwrap_or_default();

@@ -174,12 +174,13 @@ fn values_reach_the_program_and_the_pods() {
         {"type": "topic", "name": "x.diverged.", "patternType": "prefix"},
         {"type": "topic", "name": "state"},
         {"type": "group", "name": "*"},
+        {"type": "transactionalId", "name": "*"},
         {"type": "cluster"},
         {"type": "cluster"},
     ]);
     assert_eq!(resources, wanted);
     let with_quotas = json!(["Alter", "AlterConfigs", "DescribeConfigs"]);
-    assert_eq!(acls[8]["operations"], with_quotas);
+    assert_eq!(acls[9]["operations"], with_quotas);
 }
 
 #[test]

@@ -8,3 +8,4 @@ mod removal;
 pub(crate) mod rescue;
 pub(crate) mod round_trips;
 pub(crate) mod takeover;
+mod transactions;

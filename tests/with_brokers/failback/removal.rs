@@ -23,7 +23,7 @@ use truemirror::wire::mirror_rpc::{
 use crate::commands::init::TYPIST;
 use crate::failback::rescue::{rescue_topics, restored};
 use crate::security::acls::{
-    self, ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, TOPIC, rule,
+    self, ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, TOPIC, TRANSACTIONAL_ID, rule,
 };
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
@@ -36,9 +36,9 @@ use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end_of, produce, stop_and_time, wait_in};
 
 const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"\n";
-const WAITS: &str = "truemirror waits at an obstacle";
+pub(super) const WAITS: &str = "truemirror waits at an obstacle";
 
-fn recreating(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) -> String {
+pub(super) fn recreating(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) -> String {
     config(
         &source.bootstrap(),
         &destination.bootstrap(),
@@ -47,7 +47,7 @@ fn recreating(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) ->
     )
 }
 
-async fn topic_id(cluster: &KafkaCluster, topic: &str) -> TopicId {
+pub(super) async fn topic_id(cluster: &KafkaCluster, topic: &str) -> TopicId {
     let options = ClusterOptions::new(Side::Destination, vec![cluster.direct_bootstrap()]);
     let topics = Topics::Named(vec![topic.into()]);
     let metadata = Cluster::new(options).unwrap().refresh(topics).await;
@@ -57,6 +57,7 @@ async fn topic_id(cluster: &KafkaCluster, topic: &str) -> TopicId {
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_deleted_before_every_later_step_is_allowed() {
     const CREATE: i8 = 5;
+    const DESCRIBE: i8 = 8;
     const CLUSTER_ACTION: i8 = 9;
     let turn = acls::guarded_pair().await;
     let (source, destination) = (turn.source, turn.destination);
@@ -86,6 +87,16 @@ async fn nothing_is_deleted_before_every_later_step_is_allowed() {
         "{}[destination.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\nusername = \"mirror\"\npassword_file = {file:?}\n",
         recreating(source, destination, &topic)
     ));
+    let grants_transactions = "--operation Describe --transactional-id '*'";
+    wait_failed(&mut daemon, &topic, 0, &[WAITS, grants_transactions]).await;
+    let (_, printed) = check(&daemon.config_file(), &["--json"]).await;
+    assert!(printed.contains(grants_transactions), "{printed}");
+
+    acls::create(
+        destination,
+        &[allow((TRANSACTIONAL_ID, "*", LITERAL), DESCRIBE)],
+    )
+    .await;
     let grants_create = format!("--operation Create --topic {topic}");
     wait_failed(&mut daemon, &topic, 0, &[WAITS, &grants_create]).await;
     let (code, printed) = check(&daemon.config_file(), &["--json"]).await;

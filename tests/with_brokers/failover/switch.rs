@@ -1,22 +1,14 @@
 //! `switch` without a write fence, and `stop --wait`. Must not look into the daemon.
 
-use std::time::Duration;
-
-use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest,
-    TopicName, TransactionalId,
-};
-use kafka_protocol::protocol::StrBytes;
 use tokio::time::timeout;
 
-use crate::support::client::call;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, commit_as, member, offset};
 use crate::support::kafka::{shared_pair, unique};
 use crate::support::operate::{done, refused, text};
-use crate::support::producer::{Load, Producer, ProducerOptions, every_partition, records};
+use crate::support::producer::{Load, every_partition, records};
 use crate::support::steps::{arrives, end_of, grow, produce, start, wait_in};
+use crate::support::transactions::EmptyTransaction;
 use crate::support::{HANG, poll_until};
 
 const SWITCH: [&str; 5] = ["switch", "--mirror", "test", "--all", "--yes"];
@@ -129,44 +121,14 @@ async fn a_switch_waits_for_a_group_that_has_members_at_the_destination_and_is_b
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_switch_waits_for_the_marker_of_a_transaction_without_records() {
-    const LIMIT: Duration = Duration::from_secs(15);
     let (source, destination) = shared_pair().await;
-    let [topic, name] = ["switch-marker", "switch-writer"].map(unique);
+    let topic = unique("switch-marker");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 5)).await;
     let mut daemon = start(source, destination, &[&topic]);
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
 
-    // librdkafka waits for the coordinator, but cannot add a partition without a record.
-    let options = ProducerOptions::default().transactional(&name);
-    drop(Producer::new(&source.direct_bootstrap(), &options).await);
-    let key = StrBytes::from_string(name);
-    let id = TransactionalId(key.clone());
-    let find = FindCoordinatorRequest::default()
-        .with_key_type(1)
-        .with_key(key);
-    let broker = source.admin(3, &find).await.node_id.0;
-    let init = InitProducerIdRequest::default()
-        .with_transactional_id(Some(id.clone()))
-        .with_transaction_timeout_ms(60_000);
-    let producer = call(source.internal_address(broker), 2, &init, LIMIT)
-        .await
-        .unwrap();
-    assert_eq!(producer.error_code, 0);
-    let added = AddPartitionsToTxnTopic::default()
-        .with_name(TopicName(StrBytes::from_string(topic.clone())))
-        .with_partitions(vec![0]);
-    let add = AddPartitionsToTxnRequest::default()
-        .with_v3_and_below_transactional_id(id.clone())
-        .with_v3_and_below_producer_id(producer.producer_id)
-        .with_v3_and_below_producer_epoch(producer.producer_epoch)
-        .with_v3_and_below_topics(vec![added]);
-    let response = call(source.internal_address(broker), 3, &add, LIMIT)
-        .await
-        .unwrap();
-    let results = &response.results_by_topic_v3_and_below[0].results_by_partition;
-    assert_eq!(results[0].partition_error_code, 0);
-
+    let transaction = EmptyTransaction::begin(source, &topic).await;
     let server = daemon.addr_of("listener ready").await.to_string();
     let mut switch = tokio::process::Command::new(env!("CARGO_BIN_EXE_truemirror"));
     switch
@@ -180,15 +142,7 @@ async fn a_switch_waits_for_the_marker_of_a_transaction_without_records() {
             shown.contains(&reason).then_some(()).ok_or(shown)
         })
         .await;
-        let end = EndTxnRequest::default()
-            .with_transactional_id(id)
-            .with_producer_id(producer.producer_id)
-            .with_producer_epoch(producer.producer_epoch)
-            .with_committed(false);
-        let response = call(source.internal_address(broker), 3, &end, LIMIT)
-            .await
-            .unwrap();
-        assert_eq!(response.error_code, 0);
+        transaction.abort().await;
     };
     let (output, ()) = tokio::join!(timeout(HANG, switch.output()), abort);
     let output = output.unwrap().unwrap();

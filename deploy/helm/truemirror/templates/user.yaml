@@ -3,12 +3,16 @@
 {{- $isSource := and (eq $strimzi.side "source") (not .Values.site) }}
 {{- $topics := list }}
 {{- $rescues := false }}
+{{- $repairs := false }}
 {{- $cluster := ternary (list "Describe") (list "Alter" "DescribeConfigs") $isSource }}
 {{- range compact (values (.Values.mirrors | default dict)) }}
 {{- $include := dig "topics" "include" list . }}
 {{- $topics = concat $topics (ternary (list $include) $include (kindIs "string" $include)) }}
-{{- if and (ne (dig "policy" "on_divergence" (ternary "fail" "recreate" (not $.Values.site)) .) "fail") (dig "policy" "rescue" true .) }}
+{{- if ne (dig "policy" "on_divergence" (ternary "fail" "recreate" (not $.Values.site)) .) "fail" }}
+{{- $repairs = not $isSource }}
+{{- if dig "policy" "rescue" true . }}
 {{- $rescues = not $isSource }}
+{{- end }}
 {{- end }}
 {{- if dig "quotas" "sync" false . }}
 {{- $cluster = append $cluster (ternary "DescribeConfigs" "AlterConfigs" $isSource) }}
@@ -49,6 +53,10 @@ spec:
         operations: [{{ ternary "Read, Describe" "Create, Write, Read, Describe, DescribeConfigs" $isSource }}]
       - resource: {type: group, name: "*"}
         operations: [{{ ternary "Describe, DescribeConfigs" "Read, DescribeConfigs, AlterConfigs" $isSource }}{{ if .Values.site }}, Delete{{ end }}]
+      {{- if $repairs }}
+      - resource: {type: transactionalId, name: "*"}
+        operations: [Describe]
+      {{- end }}
       {{- with $cluster }}
       - resource: {type: cluster}
         operations: [{{ uniq . | sortAlpha | join ", " }}]

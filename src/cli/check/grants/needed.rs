@@ -196,6 +196,11 @@ impl Direction<'_> {
             (_, false) => rights.add(Kind::Topic, &rescue, &[CREATE]),
         }
 
+        // A repair waits for open transactions, and coordinators list only those that we may describe.
+        if self.on_divergence != OnDivergence::Fail {
+            rights.add(Kind::TransactionalId, &[Scope::All], &[DESCRIBE]);
+        }
+
         let members = Scope::Name(self.config.group.id.clone());
         rights.add(Kind::Group, &[members], &[READ]);
         let groups = self.groups();
@@ -331,6 +336,7 @@ mod tests {
         let destination = vec![
             "COPY --topic '*'",
             "Read AlterConfigs DescribeConfigs --group '*'",
+            "Describe --transactional-id '*'",
             "Alter DescribeConfigs --cluster",
         ];
         assert_eq!(short(more, drill, Version::Current), [source, destination]);
@@ -350,6 +356,7 @@ mod tests {
             "Create Write Read Describe --topic 't.diverged.' prefixed",
             "Read Describe AlterConfigs DescribeConfigs --group g- prefixed",
             "Read --group '*'",
+            "Describe --transactional-id '*'",
             "Describe Alter DescribeConfigs --cluster",
         ];
         let found = short(more, failback, Version::Current);
@@ -409,7 +416,10 @@ mod tests {
             (
                 with("[mirror.policy]\non_divergence = \"recreate\"\nrescue = false\n"),
                 Current,
-                vec!["Create --topic 't.diverged.' prefixed"],
+                vec![
+                    "Create --topic 't.diverged.' prefixed",
+                    "Describe --transactional-id '*'",
+                ],
             ),
             (
                 with(takeover),
@@ -417,6 +427,7 @@ mod tests {
                 vec![
                     "Describe --topic '*'",
                     "Read --group '*'",
+                    "Describe --transactional-id '*'",
                     "Describe Alter ClusterAction DescribeConfigs --cluster",
                 ],
             ),

@@ -1,0 +1,179 @@
+//! Decides whether the transactions at the destination allow a repair of a topic. Must not send a request.
+//!
+//! A coordinator ends a transaction by writing a marker into each partition that the producer has added, also if the producer wrote no
+//! record there. It addresses the partition by name. After a recreation or a cut the marker would take an offset of the new copy.
+
+use std::sync::Arc;
+
+use super::recreate::OnDivergence;
+use crate::reasons::Code;
+use crate::records::align::AlignFailure;
+use crate::types::{ProducerId, TopicPartition};
+
+/// A partition that will get a marker, as a transaction coordinator lists it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PendingMarker {
+    pub transactional_id: Arc<str>,
+    pub producer_id: ProducerId,
+    pub partition: TopicPartition,
+}
+
+/// Records that have no marker yet, as the leader of their partition lists them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UndecidedRecords {
+    pub partition: TopicPartition,
+    pub producer_id: ProducerId,
+    pub start_offset: i64,
+}
+
+/// The answer to whether a topic may be repaired now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Transactions {
+    /// No marker is missing.
+    Ended,
+    /// The coordinator ends this transaction, at the latest after its `transaction.timeout.ms`.
+    Open(PendingMarker),
+    /// No coordinator lists these transactions, so none will end them.
+    Unlisted(Vec<UndecidedRecords>),
+}
+
+/// Judges the transactions of `topic`. `pending` has the markers of all topics.
+pub fn judge(
+    topic: &str,
+    pending: &[PendingMarker],
+    undecided: &[UndecidedRecords],
+) -> Transactions {
+    // The coordinator can know the producer by a later transaction, which ends only the partitions that it has added.
+    let gets_marker = |records: &UndecidedRecords| {
+        pending.iter().any(|marker| {
+            marker.producer_id == records.producer_id && marker.partition == records.partition
+        })
+    };
+
+    // These come first, because an operator has to act.
+    let mut unlisted = undecided.to_vec();
+    unlisted.retain(|records| !gets_marker(records));
+    if !unlisted.is_empty() {
+        return Transactions::Unlisted(unlisted);
+    }
+
+    // Brokers list in any order. The lowest keeps the reason in the state topic the same from one try to the next.
+    let of_topic = pending
+        .iter()
+        .filter(|marker| *marker.partition.topic == *topic);
+    let first = of_topic.min_by_key(|marker| (&marker.partition, &marker.transactional_id));
+    first
+        .cloned()
+        .map_or(Transactions::Ended, Transactions::Open)
+}
+
+/// A failed comparison, as a mirror records it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordedFailure {
+    /// With its code.
+    pub reason: String,
+    /// The first different offset. Without it no repair begins, and an operator has to act.
+    pub diverged_at: Option<i64>,
+}
+
+impl RecordedFailure {
+    /// If the policy repairs, an open transaction goes to the repair too: it waits for the end, and then compares both logs again.
+    pub fn of(failure: &AlignFailure, policy: OnDivergence) -> Self {
+        match *failure {
+            AlignFailure::Undecided { last_stable_offset } if policy != OnDivergence::Fail => Self {
+                reason: Code::OpenTransaction.with(format!(
+                    "the destination holds an open transaction from offset {last_stable_offset} on, or did at the last comparison"
+                )),
+                diverged_at: Some(last_stable_offset),
+            },
+            _ => Self {
+                reason: failure.reason(),
+                diverged_at: failure.diverged_at(),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn marker(producer: i64, topic: &str, partition: i32) -> PendingMarker {
+        PendingMarker {
+            transactional_id: format!("writer-{producer}").into(),
+            producer_id: ProducerId(producer),
+            partition: TopicPartition::new(topic, partition),
+        }
+    }
+
+    fn records(producer: i64, partition: i32) -> UndecidedRecords {
+        UndecidedRecords {
+            partition: TopicPartition::new("t", partition),
+            producer_id: ProducerId(producer),
+            start_offset: 5,
+        }
+    }
+
+    #[test]
+    fn an_open_transaction_needs_an_operator_only_without_a_repair() {
+        let undecided = AlignFailure::Undecided {
+            last_stable_offset: 7,
+        };
+        for (policy, offset) in [
+            (OnDivergence::Fail, None),
+            (OnDivergence::Recreate, Some(7)),
+            (OnDivergence::Truncate, Some(7)),
+        ] {
+            let RecordedFailure {
+                reason,
+                diverged_at,
+            } = RecordedFailure::of(&undecided, policy);
+            assert_eq!(diverged_at, offset, "{policy:?}");
+            assert_eq!(reason.contains("recover"), offset.is_none(), "{reason}");
+        }
+    }
+
+    #[test]
+    fn a_repair_waits_for_each_marker_and_names_the_transactions_that_get_none() {
+        let open = Transactions::Open(marker(1, "t", 0));
+        let hanging = Transactions::Unlisted(vec![records(1, 0)]);
+
+        for (case, pending, undecided, wanted) in [
+            ("none", vec![], vec![], &Transactions::Ended),
+            (
+                "other topic",
+                vec![marker(1, "u", 0)],
+                vec![],
+                &Transactions::Ended,
+            ),
+            ("no record", vec![marker(1, "t", 0)], vec![], &open),
+            (
+                "records",
+                vec![marker(1, "t", 0)],
+                vec![records(1, 0)],
+                &open,
+            ),
+            (
+                "two",
+                vec![marker(2, "t", 1), marker(1, "t", 0)],
+                vec![],
+                &open,
+            ),
+            ("hanging", vec![], vec![records(1, 0)], &hanging),
+            (
+                "other producer",
+                vec![marker(2, "t", 0)],
+                vec![records(1, 0)],
+                &hanging,
+            ),
+            (
+                "other partition",
+                vec![marker(1, "t", 1)],
+                vec![records(1, 0)],
+                &hanging,
+            ),
+        ] {
+            assert_eq!(judge("t", &pending, &undecided), *wanted, "{case}");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Keeps a copy from continuing a log in which a transaction of the destination's own clients has not ended. Must not compare records.
+//!
+//! A transaction that has added a partition and written no record leaves no trace in the log, so both logs can be equal. Its marker would
+//! land among the copied records, and move those behind it to wrong offsets. After the marker, a comparison finds the difference as usual.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
+use tokio::time::Instant;
+use truemirror_domain::failback::transactions::PendingMarker;
+use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::offsets::transactions::{awaited, pending_markers};
+use truemirror_verify::alignment::Request;
+use truemirror_verify::bounds::{Bounds, TIMEOUT};
+
+/// The comparisons that begin within this time share one request to each broker. Only a client that is alive can open a transaction
+/// meanwhile, and no check excludes such a client.
+const SHARED_FOR: Duration = Duration::from_secs(1);
+
+/// The markers that the destination's coordinators will write, or why they are unknown.
+pub(super) type Markers = Result<Arc<[PendingMarker]>, String>;
+
+type Lookup = Shared<BoxFuture<'static, Markers>>;
+
+/// The latest request to the destination's coordinators.
+#[derive(Debug, Default)]
+pub(super) struct Coordinators {
+    latest: Option<(Instant, Lookup)>,
+}
+
+impl Coordinators {
+    /// The response that comparisons beginning now go by.
+    pub(super) fn ask(&mut self, destination: &Cluster) -> Lookup {
+        if let Some((asked_at, lookup)) = &self.latest
+            && asked_at.elapsed() < SHARED_FOR
+        {
+            return lookup.clone();
+        }
+
+        let cluster = destination.clone();
+        let lookup = async move { pending_markers(&cluster, TIMEOUT).await.map(Arc::from) };
+        let lookup = lookup.boxed().shared();
+        self.latest = Some((Instant::now(), lookup.clone()));
+        lookup
+    }
+}
+
+/// True if the copy is about to continue a log that clients have used since an earlier round. A stop never waits for their transactions.
+pub(super) fn follows_clients(request: &Request) -> bool {
+    request.shared.fact.is_some() && request.shared.adopted_below.is_none() && !request.stops
+}
+
+/// Why the copy may not begin although both logs are equal. `bounds` must have been read after `markers`.
+pub(super) fn cause_to_wait(
+    destination: &Cluster,
+    request: &Request,
+    markers: &Markers,
+    bounds: &Bounds,
+) -> Option<String> {
+    let markers = match markers {
+        Ok(markers) => markers,
+        Err(cause) => {
+            return Some(format!(
+                "cannot see the open transactions of the destination: {cause}"
+            ));
+        }
+    };
+
+    let partition = request.sides.partition();
+    if let Some(marker) = markers.iter().find(|marker| marker.partition == *partition) {
+        return Some(awaited(destination, marker));
+    }
+
+    // A marker can have landed after the end of the log was read, and before the coordinators responded.
+    let has_grown = bounds.destination_last_stable_offset() > request.destination_log_end_offset;
+    has_grown.then(|| format!("{partition} has grown at the destination during the comparison"))
+}

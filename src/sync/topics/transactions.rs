@@ -1,0 +1,194 @@
+//! Holds a repair back while the destination topic has open transactions. Must not end a transaction, nor decide:
+//! `domain::failback::transactions` does.
+//!
+//! Nothing here waits for a marker. The step ends with the obstacle as its error, and the reconciler tries it again.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::failback::transactions::{Transactions, UndecidedRecords, judge};
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::Side;
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::offsets::transactions::{
+    Listing, awaited, listing, pending_markers, undecided_records,
+};
+use truemirror_kafka::records::log::Log;
+use truemirror_removal::{Obstacle, Subject, Unknown};
+
+use super::step_error::StepError;
+
+/// The time in which a producer that is alive is expected to write. A slower one is seen at a later try.
+const WATCH: Duration = Duration::from_secs(1);
+
+/// Fails unless it is known that no marker is missing in the destination topic. Must come right before each deletion.
+pub(super) async fn ensure_transactions_ended(subject: &Subject<'_>) -> Result<(), StepError> {
+    Box::pin(obstacle(subject)).await?.map_or(Ok(()), Err)
+}
+
+/// Like [`ensure_transactions_ended`], before a repair is decided on. Passes while clients write records: their transactions may never
+/// end, and the restraint that follows must see the writes and hand the topic to an operator. Markers alone are no writes of clients.
+pub(super) async fn ensure_transactions_ended_or_alive(
+    subject: &Subject<'_>,
+) -> Result<(), StepError> {
+    match Box::pin(obstacle(subject)).await? {
+        Some(obstacle) if !Box::pin(gets_client_records(subject)).await? => Err(obstacle),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Fails unless it is known that no coordinator will write a marker into the destination topic. Must come before each cut.
+///
+/// Undecided records that no coordinator lists are no obstacle here: a cut leaves such records when it removes the marker of a long
+/// transaction. No marker follows them, and the next cut removes them after the rescue has saved them.
+pub(super) async fn ensure_no_marker_follows(subject: &Subject<'_>) -> Result<(), StepError> {
+    let cluster = subject.destination;
+    ensure_visible(subject).await?;
+
+    let pending = pending_markers(cluster, subject.settings.request_timeout).await;
+    let pending = pending.map_err(|cause| unknown(subject, &cause))?;
+    match judge(subject.name, &pending, &[]) {
+        Transactions::Open(marker) => Err(StepError::Waiting(awaited(cluster, &marker))),
+        Transactions::Ended | Transactions::Unlisted(_) => Ok(()),
+    }
+}
+
+fn unknown(subject: &Subject<'_>, cause: &str) -> StepError {
+    StepError::Waiting(format!(
+        "cannot see the open transactions of topic {} at the destination: {cause}",
+        subject.name
+    ))
+}
+
+/// Fails if the coordinators hide transactions from us.
+async fn ensure_visible(subject: &Subject<'_>) -> Result<Listing, StepError> {
+    let found = listing(subject.destination, subject.settings.request_timeout).await;
+    match found.map_err(|cause| unknown(subject, &cause))? {
+        Listing::Denied => {
+            let obstacle = Obstacle::hidden_transactions();
+            Err(StepError::Refused(
+                obstacle.message(subject.source, subject.destination),
+            ))
+        }
+        // No grant and no wait makes an old cluster list them. Its leaders still show the transactions that have records.
+        listing @ (Listing::Complete | Listing::Unsupported) => Ok(listing),
+    }
+}
+
+/// Why the transactions of the topic allow no repair now. The outer error says that they are unknown.
+async fn obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError> {
+    let cluster = subject.destination;
+    let timeout = subject.settings.request_timeout;
+    let unknown = |cause: String| unknown(subject, &cause);
+    let listing = ensure_visible(subject).await?;
+
+    let indexes = subject.at_destination.partitions.keys();
+    let names: Vec<_> = indexes
+        .map(|index| TopicPartition::of(subject.name, *index))
+        .collect();
+    let earlier = undecided_records(cluster, &names, timeout)
+        .await
+        .map_err(unknown)?;
+    let pending = pending_markers(cluster, timeout).await.map_err(unknown)?;
+
+    // A transaction can end between both requests. It is hanging only if its records are undecided before and after the coordinators respond.
+    let mut undecided = Vec::new();
+    if !earlier.is_empty() {
+        undecided = undecided_records(cluster, &names, timeout)
+            .await
+            .map_err(unknown)?;
+        if undecided.iter().any(|records| !earlier.contains(records)) {
+            return Ok(Some(StepError::Waiting(format!(
+                "clients begin new transactions in topic {} at the destination; stop them",
+                subject.name
+            ))));
+        }
+    }
+
+    Ok(match judge(subject.name, &pending, &undecided) {
+        Transactions::Ended => None,
+        Transactions::Open(marker) => Some(StepError::Waiting(awaited(cluster, &marker))),
+        Transactions::Unlisted(all) => all
+            .first()
+            .map(|first| StepError::Refused(unlisted(&cluster.tools(), listing, first, all.len()))),
+    })
+}
+
+/// Names the first of `count` transactions that no coordinator lists, and the command that aborts it.
+fn unlisted(tools: &Tools, listing: Listing, first: &UndecidedRecords, count: usize) -> String {
+    let state = match listing {
+        Listing::Complete => "it is hanging: no coordinator will end it",
+        Listing::Denied | Listing::Unsupported => {
+            "it is hanging if it outlasts its transaction.timeout.ms"
+        }
+    };
+    let others = match count {
+        0 | 1 => String::new(),
+        _ => format!(" (the first of {count} in this topic)"),
+    };
+
+    format!(
+        "producer id {} has a transaction open in {} at the destination from offset {}{others}, and {state}. No rescue topic gets aborted \
+         records, so read them first if you need them; then abort it: {}",
+        first.producer_id,
+        first.partition,
+        first.start_offset,
+        tools.abort_transaction(&first.partition, first.start_offset)
+    )
+}
+
+/// True if a client writes a record to the destination topic within [`WATCH`].
+async fn gets_client_records(subject: &Subject<'_>) -> Result<bool, Unknown> {
+    let before = subject.ends(Side::Destination).await?;
+    sleep(WATCH).await;
+    let after = subject.ends(Side::Destination).await?;
+
+    for ((index, before), after) in before.iter().zip(after.values()) {
+        let name = TopicPartition::of(subject.name, *index);
+        let log = Log::new(subject.destination, &name, subject.at_destination.topic_id);
+        let log = log.with_timeout(subject.settings.request_timeout);
+
+        // The mirror goes on in partitions that do not differ, so the first batch can be its own.
+        let new = before.high_watermark..after.high_watermark;
+        let writer = log.first_writer(new).await.map_err(Unknown::of)?;
+        if writer.is_some_and(|id| !is_of_truemirror(id)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::types::ProducerId;
+
+    use super::*;
+
+    #[test]
+    fn a_hanging_transaction_is_named_with_the_command_that_aborts_it() {
+        let tools = Tools::example(Side::Destination);
+        let first = UndecidedRecords {
+            partition: TopicPartition::new("orders", 2),
+            producer_id: ProducerId(7),
+            start_offset: 40,
+        };
+        let command = "kafka-transactions.sh --bootstrap-server b:9092 abort --topic orders --partition 2 --start-offset 40";
+
+        for (listing, count, words) in [
+            (
+                Listing::Complete,
+                1,
+                "offset 40, and it is hanging: no coordinator",
+            ),
+            (Listing::Complete, 3, "the first of 3"),
+            (Listing::Unsupported, 1, "hanging if it outlasts"),
+        ] {
+            let message = unlisted(&tools, listing, &first, count);
+            assert!(
+                message.contains(words) && message.ends_with(command),
+                "{message}"
+            );
+        }
+    }
+}
