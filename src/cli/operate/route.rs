@@ -267,12 +267,17 @@ fn name_other_half(verdict: &Verdict, all: &[Verdict], verb: &str) -> Result<(),
     if !verdict.stands_by() {
         return Ok(());
     }
-    write(
-        host::stderr(),
-        &format!(
+
+    let line = match verdict.source.answers {
+        Some(true) => format!(
             "{to} is active already. To move the clients to {from}, run: truemirror {verb} {flags}\n"
         ),
-    )
+        Some(false) | None => format!(
+            "{to} was active when it last heard of {from}, which does not answer. If {from} has taken over since, both clusters stay \
+             writable when it returns, and truemirror status shows a conflict\n"
+        ),
+    };
+    write(host::stderr(), &line)
 }
 
 impl RouteFlags {
