@@ -15,8 +15,19 @@ groups:
             docs/runbook/failed.md. Remove the cause. Then run "truemirror recover", unless the reason says that truemirror retries by itself.
 
       # Both sites of a pair report each finding.
+      - alert: TruemirrorConflict
+        expr: max by (mirror, source, destination) (truemirror_readiness_findings{code="conflict"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.source }} and {{ $labels.destination }} have both taken over"
+          description: >-
+            Both clusters accept writes, and neither is copied. Move all clients to one cluster. "truemirror status" shows the last command
+            of each site and the command that ends the conflict.
+
       - alert: TruemirrorNotReady
-        expr: max by (mirror, source, destination, code) (truemirror_readiness_findings{severity="obstacle"}) > 0
+        expr: max by (mirror, source, destination, code) (truemirror_readiness_findings{severity="obstacle", code!="conflict"}) > 0
         for: 2m
         labels:
           severity: critical

@@ -43,7 +43,8 @@ function pictures(verdicts) {
     /** @param {"source" | "destination"} side @param {Cluster} cluster */
     const has = (side, { name }) => copying.some((one) => one[side].name === name);
     const box = (/** @type {Cluster} */ cluster) => clusterBox(cluster, cluster.active_topics > 0 || has("source", cluster), has("destination", cluster));
-    const flows = copying.length ? copying.map((one) => arrow(one, left)) : "stopped";
+    const hasConflict = both.some(({ findings }) => findings.some(({ code }) => code === "conflict"));
+    const flows = hasConflict ? "conflict" : copying.length ? copying.map((one) => arrow(one, left)) : "stopped";
     return element("div", { class: "clusters" }, box(left), element("div", { class: "flows" }, flows), box(right));
   });
 }
@@ -67,6 +68,8 @@ function worstNews(verdicts, partitions, tasks) {
   const [dead, active] = [names(copying, (one) => one.answers === false), names(verdicts, (one) => one.active_topics > 0)];
   const failed = partitions.filter((one) => one.state === "FAILED").length;
   const withFinding = (/** @type {string} */ wanted) => copying.find(({ findings }) => findings.some(({ severity }) => severity === wanted))?.destination.name;
+  const conflict = verdicts.find(({ findings }) => findings.some(({ code }) => code === "conflict"));
+  if (conflict) return `Conflict: ${names([conflict], () => true).join(" and ")} have both taken over.`;
   if (dead.length) return `${listInWords(dead, 2)} ${dead.length > 1 ? "do" : "does"} not answer.`;
   if (failed) return `${plural(failed, "partition")} ${failed > 1 ? "are" : "is"} FAILED.`;
   if (withFinding("obstacle")) return `A switch to ${withFinding("obstacle")} would be refused.`;

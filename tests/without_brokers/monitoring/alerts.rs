@@ -100,7 +100,7 @@ fn healthy() -> Metrics {
     stopped.lag_seconds.set(86_400.0);
     open_transaction(&metrics, 900.0);
     late_writes(&metrics, 0);
-    finding(&metrics, "wait");
+    finding(&metrics, "wait", "c");
     metrics.cleaner_stuck.with_label_values(&["m"]).set(0);
     let source = &metrics.source_last_contact_seconds;
     source.with_label_values(&["m"]).set(60.0);
@@ -122,10 +122,10 @@ fn healthy() -> Metrics {
     metrics
 }
 
-fn finding(metrics: &Metrics, severity: &str) {
+fn finding(metrics: &Metrics, severity: &str, code: &str) {
     metrics
         .findings
-        .with_label_values(&["m", "eu", "us", severity, "c"])
+        .with_label_values(&["m", "eu", "us", severity, code])
         .set(1);
 }
 
@@ -233,13 +233,18 @@ fn faults() -> Vec<(
         ),
         (UNWRITABLE, |_| {}, None),
         (
+            "TruemirrorConflict",
+            |m| finding(m, "obstacle", "conflict"),
+            Some(("destination", "us")),
+        ),
+        (
             "TruemirrorNotReady",
-            |m| finding(m, "obstacle"),
+            |m| finding(m, "obstacle", "c"),
             Some(("destination", "us")),
         ),
         (
             "TruemirrorTaskOpen",
-            |m| finding(m, "task"),
+            |m| finding(m, "task", "c"),
             Some(("source", "eu")),
         ),
         (
