@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::access::acls::AclRule;
-use truemirror_domain::shard::{Command, EpochChange, Refusal, Selected, StopOptions};
+use truemirror_domain::shard::{Command, EpochChange, FenceChange, Refusal, Selected, StopOptions};
 use truemirror_domain::state_topic::commands::Commands;
 use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
 use truemirror_domain::state_topic::late_start;
@@ -14,7 +14,6 @@ use truemirror_domain::state_topic::source_watch::SourceWatch;
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use truemirror_domain::state_topic::values::{Addition, MirrorValue, TopicValue};
 use truemirror_domain::topics::desired::{Values, Wanted};
-use truemirror_domain::topics::write_fence::FenceChange;
 use truemirror_domain::types::TopicId;
 
 use super::handle::{Handle, Unavailable};

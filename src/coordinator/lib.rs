@@ -25,6 +25,7 @@
 
 mod actor;
 mod claims;
+mod commands;
 mod compaction;
 pub mod copies;
 mod decisions;

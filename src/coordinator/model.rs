@@ -10,7 +10,6 @@ use truemirror_domain::failback::history::History;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::shard::Shard;
-use truemirror_domain::state_topic::commands::{Commands, Scope};
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords};
 use truemirror_domain::state_topic::late_start;
@@ -176,29 +175,16 @@ impl ReadModel {
         notes.chain(commands).collect()
     }
 
-    /// The records of the commands of a mirror that has a pair.
-    #[doc(hidden)]
-    pub fn commands(&self, mirror: &Arc<str>) -> BTreeMap<Scope, Commands> {
+    /// Reads the state partition of a mirror. The reading runs under the read lock, so it must not read the model.
+    pub(super) fn at_home<T>(&self, mirror: &str, read: impl FnOnce(&Shard) -> T) -> Option<T> {
         let shards = self.read();
-        let all = shards
-            .iter()
-            .flat_map(|followed| followed.shown().commands());
-        let of_mirror = all.filter(|(key, _)| key.mirror == *mirror);
-        of_mirror
-            .map(|(key, value)| (key.scope.clone(), *value))
-            .collect()
+        let index = route::of_mirror(mirror, shards.len().try_into().ok()?);
+        Some(read(shards.get(usize::try_from(index).ok()?)?.shown()))
     }
 
     #[doc(hidden)]
     pub fn note(&self, key: &NoteKey) -> Option<Ends> {
-        let shards = self.read();
-        let index = route::of_mirror(&key.mirror, shards.len().try_into().ok()?);
-        shards
-            .get(usize::try_from(index).ok()?)?
-            .shown()
-            .notes()
-            .get(key)
-            .cloned()
+        self.at_home(&key.mirror, |shard| shard.notes().get(key).cloned())?
     }
 
     /// The topics of a mirror that have this note.

@@ -160,9 +160,10 @@ impl Pairing {
     async fn find_released(&self, destination: &Metadata) -> BTreeSet<Arc<str>> {
         let mirror = &self.names.mirror;
         let mut unseen = BTreeMap::new();
-        for name in self.here.notes(Note::Held, mirror).into_keys() {
-            if !self.held().contains(&name) {
-                let record = self.here.topic(mirror, &name).unwrap_or_default();
+        for name in self.here.pick_topics(mirror, |_| Some(())).into_keys() {
+            if !self.held().contains(&name)
+                && let Some(record) = self.here.held_copy(mirror, &name)
+            {
                 unseen.insert(name, record);
             }
         }
@@ -191,8 +192,7 @@ impl Pairing {
 
     /// True until this process has seen that nobody has released the copy by hand. To set its configs before would hide a release.
     pub fn may_be_released(&self, topic: &Arc<str>) -> bool {
-        let was_held = self.here.note(&Note::Held.of(&self.names.mirror, topic));
-        was_held.is_some() && !self.held().contains(topic)
+        !self.held().contains(topic) && self.here.held_copy(&self.names.mirror, topic).is_some()
     }
 
     /// Keeps the listings of a round for [`Self::plan`].
@@ -251,12 +251,11 @@ impl Pairing {
             names.extend(theirs.names().cloned());
         }
 
-        let was_held = self.here.notes(Note::Held, mirror);
         let chosen = self.here.notes(Note::Chosen, mirror);
         let repairs_allowed = self.here.notes(Note::RepairAllowed, mirror);
         let mut topics = BTreeMap::new();
         for name in names {
-            let held_configs = if !was_held.contains_key(&name) || self.held().contains(&name) {
+            let held_configs = if !self.may_be_released(&name) {
                 HeldConfigs::Untouched
             } else if listings.released.contains(&name) {
                 HeldConfigs::Removed

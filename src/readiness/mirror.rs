@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_coordinator::copies::KEEP_PREFIX;
+use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::recreate::OnDivergence;
-use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::failback::snapshot::{Direction as Side, Link};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::notes::Note;
@@ -160,6 +161,15 @@ impl Direction<'_> {
                     .fault(link)
                     .map(|(text, remedy)| Finding::new(severity, Code::PairBroken, text, remedy)),
             );
+            let settings = self.plan.map(Plan::cluster_settings);
+            if settings == Some(Side::Open) && !self.active.is_empty() && self.moved > 0 {
+                findings.push(Finding::new(
+                    Unchecked,
+                    Code::PairBroken,
+                    "both clusters have had clients since the first start, so neither mirror copies quotas and configs of groups",
+                    "change them at both clusters, until a switch of all topics names the active cluster",
+                ));
+            }
             if link == Link::Mutual && policy == OnDivergence::Fail {
                 let text = format!(
                     "mirror {} does not repair {destination} after an unplanned failover",

@@ -138,7 +138,7 @@ async fn check_turn(
     pairing.read_to_end().await;
     let (mut here, mut due) = (Vec::new(), Vec::new());
     for (name, topic) in not_copied() {
-        match topic.direction {
+        match topic.next_direction() {
             Direction::Conflict => {
                 let reason = pairing.names.reason(Reason::Conflict, &name);
                 return Err((

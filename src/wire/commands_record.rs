@@ -10,10 +10,10 @@ use crate::bounded::{EncodeError, Reader, Writer};
 use crate::schema::Field;
 use crate::state_record::{KEY, StateRecordError, VALUE, VERSION};
 
-pub(crate) const COMMANDS: i16 = 41;
+pub(crate) const COMMANDS: i16 = 40;
 
-/// Stands for an absent time or turn.
-const NONE: i8 = -1;
+const NO_TIME: i64 = -1;
+const NO_TURN: i32 = -1;
 
 #[expect(unreachable_pub, reason = "wire_struct makes public structs")]
 mod fields {
@@ -24,7 +24,7 @@ mod fields {
     use crate::schema::wire_struct;
 
     wire_struct! {
-        /// Key of type 41.
+        /// Key of type 40.
         pub struct KeyFields {
             mirror_name: Arc<str> [0..],
             /// Null for new topics.
@@ -33,7 +33,7 @@ mod fields {
     }
 
     wire_struct! {
-        /// Value of type 41.
+        /// Value of type 40.
         pub struct CommandsFields {
             turn: i32 [0..],
             topic_id: TopicId [0..],
@@ -45,6 +45,7 @@ mod fields {
             later_turn: i32 [0..],
             /// The time of the accepted command, or -1.
             seen_ms: i64 [0..],
+            was_held: bool [0..],
             is_released: bool [0..],
         }
     }
@@ -108,14 +109,15 @@ fn to_fields(commands: &Commands) -> CommandsFields {
     CommandsFields {
         turn: commands.turn,
         topic_id: commands.topic_id,
-        time_ms: own.map_or(NONE.into(), |own| own.time_ms),
+        time_ms: own.map_or(NO_TIME, |own| own.time_ms),
         cause: match own.map(|own| own.cause) {
             None | Some(Cause::Failover) => 0,
             Some(Cause::Switch) => 1,
             Some(Cause::Release) => 2,
         },
-        later_turn: own.and_then(|own| own.later_turn).unwrap_or(NONE.into()),
-        seen_ms: commands.seen_ms.unwrap_or(NONE.into()),
+        later_turn: own.and_then(|own| own.later_turn).unwrap_or(NO_TURN),
+        seen_ms: commands.seen_ms.unwrap_or(NO_TIME),
+        was_held: commands.was_held,
         is_released: commands.is_released,
     }
 }
@@ -135,6 +137,7 @@ fn from_fields(fields: &CommandsFields) -> Commands {
         topic_id: fields.topic_id,
         own: Some(own).filter(|own| own.time_ms >= 0),
         seen_ms: Some(fields.seen_ms).filter(|time| *time >= 0),
+        was_held: fields.was_held,
         is_released: fields.is_released,
     }
 }
@@ -158,11 +161,12 @@ mod tests {
                 later_turn: Some(4),
             }),
             seen_ms: Some(5),
+            was_held: true,
             is_released: true,
         };
         let keys: [(Scope, &[u8]); 2] = [
-            (Scope::NewTopics, &[0, 41, 0, 1, b'm', 255, 255]),
-            (Scope::Topic("t".into()), &[0, 41, 0, 1, b'm', 0, 1, b't']),
+            (Scope::NewTopics, &[0, 40, 0, 1, b'm', 255, 255]),
+            (Scope::Topic("t".into()), &[0, 40, 0, 1, b'm', 0, 1, b't']),
         ];
         for (scope, bytes) in keys {
             for commands in [None, Some(Commands::default()), Some(promoted)] {

@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn notes_come_back_and_released_versions_leave_them_alone() {
-        let type_ids = (30_u8..=37).chain([40, 50, 60]);
+        let type_ids = (30_u8..=37).chain([50, 60]);
         for (note, type_id) in Note::ALL.into_iter().zip(type_ids) {
             for ends in [None, Some([].into()), Some([(2, 7)].into())] {
                 let record = AnyRecord::Note(note.of(&"m".into(), &"t".into()), ends);

@@ -327,6 +327,7 @@ impl Positions {
             topic_id: ours.copied_into,
             own: Some(promotion),
             seen_ms,
+            was_held: false,
             is_released: cause == Cause::Release || ours.is_released(),
         }
     }

@@ -11,6 +11,7 @@ mod groups;
 mod mirrors;
 mod notes;
 mod partitions;
+mod promotions;
 mod read_only;
 mod refusal;
 mod source_watch;
@@ -24,14 +25,15 @@ mod write_fence;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use commands::Command;
 pub use draft::Draft;
 pub use epochs::EpochChange;
 pub use partitions::{PartitionWrite, last_mirror};
+pub use promotions::Command;
 pub use refusal::Refusal;
 pub use stops::StopOptions;
 pub use switches::Selected;
 pub use topics::TopicChange;
+pub use write_fence::FenceChange;
 
 use self::topics::topic_key;
 use crate::state_topic::commands::{Commands, CommandsKey};

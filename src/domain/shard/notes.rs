@@ -112,14 +112,8 @@ impl Draft<'_> {
                 Note::Repaired,
                 Note::RepairAllowed,
                 Note::Chosen,
-                Note::Held,
             ],
-            false => &[
-                Note::FenceRemoved,
-                Note::FirstEnds,
-                Note::Acknowledged,
-                Note::Held,
-            ],
+            false => &[Note::FenceRemoved, Note::FirstEnds, Note::Acknowledged],
         };
         for note in notes {
             self.set_note(note.of(mirror, topic), None);

@@ -1,4 +1,4 @@
-//! Records the claims and turns of a mirror that has a pair. Must not decide whose turn it is: `domain::failback::turns` does.
+//! Records the claims and turns of a mirror that has a pair. Must not decide whose turn it is: `failback::planner` does.
 
 use std::sync::Arc;
 

@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use super::state::DesiredState;
+use super::values::TopicValue;
 use crate::types::TopicId;
 
 /// The topics that a record is about.
@@ -42,8 +44,17 @@ pub struct Commands {
     pub own: Option<Promotion>,
     /// The [time](Promotion::time_ms) of the other site's accepted command.
     pub seen_ms: Option<i64>,
+    /// The copy has had its held configs in this turn. So their loss can be a [release by hand](crate::failback::release).
+    pub was_held: bool,
     /// Somebody has made the copy writable without truemirror. No later command at this site chooses a side.
     pub is_released: bool,
+}
+
+impl Commands {
+    /// True if the mirror with this `record` still copies in the turn in which it has set the held configs.
+    pub fn holds(&self, record: &TopicValue) -> bool {
+        self.was_held && self.turn == record.turn && record.desired != DesiredState::Stopped
+    }
 }
 
 /// A command that has sent clients to this cluster.

@@ -21,7 +21,8 @@ pub fn note(offsets: Ends, ids: [TopicId; 2]) -> Ends {
 
 /// A cluster that shows no topic id can have any.
 fn has_ids(note: &Ends, ids: [TopicId; 2]) -> bool {
-    ID_PLACES.iter()
+    ID_PLACES
+        .iter()
         .zip(ids)
         .all(|(place, id)| id.is_zero() || note.get(place) == Some(&packed_id(id)))
 }

@@ -27,8 +27,6 @@ pub enum Note {
     LateStart,
     /// An operator has started a topic that both clusters have. So the records that the destination had then are not the original.
     Chosen,
-    /// The copy of a pair has had its held configs in this turn. So their loss can be a [release by hand](crate::failback::release).
-    Held,
     /// The source has this [quota](crate::claims::QuotaNotes). The note has the name of the quota in place of a topic.
     Quota,
     /// The topic is or was [compacted](crate::records::compaction). The note outlives its mirror, because a way back needs it.
@@ -36,7 +34,7 @@ pub enum Note {
 }
 
 impl Note {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 10] = [
         Self::Ended,
         Self::FirstEnds,
         Self::Repaired,
@@ -45,7 +43,6 @@ impl Note {
         Self::Acknowledged,
         Self::LateStart,
         Self::Chosen,
-        Self::Held,
         Self::Quota,
         Self::Compacted,
     ];
@@ -61,7 +58,6 @@ impl Note {
             Self::Acknowledged => 35,
             Self::LateStart => 36,
             Self::Chosen => 37,
-            Self::Held => 40,
             Self::Quota => 50,
             Self::Compacted => 60,
         }

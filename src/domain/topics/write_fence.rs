@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use super::read_only::rule;
 use crate::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
-use crate::failback::planner::Standby;
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::TopicValue;
 
@@ -38,57 +37,6 @@ pub fn is_taking_over(topic: &TopicValue) -> bool {
 /// True if the mirror may take a fence over. The stop of such a topic has not removed its ACLs yet.
 pub fn may_take_over(topic: &TopicValue) -> bool {
     topic.desired_of(PartitionState::Unknown) != DesiredState::Stopped
-}
-
-/// A change of the record of a topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FenceChange {
-    /// The mirror is about to create the fence with this id at its source.
-    Set(i64),
-    /// The fence at the source is gone, or belongs to another mirror.
-    Forget,
-    /// The fence with this id at the destination stays until the stop, like the ACL of `read_only = "acl"`.
-    Adopt(i64),
-    /// ACLs for these principals replace the fence with this id at the destination. There are none if the fence is gone.
-    Replace(i64, Vec<Arc<str>>),
-    /// ACLs deny exactly these principals at the destination.
-    Deny(Standby, Vec<Arc<str>>),
-    /// Somebody has removed the ACLs of these principals at the destination.
-    Removed(Vec<Arc<str>>),
-    /// The ACL for all users is removed at the destination.
-    Replaced,
-    /// The ACLs that replaced the fence are removed.
-    Lifted,
-}
-
-impl FenceChange {
-    /// Changes the record. False if a stop came first: nobody would remove the ACLs.
-    pub fn apply(self, topic: &mut TopicValue) -> bool {
-        match self {
-            Self::Set(_) if topic.desired == DesiredState::Stopped => return false,
-            Self::Deny(..) | Self::Adopt(_) | Self::Replace(..) if !may_take_over(topic) => {
-                return false;
-            }
-            Self::Set(id) => topic.write_fences.at_source = Some(id),
-            Self::Forget => topic.write_fences.at_source = None,
-            Self::Adopt(id) => {
-                topic.write_fences.taken = Some(id);
-                topic.write_denied = true;
-            }
-            Self::Replace(id, principals) => {
-                let fences = &mut topic.write_fences;
-                fences.taken = Some(id);
-                fences.denied.extend(principals);
-                fences.denied.sort();
-                fences.denied.dedup();
-            }
-            Self::Replaced => topic.write_fences.denied.retain(|one| &**one != EVERYBODY),
-            Self::Deny(_, principals) => topic.write_fences.denied = principals,
-            Self::Removed(gone) => topic.write_fences.denied.retain(|one| !gone.contains(one)),
-            Self::Lifted => topic.write_fences.denied.clear(),
-        }
-        true
-    }
 }
 
 /// The state of a recorded fence at the source.
@@ -322,26 +270,5 @@ mod tests {
         ] {
             assert_eq!(FenceState::of(desired, is_switching, is_taken), wanted);
         }
-    }
-
-    #[test]
-    fn a_topic_is_not_stopped_before_the_replaced_fence_is_lifted() {
-        let mut topic = TopicValue::default();
-        let replace = || FenceChange::Replace(7, vec!["User:a".into(), EVERYBODY.into()]);
-        assert!(replace().apply(&mut topic) && is_taking_over(&topic));
-        assert!(FenceChange::Replaced.apply(&mut topic) && !is_taking_over(&topic));
-        topic.desired = DesiredState::Stopped;
-        let before = topic.clone();
-        for late in [replace(), FenceChange::Adopt(8), FenceChange::Set(9)] {
-            assert!(!late.apply(&mut topic));
-        }
-        assert_eq!(topic, before);
-        let stopped = PartitionState::Stopped;
-        assert_eq!(topic.shown(stopped), PartitionState::Stopping);
-        assert!(topic.is_to_be_given_back() && topic.is_unfinished());
-        assert!(FenceChange::Lifted.apply(&mut topic));
-        assert_eq!(topic.shown(stopped), stopped);
-        assert!(!topic.is_unfinished());
-        assert_eq!(topic.write_fences.taken, Some(7));
     }
 }

@@ -13,7 +13,6 @@ use truemirror_domain::failback::transactions::RecordedFailure;
 use truemirror_domain::partition::{Event, Incomparable};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::late_start::Start;
-use truemirror_domain::state_topic::notes::Note;
 use truemirror_verify::alignment::{Alignment, Request, align};
 use truemirror_verify::bounds::read_bounds;
 use truemirror_verify::{BothTopics, PartitionHistory};

@@ -22,7 +22,6 @@ pub(super) struct Stored {
     pub(super) record: Option<TopicValue>,
     pub(super) commands: Option<Commands>,
     pub(super) new_topics: Option<Commands>,
-    pub(super) was_held: bool,
     pub(super) is_chosen: bool,
 }
 
@@ -35,7 +34,11 @@ impl Hash for Stored {
                 record.stopped_with_all,
             )
                 .hash(state);
-            (record.turn, record.claim.map(|claim| claim as u8)).hash(state);
+            (
+                record.turn,
+                record.claim.as_ref().map(std::mem::discriminant),
+            )
+                .hash(state);
             (
                 record.restored_configs.len(),
                 record.write_fences.denied.len(),
@@ -44,7 +47,7 @@ impl Hash for Stored {
             (record.source_topic_id, record.destination_topic_id).hash(state);
         }
         (self.record.is_some(), self.commands, self.new_topics).hash(state);
-        (self.was_held, self.is_chosen).hash(state);
+        self.is_chosen.hash(state);
     }
 }
 
@@ -70,11 +73,10 @@ impl Stored {
                     Scope::NewTopics => self.new_topics = commands,
                     Scope::Topic(_) => self.commands = commands,
                 },
-                AnyRecord::Note(key, ends) => match key.note {
-                    Note::Held => self.was_held = ends.is_some(),
-                    Note::Chosen => self.is_chosen = ends.is_some(),
-                    other => panic!("an unexpected note: {other:?}"),
-                },
+                AnyRecord::Note(key, ends) => {
+                    assert_eq!(key.note, Note::Chosen);
+                    self.is_chosen = ends.is_some();
+                }
             }
         }
         outcome
@@ -97,9 +99,7 @@ impl Stored {
             },
             value: self.record.clone().map(StateValue::Topic),
         };
-        let note = |note: Note, is_set: bool| {
-            AnyRecord::Note(note.of(&MIRROR, &TOPIC), is_set.then(|| [].into()))
-        };
+        let chosen = self.is_chosen.then(|| [].into());
 
         let mut shard = Shard::default();
         for record in [
@@ -107,8 +107,7 @@ impl Stored {
             topic.into(),
             AnyRecord::Commands(Scope::Topic(Arc::clone(&TOPIC)).of(&MIRROR), self.commands),
             AnyRecord::Commands(Scope::NewTopics.of(&MIRROR), self.new_topics),
-            note(Note::Held, self.was_held),
-            note(Note::Chosen, self.is_chosen),
+            AnyRecord::Note(Note::Chosen.of(&MIRROR, &TOPIC), chosen),
         ] {
             shard.apply_any(0, record);
         }
@@ -118,14 +117,21 @@ impl Stored {
     /// Leaves out the facts that no decision of the pair reads, so that fewer states differ.
     pub(super) fn as_read_by_pair(&self) -> Self {
         let mut read = Self {
-            was_held: false,
             is_chosen: false,
             ..self.clone()
         };
         if let Some(record) = read.record.as_mut().filter(|record| record.is_copied()) {
             record.write_fences.denied.clear();
         }
+        if let Some(commands) = &mut read.commands {
+            commands.was_held = false;
+        }
         read
+    }
+
+    pub(super) fn was_held(&self) -> bool {
+        let both = self.commands.zip(self.record.as_ref());
+        both.is_some_and(|(commands, record)| commands.holds(record))
     }
 
     pub(super) fn is_copying(&self) -> bool {
@@ -191,7 +197,6 @@ impl Site {
     /// Removes the record of the topic with its notes and its ACLs.
     pub(super) fn forget_topic(&mut self) {
         self.stored.record = None;
-        self.stored.was_held = false;
         self.stored.is_chosen = false;
         self.is_fenced = false;
     }

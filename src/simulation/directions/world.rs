@@ -6,12 +6,11 @@ use truemirror_domain::failback::planner::{Act, Plan, TopicPlan, plan};
 use truemirror_domain::failback::snapshot::{
     self, Direction, HeldConfigs, Link, Snapshot, TopicFacts,
 };
-use truemirror_domain::shard::{Command, StopOptions, TopicChange};
+use truemirror_domain::shard::{Command, FenceChange, StopOptions, TopicChange};
 use truemirror_domain::state_topic::commands::{Cause, Commands};
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::ending::{has_ended, is_gone};
-use truemirror_domain::topics::write_fence::FenceChange;
 use truemirror_domain::types::TopicId;
 
 use super::old_version;
@@ -246,7 +245,7 @@ impl World {
             source: view.facts(there.log.as_ref()),
             destination: here.stored.facts(here.log.as_ref()),
             is_selected: true,
-            held_configs: match here.stored.was_held && here.has_lost_configs {
+            held_configs: match here.stored.was_held() && here.has_lost_configs {
                 true => HeldConfigs::Removed,
                 false => HeldConfigs::Untouched,
             },
@@ -632,7 +631,7 @@ impl World {
     /// The last resort of the runbook, while no process runs at this site.
     fn release_by_hand(&mut self, side: usize) -> Step {
         let site = &mut self.sites[side];
-        require(site.stored.was_held)?;
+        require(site.stored.was_held())?;
         spend(&mut self.budget.releases)?;
 
         site.restart();

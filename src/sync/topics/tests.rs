@@ -67,7 +67,6 @@ fn listed(reconciler: &mut TopicReconciler, at_source: &[&str], at_destination: 
     let listed = Event::Listed(
         cluster("source", at_source),
         cluster("destination", at_destination),
-        None,
     );
     reconciler.handle(listed).unwrap();
 }
@@ -170,7 +169,7 @@ async fn without_its_source_a_mirror_takes_only_the_topics_that_it_has_begun() {
     let (mut reconciler, _shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
     listed(&mut reconciler, &["t", "new"], &[]);
     let silent = Err(ListingError::Silent);
-    let listed = Event::Listed(silent, cluster("destination", &["t", "new"]), None);
+    let listed = Event::Listed(silent, cluster("destination", &["t", "new"]));
     reconciler.handle(listed).unwrap();
     let is_ready = |name| reconciler.topics.get(name).unwrap().is_ready();
     assert!(is_ready("t") && !is_ready("new"));

@@ -117,6 +117,16 @@ pub struct TopicPlan {
     pub destination_command: Option<Promotion>,
 }
 
+impl TopicPlan {
+    /// The direction once the mirror has done its act.
+    pub fn next_direction(&self) -> Direction {
+        match self.act {
+            Act::Claim => Direction::Source,
+            Act::Copy | Act::Release | Act::Wait(_) => self.direction,
+        }
+    }
+}
+
 /// A change of this site's record of commands. It applies only while the record is `old`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Update {
@@ -137,10 +147,11 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The topics with this direction.
+    /// The topics that have this direction, or are about to get it.
     pub fn topics_at(&self, direction: Direction) -> impl Iterator<Item = &Arc<str>> {
         let topics = self.topics.iter();
-        topics.filter_map(move |(name, topic)| (topic.direction == direction).then_some(name))
+        topics
+            .filter_map(move |(name, topic)| (topic.next_direction() == direction).then_some(name))
     }
 
     /// True if the mirror would begin with this topic of the source, which can be newer than the listings of the plan.
@@ -160,7 +171,7 @@ impl Plan {
 
     /// The cluster whose quotas and configs of groups count. They belong to a whole cluster, and two directions would undo each other.
     pub fn cluster_settings(&self) -> Direction {
-        match only_side(self.topics.values().map(|topic| topic.direction)) {
+        match only_side(self.topics.values().map(TopicPlan::next_direction)) {
             Direction::Open => self.new_topics,
             side => side,
         }
@@ -412,8 +423,8 @@ impl<'s> Topic<'s> {
             repair,
             next_turn: self.next_turn(),
             needs_logs: self.needs_logs(pair),
-            source_command: theirs.own().or(pair.new_topics.theirs.own()),
-            destination_command: ours.own().or(pair.new_topics.ours.own()),
+            source_command: theirs.own().or_else(|| pair.new_topics.theirs.own()),
+            destination_command: ours.own().or_else(|| pair.new_topics.ours.own()),
         }
     }
 
@@ -616,7 +627,10 @@ impl<'s> Topic<'s> {
 
         let is_standby = ours.phase == Phase::Copying && self.recorded == Direction::Source;
         let new = if is_standby && positions.has_unaccepted_command() {
-            positions.as_standby(ours.turn)
+            Commands {
+                was_held: ours.commands.is_some_and(|commands| commands.was_held),
+                ..positions.as_standby(ours.turn)
+            }
         } else if theirs.phase == Phase::Copying && theirs.commands.is_none() && theirs.turn > 0 {
             // Version 0.3.0 stores no command of this site. It still copies, so its next stop is later than this command.
             let own = ours.own().filter(|own| own.later_turn.is_none())?;

@@ -1,1 +1,424 @@
+//! The decisions of the planner, as tables. `src/simulation/directions` has the search over all orders.
 
+use super::Reason::{
+    ActiveHere, Deleted, Empty, LogUnread, OnlyAtStandby, PairUnread, TheirTurn, Undecided,
+};
+use super::*;
+use crate::failback::direction::topic_after_command;
+use crate::failback::snapshot::Site;
+use crate::state_topic::commands::Cause;
+use crate::state_topic::state::DesiredState;
+use crate::state_topic::values::{Addition, Claim, TopicValue};
+use Act::Wait;
+
+/// The ids of the topic at the source and at the destination, and of a later topic.
+const SOURCE: TopicId = TopicId([1; 16]);
+const DESTINATION: TopicId = TopicId([2; 16]);
+const NEW: TopicId = TopicId([3; 16]);
+
+fn log(id: TopicId, is_written: bool) -> Log {
+    Log::Listed {
+        id,
+        is_written: Some(is_written),
+    }
+}
+
+fn copying(turn: i32) -> TopicValue {
+    TopicValue {
+        turn,
+        ..TopicValue::default()
+    }
+}
+
+fn stopped_here(turn: i32) -> TopicValue {
+    TopicValue {
+        desired: DesiredState::Stopped,
+        source_topic_id: SOURCE,
+        destination_topic_id: DESTINATION,
+        ..copying(turn)
+    }
+}
+
+fn stopped_there(turn: i32) -> TopicValue {
+    TopicValue {
+        source_topic_id: DESTINATION,
+        destination_topic_id: SOURCE,
+        ..stopped_here(turn)
+    }
+}
+
+/// The record of a command at this time.
+fn command(turn: i32, time_ms: i64, seen_ms: Option<i64>) -> Commands {
+    let own = Promotion {
+        time_ms,
+        cause: Cause::Failover,
+        later_turn: None,
+    };
+    Commands {
+        turn,
+        own: Some(own),
+        seen_ms,
+        ..Commands::default()
+    }
+}
+
+/// A topic with records at both clusters.
+fn facts(ours: Option<TopicValue>, theirs: Option<TopicValue>) -> TopicFacts {
+    let site = |id, record| Site {
+        log: log(id, true),
+        record,
+        ..Site::default()
+    };
+    TopicFacts {
+        source: site(SOURCE, theirs),
+        destination: site(DESTINATION, ours),
+        is_selected: true,
+        ..TopicFacts::default()
+    }
+}
+
+fn with_logs(mut facts: TopicFacts, source: Log, destination: Log) -> TopicFacts {
+    facts.source.log = source;
+    facts.destination.log = destination;
+    facts
+}
+
+fn snapshot(link: Link, topic: TopicFacts) -> Snapshot {
+    Snapshot {
+        link,
+        topics: [("t".into(), topic)].into(),
+        source_commands: None,
+        destination_commands: None,
+        first_active: Direction::Open,
+        is_switching_all: false,
+    }
+}
+
+fn plan_topic(link: Link, topic: TopicFacts) -> TopicPlan {
+    plan(&snapshot(link, topic)).topics["t"]
+}
+
+#[test]
+fn the_turns_of_a_version_without_commands_give_the_act() {
+    use Link::{Mutual, NeverRan, OneSided, OtherCluster, Unreadable};
+    let restoring = TopicValue {
+        write_denied: true,
+        ..stopped_there(2)
+    };
+    let claiming = TopicValue {
+        claim: Some(Claim::Again),
+        ..stopped_there(2)
+    };
+    let added = TopicValue {
+        desired: DesiredState::Stopped,
+        stop_adds: Some(Addition::Topic),
+        ..TopicValue::default()
+    };
+    let (running, first, second, third) = (
+        copying(0),
+        stopped_here(1),
+        stopped_there(2),
+        stopped_here(3),
+    );
+    let both = [log(SOURCE, true), log(DESTINATION, true)];
+    let only_source = [log(SOURCE, true), Log::Absent];
+    let new_source = [log(NEW, true), Log::Absent];
+    let new_destination = [log(SOURCE, true), log(NEW, true)];
+
+    let rows = [
+        (NeverRan, None, None, only_source, Act::Claim),
+        (NeverRan, None, None, both, Wait(Undecided)),
+        (Mutual, None, None, both, Wait(Undecided)),
+        (Mutual, None, Some(&running), only_source, Wait(TheirTurn)),
+        (Mutual, None, Some(&second), both, Act::Claim),
+        (Mutual, Some(&first), None, both, Wait(ActiveHere)),
+        (
+            Mutual,
+            Some(&first),
+            None,
+            [log(NEW, true), both[1]],
+            Wait(Undecided),
+        ),
+        (
+            Mutual,
+            Some(&first),
+            Some(&restoring),
+            both,
+            Wait(TheirTurn),
+        ),
+        (Mutual, Some(&first), Some(&claiming), both, Wait(TheirTurn)),
+        (Mutual, Some(&first), Some(&second), both, Act::Claim),
+        (Mutual, Some(&third), Some(&second), both, Wait(ActiveHere)),
+        (Mutual, None, Some(&second), only_source, Wait(Deleted)),
+        (Mutual, Some(&third), Some(&second), new_source, Act::Claim),
+        (
+            Mutual,
+            None,
+            Some(&second),
+            new_destination,
+            Wait(Undecided),
+        ),
+        (
+            Mutual,
+            None,
+            Some(&second),
+            [Log::Unknown; 2],
+            Wait(LogUnread),
+        ),
+        (Mutual, Some(&added), None, only_source, Act::Copy),
+        (Mutual, Some(&added), None, both, Wait(Undecided)),
+        (Mutual, Some(&added), Some(&running), both, Wait(TheirTurn)),
+        (Unreadable, Some(&running), None, both, Act::Copy),
+        (Unreadable, None, None, only_source, Wait(PairUnread)),
+        (OneSided, None, Some(&second), both, Act::Claim),
+        (OneSided, None, Some(&second), only_source, Act::Claim),
+        (
+            OneSided,
+            Some(&first),
+            Some(&second),
+            both,
+            Wait(ActiveHere),
+        ),
+        (OtherCluster, None, None, both, Act::Copy),
+    ];
+    for (row, (link, ours, theirs, [source, destination], wanted)) in rows.into_iter().enumerate() {
+        let topic = with_logs(facts(ours.cloned(), theirs.cloned()), source, destination);
+        assert_eq!(plan_topic(link, topic).act, wanted, "row {row}");
+    }
+
+    let mut lost = facts(None, Some(second));
+    lost.destination.stopped_before_deletion = Some(DESTINATION);
+    assert_eq!(plan_topic(Mutual, lost).act, Wait(Undecided));
+}
+
+#[test]
+fn the_history_orders_stops_from_before_the_pair() {
+    let recreated = TopicValue {
+        source_topic_id: NEW,
+        ..stopped_here(0)
+    };
+    for (ours, theirs, rounds, wanted) in [
+        (stopped_here(0), stopped_there(0), (1, 2), Direction::Source),
+        (stopped_here(0), stopped_there(0), (0, 0), Direction::Open),
+        (recreated, stopped_there(0), (5, 1), Direction::Source),
+        (stopped_here(0), stopped_there(1), (1, 1), Direction::Source),
+        (stopped_here(0), stopped_there(2), (3, 2), Direction::Open),
+    ] {
+        let mut here = facts(Some(ours), Some(theirs));
+        (here.destination.round, here.source.round) = rounds;
+        let there = TopicFacts {
+            source: here.destination.clone(),
+            destination: here.source.clone(),
+            ..here.clone()
+        };
+
+        assert_eq!(plan_topic(Link::Mutual, here).direction, wanted);
+        assert_eq!(plan_topic(Link::Mutual, there).direction, wanted.reversed());
+    }
+}
+
+#[test]
+fn the_copy_of_a_source_without_topic_ids_counts_as_a_turn() {
+    let stopped = TopicValue {
+        desired: DesiredState::Stopped,
+        ..TopicValue::default()
+    };
+    for (has_partitions, wanted) in [(false, Phase::LeftToClients), (true, Phase::Stopped)] {
+        let mut topic = facts(Some(stopped.clone()), None);
+        topic.destination.has_partitions = has_partitions;
+        assert_eq!(plan_topic(Link::Mutual, topic).phase, wanted);
+    }
+}
+
+#[test]
+fn a_second_failover_that_the_other_site_has_not_seen_is_a_conflict() {
+    // The source has taken over after the command of this site at the time 10.
+    let mut topic = facts(Some(stopped_here(2)), Some(stopped_there(3)));
+    topic.destination.commands = Some(command(2, 10, None));
+    topic.source.commands = Some(command(3, 20, Some(10)));
+    assert_eq!(plan_topic(Link::Mutual, topic.clone()).act, Act::Claim);
+
+    let fail_over = |link, topic: &TopicFacts| {
+        let mut after = topic.clone();
+        after.destination.commands = Some(topic_after_command(link, topic, Cause::Failover, 30));
+        after
+    };
+    let knowing = plan_topic(Link::Mutual, fail_over(Link::Mutual, &topic));
+    assert_eq!(knowing.direction, Direction::Destination);
+
+    let blind = fail_over(Link::Unreadable, &topic);
+    let repeated = fail_over(Link::Mutual, &blind);
+    for topic in [blind, repeated] {
+        let planned = plan_topic(Link::Mutual, topic);
+        assert_eq!(planned.act, Wait(Reason::Conflict));
+        assert!(planned.fence.is_err() && planned.repair.is_err());
+    }
+}
+
+#[test]
+fn a_command_after_the_restore_of_an_old_disk_is_a_conflict() {
+    let mut topic = facts(Some(copying(2)), Some(stopped_there(3)));
+    topic.source.commands = Some(command(3, 20, Some(10)));
+    let commands = topic_after_command(Link::Unreadable, &topic, Cause::Failover, 30);
+
+    topic.destination.record = Some(stopped_here(2));
+    topic.destination.commands = Some(commands);
+    assert_eq!(
+        plan_topic(Link::Mutual, topic).direction,
+        Direction::Conflict
+    );
+}
+
+#[test]
+fn a_cluster_that_was_built_anew_sees_the_commands_of_the_other_site() {
+    let mut topic = facts(Some(stopped_here(0)), Some(stopped_there(1)));
+    topic.destination.commands = Some(command(0, 10, None));
+    topic.source.commands = Some(command(1, 20, None));
+    assert_eq!(
+        plan_topic(Link::OtherCluster, topic).act,
+        Wait(Reason::Conflict)
+    );
+}
+
+#[test]
+fn a_record_at_the_standby_does_not_turn_an_empty_topic() {
+    let topic = with_logs(
+        facts(Some(copying(1)), None),
+        log(SOURCE, false),
+        log(DESTINATION, true),
+    );
+    let planned = plan(&Snapshot {
+        first_active: Direction::Source,
+        ..snapshot(Link::Mutual, topic)
+    });
+
+    let planned = planned.topics["t"];
+    assert_eq!(
+        (planned.direction, planned.act),
+        (Direction::Source, Act::Copy)
+    );
+}
+
+#[test]
+fn a_new_topic_follows_the_last_command_for_all_topics() {
+    let (empty, written) = (log(NEW, false), log(NEW, true));
+    // The act while new topics belong to the source, to the destination, and to neither.
+    for (source, destination, wanted) in [
+        (
+            empty,
+            Log::Absent,
+            [Act::Claim, Wait(OnlyAtStandby), Act::Claim],
+        ),
+        (
+            written,
+            Log::Absent,
+            [Act::Claim, Wait(OnlyAtStandby), Act::Claim],
+        ),
+        (empty, empty, [Act::Claim, Wait(ActiveHere), Wait(Empty)]),
+        (written, empty, [Act::Claim, Wait(Undecided), Act::Claim]),
+        (
+            empty,
+            written,
+            [Wait(Undecided), Wait(ActiveHere), Wait(ActiveHere)],
+        ),
+        (written, written, [Wait(Undecided); 3]),
+    ] {
+        let act = |direction| {
+            let promoted = |side| (direction == side).then(|| command(0, 10, None));
+            let snapshot = Snapshot {
+                source_commands: promoted(Direction::Source),
+                destination_commands: promoted(Direction::Destination),
+                ..snapshot(
+                    Link::Mutual,
+                    with_logs(facts(None, None), source, destination),
+                )
+            };
+            plan(&snapshot).topics["t"].act
+        };
+        let acts = [Direction::Source, Direction::Destination, Direction::Open].map(act);
+        assert_eq!(acts, wanted, "{source:?} {destination:?}");
+    }
+}
+
+#[test]
+fn a_stop_of_all_topics_by_the_old_version_moves_the_new_topics() {
+    let stopped = TopicValue {
+        stopped_with_all: true,
+        ..stopped_there(2)
+    };
+    let planned = plan(&Snapshot {
+        destination_commands: Some(command(0, 10, None)),
+        ..snapshot(Link::Mutual, facts(Some(stopped_here(1)), Some(stopped)))
+    });
+
+    assert_eq!(planned.new_topics, Direction::Source);
+    assert_eq!(planned.cluster_settings(), Direction::Source);
+    assert_eq!(planned.updates[0].new.own, None);
+}
+
+#[test]
+fn only_a_command_and_known_facts_make_a_standby() {
+    use NoStandby::{NoCommand, NotCopied, Unread};
+    let first_copy = facts(Some(copying(1)), None);
+    let of_empty_topic = with_logs(
+        first_copy.clone(),
+        log(SOURCE, false),
+        log(DESTINATION, true),
+    );
+    let with_configs = |held_configs| TopicFacts {
+        held_configs,
+        ..first_copy.clone()
+    };
+    let chosen = TopicFacts {
+        is_chosen: true,
+        ..of_empty_topic.clone()
+    };
+
+    let rows = [
+        (Link::Mutual, first_copy.clone(), None),
+        (Link::NeverRan, first_copy.clone(), None),
+        (
+            Link::Mutual,
+            facts(Some(copying(2)), Some(stopped_there(1))),
+            None,
+        ),
+        (Link::Mutual, chosen, None),
+        (Link::Mutual, of_empty_topic.clone(), Some(NoCommand)),
+        (Link::Unreadable, first_copy.clone(), Some(Unread)),
+        (
+            Link::Mutual,
+            facts(Some(copying(2)), Some(copying(1))),
+            Some(Unread),
+        ),
+        (
+            Link::Mutual,
+            with_configs(HeldConfigs::Unknown),
+            Some(Unread),
+        ),
+        (
+            Link::Mutual,
+            with_configs(HeldConfigs::Removed),
+            Some(NotCopied),
+        ),
+        (
+            Link::Mutual,
+            facts(Some(stopped_here(1)), None),
+            Some(NotCopied),
+        ),
+    ];
+    for (row, (link, topic, wanted)) in rows.into_iter().enumerate() {
+        let planned = plan_topic(link, topic);
+        assert_eq!(
+            (planned.fence.err(), planned.repair.err()),
+            (wanted, wanted),
+            "row {row}"
+        );
+    }
+
+    let recovered = TopicFacts {
+        is_repair_allowed: true,
+        ..of_empty_topic
+    };
+    let planned = plan_topic(Link::Mutual, recovered);
+    assert!(planned.repair.is_ok() && planned.fence.is_err());
+}
