@@ -1,4 +1,4 @@
-//! Pipes a printed script into a shell that has Kafka's own `kafka-acls.sh`, as an administrator would. Each command starts a JVM.
+//! Pipes a printed script into a shell that has Kafka's own `kafka-acls.sh` and `kafka-configs.sh`, as an administrator would. Each command starts a JVM.
 //!
 //! `truemirror check --grants --for drill,failback` prints such a script. It names the administrator's file of a secured cluster
 //! `admin-HOST-PORT.properties`, after the first bootstrap server.
@@ -16,12 +16,15 @@ pub fn admin_file(cluster: &KafkaCluster) -> String {
     format!("admin-127.0.0.1-{}.properties", cluster.client_port(1))
 }
 
-/// Runs the script unchanged, with the tool of `kafka`, in a directory with these files (name and text). Every command must succeed.
+/// Runs the script unchanged, with the tools of `kafka`, in a directory with these files (name and text). Every command must succeed.
 pub async fn paste(script: &str, kafka: &KafkaCluster, files: &[(String, String)]) {
     assert!(script.contains("kafka-acls.sh "), "no command: {script}");
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let tool = ("kafka-acls.sh", "org.apache.kafka.tools.AclCommand");
-    kafka.write_scripts(directory.path(), &[tool]);
+    let tools = [
+        ("kafka-acls.sh", "org.apache.kafka.tools.AclCommand"),
+        ("kafka-configs.sh", "org.apache.kafka.tools.ConfigCommand"),
+    ];
+    kafka.write_scripts(directory.path(), &tools);
     for (name, text) in files {
         std::fs::write(directory.path().join(name), text).unwrap();
     }

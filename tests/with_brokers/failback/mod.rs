@@ -2,7 +2,7 @@
 
 mod compaction;
 mod existing_topics;
-mod pairs;
+pub(crate) mod pairs;
 mod recreate;
 mod removal;
 pub(crate) mod rescue;

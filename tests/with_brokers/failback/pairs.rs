@@ -2,10 +2,12 @@
 
 use super::round_trips::ids;
 use crate::support::daemon::{Daemon, config};
-use crate::support::kafka::{shared_pair, unique};
-use crate::support::operate::{done, offline, refused};
+use crate::support::kafka::{KafkaCluster, shared_pair, unique};
+use crate::support::operate::{done, offline, operate, refused, text};
+use crate::support::poll_until;
+use crate::support::process::free_port;
 use crate::support::producer::records;
-use crate::support::steps::{arrives, produce, wait_in};
+use crate::support::steps::{arrives, end, end_of, produce, reconfigure, wait_in};
 
 async fn stop(daemon: &mut Daemon, mirror: &str, topic: &str) {
     done(daemon, &["stop", "--mirror", mirror, "--all", "--yes"]).await;
@@ -23,6 +25,126 @@ async fn wait_standing_by(daemon: &mut Daemon) {
         .await;
 }
 
+/// Starts the mirror `test` from `a` to `b`, and its pair `test-back`.
+async fn start_pair(
+    a: &KafkaCluster,
+    b: &KafkaCluster,
+    topics: &[&str],
+    extra: &str,
+) -> (Daemon, Daemon) {
+    let file = config(&a.bootstrap(), &b.bootstrap(), topics, extra);
+    let file = file.replace("name = \"test\"", "name = \"test\"\npair = \"test-back\"");
+    let forth = Daemon::start(&file);
+
+    let (code, reversed) = offline("reverse", &forth.config_file(), &[]).await;
+    assert_eq!(code, Some(0), "{reversed}");
+
+    // Tests run side by side, so the fixed ports of the way back will not do.
+    let lines = reversed
+        .lines()
+        .map(|line| match line.starts_with("bind = ") {
+            true => "bind = \"127.0.0.1:0\"",
+            false => line,
+        });
+    (forth, Daemon::start(&lines.collect::<Vec<_>>().join("\n")))
+}
+
+/// Waits until `status` exits with 1 and has these words.
+pub(crate) async fn wait_status(daemon: &mut Daemon, words: &str) -> String {
+    poll_until(words, async || {
+        let output = operate(daemon, &["status"]).await;
+        let printed = text(&output.stdout);
+        match output.status.code() == Some(1) && printed.contains(words) {
+            true => Ok(printed),
+            false => Err(printed),
+        }
+    })
+    .await
+}
+
+const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_failover_keeps_both_logs_until_the_operator_chooses() {
+    let (a, b) = shared_pair().await;
+    let topic = unique("conflict");
+    a.create_topic(&topic, 1, 1, &[]).await;
+    produce(a, &topic, 0, &records(1, 10)).await;
+    let (mut forth, mut back) = start_pair(a, b, &[&topic], RECREATE).await;
+    arrives(a, b, &[&topic]).await;
+    wait_standing_by(&mut back).await;
+    let fail_over = |mirror| ["failover", "--mirror", mirror, "--all", "--yes", "--wait"];
+
+    end(&mut back).await;
+    done(&mut forth, &fail_over("test")).await;
+    produce(b, &topic, 0, &records(2, 2)).await;
+
+    // The first site returns, and does not reach the second one.
+    let nowhere = format!("127.0.0.1:{}", free_port());
+    reconfigure(&back, &b.bootstrap(), &nowhere);
+    back.start_again();
+    done(&mut back, &fail_over("test-back")).await;
+    produce(a, &topic, 0, &records(3, 3)).await;
+    let original = ids(a, &topic).await;
+
+    end(&mut back).await;
+    reconfigure(&back, &nowhere, &b.bootstrap());
+    back.start_again();
+    for daemon in [&mut forth, &mut back] {
+        let status = wait_status(daemon, "at most 3 records are only there").await;
+        assert!(
+            status.contains("CONFLICT") && status.contains("failover at 2"),
+            "{status}"
+        );
+    }
+    refused(
+        &mut forth,
+        &["switch", "--mirror", "test", "--all", "--yes"],
+        "both clusters have taken over",
+    )
+    .await;
+    done(&mut forth, &fail_over("test")).await;
+    wait_status(&mut back, "[conflict]").await;
+    assert_eq!(end_of(a, &topic).await, 13);
+
+    let chosen = done(
+        &mut forth,
+        &["start", "--mirror", "test", "--topics", &topic],
+    )
+    .await;
+    assert!(
+        chosen.contains("only at the destination: 2 records"),
+        "{chosen}"
+    );
+    wait_in(&mut forth, &topic, 0, "MIRRORING").await;
+    arrives(a, b, &[&topic]).await;
+    assert_eq!(ids(a, &topic).await, original);
+    assert_eq!(end_of(a, &topic).await, 13);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_at_the_standby_does_not_turn_an_empty_topic() {
+    let (a, b) = shared_pair().await;
+    let (busy, empty) = (unique("busy"), unique("empty"));
+    for topic in [&busy, &empty] {
+        a.create_topic(topic, 1, 1, &[]).await;
+    }
+    produce(a, &busy, 0, &records(1, 10)).await;
+    let (mut forth, _back) = start_pair(a, b, &[&busy, &empty], RECREATE).await;
+    wait_in(&mut forth, &empty, 0, "MIRRORING").await;
+    let original = ids(a, &empty).await;
+
+    produce(b, &empty, 0, &records(2, 1)).await;
+    forth
+        .wait_logged(&["destination topic recreated", &empty])
+        .await;
+
+    produce(a, &empty, 0, &records(3, 5)).await;
+    arrives(a, b, &[&empty]).await;
+    assert_eq!(ids(a, &empty).await, original);
+    assert_eq!(end_of(a, &empty).await, 5);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pair_continues_each_stopped_topic_by_itself() {
     let (a, b) = shared_pair().await;
@@ -32,12 +154,7 @@ async fn a_pair_continues_each_stopped_topic_by_itself() {
         cluster.create_topic(&twin, 1, 1, &[]).await;
     }
     produce(a, &topic, 0, &records(1, 10)).await;
-    let file = config(&a.bootstrap(), &b.bootstrap(), &[&topic, &twin], "");
-    let file = file.replace("name = \"test\"", "name = \"test\"\npair = \"test-back\"");
-    let mut forth = Daemon::start(&file);
-    let (code, reversed) = offline("reverse", &forth.config_file(), &[]).await;
-    assert_eq!(code, Some(0), "{reversed}");
-    let mut back = Daemon::start(&reversed);
+    let (mut forth, mut back) = start_pair(a, b, &[&topic, &twin], "").await;
 
     forth
         .wait_until("both mirrors name each other", |status| {
@@ -45,7 +162,6 @@ async fn a_pair_continues_each_stopped_topic_by_itself() {
             summary.is_some_and(|summary| !summary.contains("Note:"))
         })
         .await;
-    // The twin is empty at both clusters, so it follows its first record.
     produce(a, &twin, 0, &records(1, 1)).await;
     for name in [&topic, &twin] {
         wait_in(&mut forth, name, 0, "MIRRORING").await;

@@ -6,4 +6,5 @@ mod kerberos;
 mod permissions;
 mod properties_file;
 pub(crate) mod read_only;
+mod standby_fence;
 mod write_fence;

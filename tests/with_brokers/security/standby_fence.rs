@@ -1,0 +1,130 @@
+//! The fence of `fence_standby`, and the ways out of it. At the standby the producer is the user `mirror`, who is no super user.
+
+use crate::failback::pairs::wait_status;
+use crate::failover::runbook::Runbook;
+use crate::security::acls::{
+    ALL, ALLOW, CLUSTER, DENY, LITERAL, TOPIC, WRITE, all, create, guarded_pair, rule,
+};
+use crate::security::read_only::{allow, assert_refused, deny, stranger};
+use crate::support::daemon::{Daemon, config};
+use crate::support::kafka::{KafkaCluster, unique};
+use crate::support::operate::done;
+use crate::support::poll_until;
+use crate::support::process::free_port;
+use crate::support::producer::records;
+use crate::support::shell::paste;
+use crate::support::steps::{arrives, end, end_of, produce, reconfigure, wait_in};
+
+/// Starts the first mirror of a pair, and waits until it has copied ten records and has fenced the standby.
+async fn fenced_copy(active: &KafkaCluster, standby: &KafkaCluster, topic: &str) -> Daemon {
+    active.create_topic(topic, 1, 1, &[]).await;
+    produce(active, topic, 0, &records(1, 10)).await;
+    // This right tells truemirror, which is the user ANONYMOUS, from the writers of the topic.
+    let cluster = (CLUSTER, "kafka-cluster", LITERAL);
+    let own_right = rule(cluster, "ANONYMOUS", "*", ALL, ALLOW);
+    create(standby, &[allow(topic), own_right]).await;
+
+    let policy = "[mirror.policy]\nfence_standby = true\non_divergence = \"recreate\"";
+    let file = config(
+        &active.direct_bootstrap(),
+        &standby.direct_bootstrap(),
+        &[topic],
+        policy,
+    );
+    let daemon =
+        Daemon::start(&file.replace("name = \"test\"", "name = \"test\"\npair = \"test-back\""));
+
+    arrives(active, standby, &[topic]).await;
+    daemon.wait_logged(&["standby fenced"]).await;
+    assert_refused(&stranger(standby).await, topic).await;
+    daemon
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_standby_is_fenced_and_a_failover_lifts_all_fences_without_the_source() {
+    let turn = guarded_pair().await;
+    let (active, standby) = (turn.source, turn.destination);
+    let topic = unique("first-standby");
+    let mut daemon = fenced_copy(active, standby, &topic).await;
+
+    // The fence of a switch, whose record only the dead source has.
+    end(&mut daemon).await;
+    create(standby, &[deny(&topic)]).await;
+    reconfigure(
+        &daemon,
+        &active.direct_bootstrap(),
+        &format!("127.0.0.1:{}", free_port()),
+    );
+    daemon.start_again();
+
+    done(
+        &mut daemon,
+        &["failover", "--mirror", "test", "--all", "--yes", "--wait"],
+    )
+    .await;
+    stranger(standby)
+        .await
+        .produce(&topic, 0, &records(2, 1))
+        .await;
+    daemon
+        .wait_logged(&["WARN", "removed the ACL that denied Write", &topic])
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_resort_of_the_runbook_lifts_the_fence_and_is_a_conflict() {
+    let turn = guarded_pair().await;
+    let (active, standby) = (turn.source, turn.destination);
+    let topic = unique("by-hand");
+    let mut daemon = fenced_copy(active, standby, &topic).await;
+    end(&mut daemon).await;
+
+    // The commands that only show something are left out, because each starts a JVM.
+    let runbook = Runbook::of_docs();
+    let configs = runbook
+        .commands("Release the copies without truemirror")
+        .iter();
+    let mut lines: Vec<_> = configs
+        .filter(|line| line.contains("--delete-config"))
+        .cloned()
+        .collect();
+    lines.extend_from_slice(&runbook.commands("Producers cannot write")[1..]);
+    let script = lines
+        .join("\n")
+        .replace("$DESTINATION", &standby.direct_bootstrap());
+    paste(&script.replace("orders", &topic), standby, &[]).await;
+    stranger(standby)
+        .await
+        .produce(&topic, 0, &records(2, 3))
+        .await;
+    produce(active, &topic, 0, &records(3, 1)).await;
+
+    daemon.start_again();
+    wait_status(&mut daemon, "released by hand").await;
+    wait_in(&mut daemon, &topic, 0, "STOPPED").await;
+    stranger(standby)
+        .await
+        .produce(&topic, 0, &records(4, 1))
+        .await;
+    assert!(end_of(standby, &topic).await >= 14);
+    assert_eq!(
+        daemon.log_lines_with(&["destination topic deleted"]),
+        [""; 0]
+    );
+
+    done(
+        &mut daemon,
+        &["start", "--mirror", "test", "--topics", &topic],
+    )
+    .await;
+    let fence = rule((TOPIC, topic.as_str(), LITERAL), "mirror", "*", WRITE, DENY);
+    poll_until("the standby is fenced again", async || {
+        let acls = all(standby).await;
+        acls.contains(&fence)
+            .then_some(())
+            .ok_or_else(|| format!("{acls:?}"))
+    })
+    .await;
+    wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
+    arrives(active, standby, &[&topic]).await;
+}
