@@ -23,7 +23,7 @@ use truemirror_domain::status::PairStatus;
 use truemirror_domain::topics::read_only::is_probe;
 use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::ALL_TOPICS;
+use truemirror_wire::mirror_rpc::is_for_all;
 
 use super::listings::{Listing, Listings, read_held_configs};
 use super::model::ReadModel;
@@ -274,8 +274,7 @@ impl Pairing {
         }
 
         let is_switching_all = self.here.switch(mirror).is_some_and(|switch| {
-            let mut patterns = switch.options.patterns.iter();
-            switch.step < SwitchStep::Stop && patterns.any(|pattern| &**pattern == ALL_TOPICS)
+            switch.step < SwitchStep::Stop && is_for_all(&switch.options.patterns)
         });
         Snapshot {
             link,

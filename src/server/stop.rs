@@ -16,20 +16,13 @@ use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{Addition, Claim, MirrorPartition, Raise};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
-    ALL_TOPICS, MirrorTopicResult, RAISES_EPOCHS, StopMirrorTopicsRequest,
+    MirrorTopicResult, RAISES_EPOCHS, StopMirrorTopicsRequest, is_for_all,
 };
 
 use super::changes::{Failure, matcher, seen_offset, topic_result};
 use super::mirror_service::MirrorService;
 
 type Outcomes = BTreeMap<Arc<str>, Result<(), Failure>>;
-
-fn is_for_all(request: &StopMirrorTopicsRequest) -> bool {
-    request
-        .patterns
-        .iter()
-        .any(|pattern| &**pattern == ALL_TOPICS)
-}
 
 fn unlisted() -> Failure {
     let message = "the destination does not list its topics, so the stop may have left some of them out; repeat the command";
@@ -92,7 +85,7 @@ impl MirrorService {
         let pairing = self.states.pairing(mirror);
         // A command that finds no topic fails, so it must not move the new topics.
         let command = pairing.as_ref().map(|pairing| Command {
-            is_for_all: is_for_all(&request) && !recorded.is_empty(),
+            is_for_all: is_for_all(&request.patterns) && !recorded.is_empty(),
             ..pairing.command(Cause::Failover, None)
         });
         let mut outcomes = self.stop_topics(&request, additions, command).await?;
@@ -121,7 +114,7 @@ impl MirrorService {
         if let Some(pairing) = &pairing {
             let destination = pairing.list_destination().await.ok_or_else(unlisted)?;
             let promoting = command.insert(Command {
-                is_for_all: is_for_all(&request) && recorded.is_empty(),
+                is_for_all: is_for_all(&request.patterns) && recorded.is_empty(),
                 ..pairing.command(Cause::Failover, Some(&destination))
             });
             for (name, facts) in &promoting.snapshot.topics {
@@ -192,7 +185,7 @@ impl MirrorService {
             seen_offset: seen_offset(request),
             dry_run: request.dry_run,
             raise_epochs: request.raise_epochs,
-            is_for_all: is_for_all(request),
+            is_for_all: is_for_all(&request.patterns),
         };
         let mirror = Arc::clone(&request.mirror_name);
         let responses = self.states.stop_topics(mirror, topics, options, command);

@@ -10,7 +10,7 @@ use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::shard::{Command, Refusal, StopOptions};
 use truemirror_domain::state_topic::commands::Cause;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::{ALL_TOPICS, StopMirrorTopicsRequest};
+use truemirror_wire::mirror_rpc::{StopMirrorTopicsRequest, is_for_all};
 use truemirror_wire::switch_record::SwitchResult;
 
 use super::changes::{Failure, matcher};
@@ -71,11 +71,7 @@ impl MirrorService {
             && !here.is_empty()
         {
             // A switch that begins records the command for new topics when it stops its topics.
-            let is_for_all = result.topics.is_empty()
-                && options
-                    .patterns
-                    .iter()
-                    .any(|pattern| &**pattern == ALL_TOPICS);
+            let is_for_all = result.topics.is_empty() && is_for_all(&options.patterns);
             self.record_switch(pairing, here, is_for_all).await?;
         }
 

@@ -23,7 +23,7 @@ use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::records::log::Log;
 use truemirror_sync::jobs::RoundError;
 use truemirror_verify::bounds::TIMEOUT;
-use truemirror_wire::mirror_rpc::ALL_TOPICS;
+use truemirror_wire::mirror_rpc::is_for_all;
 
 use super::context::Switcher;
 use super::logs::offsets;
@@ -241,11 +241,10 @@ impl Run<'_> {
         let (context, time) = (self.switcher.context(), self.unrecorded());
         self.value.spend(time);
         self.value.reason = None;
-        let mut patterns = self.value.options.patterns.iter();
         let options = StopOptions {
             seen_offset: None,
             dry_run: false,
-            is_for_all: patterns.any(|pattern| &**pattern == ALL_TOPICS),
+            is_for_all: is_for_all(&self.value.options.patterns),
             raise_epochs: self.value.options.raise_epochs,
         };
         let command = context

@@ -14,6 +14,11 @@ use crate::switch_record::{SwitchOptionsFields, SwitchResult};
 /// The pattern that `--all` sends.
 pub const ALL_TOPICS: &str = ".*";
 
+/// True if a command with these patterns also means the topics that come later.
+pub fn is_for_all(patterns: &[Arc<str>]) -> bool {
+    patterns.iter().any(|pattern| &**pattern == ALL_TOPICS)
+}
+
 /// The message of a topic whose stop raises its leader epochs. An older process skips the request's field, and sends no message.
 pub const RAISES_EPOCHS: &str = "the stop raises the leader epochs";
 

@@ -35,6 +35,8 @@ struct Script {
     switch: SwitchResult,
     /// The first answers to changes are COORDINATOR_LOAD_IN_PROGRESS, so often.
     loading: usize,
+    /// The process says that it has not read the state topic to its end.
+    is_reading_states: bool,
     asked: Vec<String>,
 }
 
@@ -128,7 +130,15 @@ impl Service for Scripted {
         request: DescribeReadinessRequest,
     ) -> DescribeReadinessResponse {
         const WITH_LAG: i8 = 3;
-        let verdicts = &mut self.0.lock().unwrap().verdicts;
+        let mut script = self.0.lock().unwrap();
+        if script.is_reading_states {
+            return DescribeReadinessResponse {
+                report: json!({ "is_loading": true }).to_string().into(),
+                ..DescribeReadinessResponse::default()
+            };
+        }
+
+        let verdicts = &mut script.verdicts;
         if request.depth < WITH_LAG || verdicts.is_empty() {
             return DescribeReadinessResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None);
         }
@@ -778,6 +788,26 @@ async fn stop_without_a_terminal_needs_consent() {
             "orders: stopping\nmirror east: 1 topic stopping; topics are writable when truemirror describe shows STOPPED\n"
         )
     );
+}
+
+#[tokio::test]
+async fn stop_does_not_take_the_empty_description_of_a_new_process_for_writable_topics() {
+    let mut listeners = Listeners::default();
+    let (server, service) = listeners.start().await;
+    service.0.lock().unwrap().describe.mirrors = vec![mirror("east", vec![])];
+
+    for (is_reading_states, code, words) in [
+        (true, 1, "still reading the state topic"),
+        (false, 0, "1 topic writable"),
+    ] {
+        service.0.lock().unwrap().is_reading_states = is_reading_states;
+        let arguments = "stop --mirror east --topics orders --yes --wait --timeout 3s";
+        let outcome = run(server, arguments).await;
+
+        assert_eq!(outcome.code, code, "{outcome:?}");
+        let printed = outcome.stdout + &outcome.stderr;
+        assert!(printed.contains(words), "{printed}");
+    }
 }
 
 #[tokio::test]
