@@ -20,12 +20,13 @@ use crate::states::fixtures::{make_state_topic, partition_key, state_record};
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, delete_when_restored, described, done, offline};
+use crate::support::poll_until;
 use crate::support::process::{free_port, signal};
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::security::{PASSWORD, secret_file};
+use crate::support::shell::paste;
 use crate::support::status::{scaled, seed, wait_mirrored, wait_rounds};
 use crate::support::steps::{arrives, produce, reconfigure, wait_config, wait_in};
-use crate::support::{HANG, poll_until};
 
 /// The ACL that denies all users writes to a topic.
 pub(crate) fn deny(topic: &str) -> Rule {
@@ -369,29 +370,17 @@ async fn what_plan_and_the_runbook_print_removes_a_rule_by_hand() {
         .unwrap()
         .split_once("to remove it yourself: ")
         .unwrap();
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let scripts = [("kafka-acls.sh", "org.apache.kafka.tools.AclCommand")];
-    destination.write_scripts(directory.path(), &scripts);
-    let path = format!(
-        "{}:{}",
-        directory.path().display(),
-        std::env::var("PATH").unwrap()
-    );
-    let server = destination.direct_bootstrap();
-    let runbook = Runbook::of_docs();
-    let [list, remove] = runbook.commands("Producers cannot write") else {
-        panic!("it has other commands");
-    };
-    assert_eq!(command, remove.replace("$DESTINATION", &server));
-    for (line, words) in [(list, "permissionType=DENY"), (remove, "")] {
-        let mut shell = tokio::process::Command::new("bash");
-        let shell = shell.args(["-euc", line]).env("PATH", &path);
-        let ran = shell.env("DESTINATION", &server).output();
-        let ran = tokio::time::timeout(HANG, ran).await.unwrap().unwrap();
-        assert!(ran.status.success(), "{line}: {ran:?}");
-        let printed = String::from_utf8(ran.stdout).unwrap();
-        assert!(printed.contains(words), "{line}: {printed}");
-    }
+
+    paste(command, destination, &[]).await;
+    wait_rules(destination, &others).await;
+
+    create(destination, &[deny(topic)]).await;
+    wait_rules(destination, &[&others[..], &[deny(topic)]].concat()).await;
+    let script = Runbook::of_docs()
+        .commands("Producers cannot write")
+        .join("\n");
+    let script = script.replace("$DESTINATION", &destination.direct_bootstrap());
+    paste(&script, destination, &[]).await;
     wait_rules(destination, &others).await;
 }
 
