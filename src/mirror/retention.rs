@@ -126,6 +126,7 @@ pub(crate) fn trim(
                 .wanted_start(partition.logs(), recorded)
                 .or_else(|| partition.start_after_gap())
             && cx.ownership.holds(partition.name())
+            && partition.has_same_topics(cx)
             && !partition.takeover().is_led()
             && let Some(start) = partition.raise_start(wanted)
         {

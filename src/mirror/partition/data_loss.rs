@@ -23,6 +23,15 @@ impl Partition {
         if start <= from {
             return true;
         }
+
+        // Brokers list offsets by the name of a topic. The start of a new topic must not remove the copy of the deleted one.
+        if !self.has_same_topics(cx) {
+            let reason = Code::SourceTopicRecreated
+                .with("the topic was deleted and created again on the source; its copy is kept");
+            self.fail("topic", reason, Cause::Passing, cx, effects);
+            return false;
+        }
+
         if cx.parts.config.policy.on_gap == OnGap::Fail {
             let reason = Code::Gap.with(format!(
                 "the source removed offsets {from} to {last} before truemirror copied them (the source's log starts at {start}); to go on \

@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 use super::*;
+use crate::example::SOURCE_TOPIC_ID;
 
 #[tokio::test(start_paused = true)]
 async fn a_comparison_that_finds_the_prefix_removed_ends_it() {
@@ -64,5 +65,28 @@ async fn records_that_others_removed_from_the_copy_are_missed() {
             assert!(reason.contains(&words), "{reason}");
             assert!(reason.contains("truemirror recover"), "{reason}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_start_of_a_new_source_topic_is_no_gap_in_the_copy_of_the_old_one() {
+    for (listed, is_kept) in [(SOURCE_TOPIC_ID, false), (TopicId([9; 16]), true)] {
+        let mut harness = Harness::new();
+        let key = harness.mirroring(2);
+
+        let source = &harness.mirror.cx.parts.source;
+        let mut topics = source.leaders().topics.clone();
+        topics.get_mut("t").unwrap().topic_id = listed;
+        source.learn(&Metadata {
+            topics,
+            ..Metadata::default()
+        });
+        let log = Some(700..701);
+        harness.respond(key, PartitionResponse::SourceLog { offset: 2, log });
+
+        let failure = harness.partition(key).state().failure();
+        let is_replaced =
+            failure.is_some_and(|failure| failure.reason.contains("source-topic-recreated"));
+        assert_eq!(is_replaced, is_kept);
     }
 }
