@@ -1,9 +1,11 @@
 //! Handles the request for a switch: records it, or checks it for a dry run. Must not run the switch: `failover::switch` does.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use truemirror_coordinator::Pairing;
+use tokio::time::{sleep, timeout};
 use truemirror_coordinator::messages::{refused, unavailable};
+use truemirror_coordinator::{Pairing, TurnError};
 use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::Reason;
 use truemirror_domain::failback::snapshot::Direction;
@@ -15,6 +17,10 @@ use truemirror_wire::switch_record::SwitchResult;
 
 use super::changes::{Failure, matcher};
 use super::mirror_service::MirrorService;
+
+/// How long a switch tries to read the state topic of the source, and the pause between two tries.
+const READ_PATIENCE: Duration = Duration::from_secs(3);
+const READ_PAUSE: Duration = Duration::from_millis(200);
 
 impl MirrorService {
     pub(super) async fn switch(
@@ -113,6 +119,28 @@ impl MirrorService {
     }
 }
 
+/// Reads the commands of the other site, which may have taken over since the last view. That view counts only if the source stays silent:
+/// a repeated command must learn that its switch is done.
+async fn read_pair(pairing: &Pairing) -> Result<(), Failure> {
+    let reading = async {
+        while !pairing.read_to_end().await {
+            sleep(READ_PAUSE).await;
+        }
+    };
+    if timeout(READ_PATIENCE, reading).await.is_ok() {
+        return Ok(());
+    }
+
+    let state_topic = vec![Arc::clone(&pairing.names.state_topic)];
+    match pairing.at_source(state_topic).await {
+        Some(listed) if !listed.is_empty() => Err((
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            Some(TurnError::Unread.to_string().into()),
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
 /// The topics that are meant, and that clients use at the destination already. Refuses a conflict.
 ///
 /// Right after a switch of its pair, the mirror still has its topics as stopped. They would pass for switched, or be left out. That error
@@ -130,8 +158,7 @@ async fn check_turn(
         return Ok(Vec::new());
     }
 
-    // A silent source leaves the last view.
-    pairing.read_to_end().await;
+    read_pair(pairing).await?;
     let (mut here, mut due) = (Vec::new(), Vec::new());
     for (name, topic) in not_copied() {
         match topic.next_direction() {
