@@ -1,5 +1,6 @@
 //! Decides whether the records of a topic have outlived it. They belong to two topic ids, not to a name. Must not list a cluster.
 
+use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::TopicValue;
 use crate::topics::desired::TopicIdentity;
 use crate::topics::desired::sight;
@@ -29,10 +30,27 @@ pub fn has_ended(
     has_nothing_to_stop || (lost_source && is_gone(record.destination_topic_id, destination))
 }
 
+/// True if the stop of a pair waits for a partition with this recorded `state`, although the destination has lost its topic. The record
+/// need not know that topic: it can have been deleted before its configs were held.
+pub fn waits_for_deleted_copy(
+    record: &TopicValue,
+    state: PartitionState,
+    destination: Option<TopicId>,
+) -> bool {
+    // A stop that adds the topic or ends a recreation is about to create it.
+    let is_stopped = record.desired == DesiredState::Stopped
+        && record.stop_adds.is_none()
+        && record.recreating.is_none();
+    let is_open = !matches!(state, PartitionState::Unknown | PartitionState::Stopped);
+
+    is_stopped && is_open && destination.is_none()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::state_topic::state::DesiredState::{Mirroring, Stopped};
+    use crate::state_topic::values::Addition;
 
     #[test]
     fn records_end_with_both_of_their_topics() {
@@ -62,6 +80,29 @@ mod tests {
                 found, wanted,
                 "{desired} {is_held} {source:?} {destination:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_stop_does_not_wait_for_a_copy_that_was_deleted_before_its_hold() {
+        use PartitionState::{Failed, Stopping, Unknown};
+        let copy = Some(TopicId([1; 16]));
+        for (desired, stop_adds, state, destination, wanted) in [
+            (Stopped, None, Failed, None, true),
+            (Stopped, None, Stopping, None, true),
+            (Stopped, None, Stopping, copy, false),
+            (Stopped, None, Unknown, None, false),
+            (Stopped, None, PartitionState::Stopped, None, false),
+            (Stopped, Some(Addition::Topic), Failed, None, false),
+            (Mirroring, None, Failed, None, false),
+        ] {
+            let record = TopicValue {
+                desired,
+                stop_adds,
+                ..TopicValue::default()
+            };
+            let found = waits_for_deleted_copy(&record, state, destination);
+            assert_eq!(found, wanted, "{desired} {state} {destination:?}");
         }
     }
 }

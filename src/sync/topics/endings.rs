@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tracing::info;
 use truemirror_domain::state_topic::commands::{Commands, Scope};
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::ending::{has_ended, is_gone};
+use truemirror_domain::topics::ending::{has_ended, is_gone, waits_for_deleted_copy};
 use truemirror_domain::topics::read_only::rule;
 use truemirror_kafka::cluster::{Metadata, Topics};
 
@@ -36,12 +36,11 @@ fn retain_ended(
 ) {
     let has_pair = context.pairing.is_some();
     records.retain(|name, record| {
-        has_ended(
-            record,
-            source.map(|source| source.id_of(name)),
-            destination.id_of(name),
-            has_pair,
-        )
+        let (original, copy) = (source.map(|all| all.id_of(name)), destination.id_of(name));
+        let first_state = context.partition(name, 0).unwrap_or_default().state;
+
+        has_ended(record, original, copy, has_pair)
+            || (has_pair && waits_for_deleted_copy(record, first_state, copy))
     });
 }
 
