@@ -198,13 +198,8 @@ impl Direction<'_> {
         };
         // Only a topic that a record knows may be called a copy: the remedy deletes it.
         let is_known = |theirs: TopicValue| {
-            !is_gone(
-                theirs.source_topic_id,
-                self.destination
-                    .listing
-                    .as_ref()
-                    .and_then(|all| all.id_of(name)),
-            )
+            let listing = self.destination.listing.as_ref();
+            listing.and_then(|all| all.id_of(name)) == Some(theirs.source_topic_id)
         };
         if record.is_none()
             && source == Some(None)

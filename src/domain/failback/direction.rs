@@ -10,7 +10,7 @@ use super::snapshot::{Direction, Link, Log, Site, Snapshot, TopicFacts};
 use crate::state_topic::commands::{Cause, Commands, Promotion};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Addition, Claim, TopicValue};
-use crate::topics::ending::{has_ended, is_gone};
+use crate::topics::ending::has_ended;
 use crate::types::TopicId;
 
 /// How far the mirror into one cluster is with a topic.
@@ -45,7 +45,16 @@ impl Phase {
         // The turns of a deleted topic must not decide the direction of its successor.
         let are_listed = site.log != Log::Unknown && other != Log::Unknown;
         let is_outlived = are_listed && has_ended(record, Some(other.id()), site.log.id(), true);
-        if site.is_ended || is_outlived || record.claim == Some(Claim::First) {
+
+        // A turn that ends before its hold has the id of its topic only in the record of commands.
+        let is_unheld_and_gone = record.destination_topic_id.is_zero()
+            && site.commands.is_some_and(|commands| {
+                let id = commands.topic_id;
+                commands.turn == record.turn && !id.is_zero() && site.has_lost(id)
+            });
+
+        if site.is_ended || is_outlived || is_unheld_and_gone || record.claim == Some(Claim::First)
+        {
             return Self::New;
         }
 
@@ -120,10 +129,8 @@ impl Position {
 
     /// A command also names topics that no mirror has copied into this cluster. Its record counts as long as that topic exists.
     fn without_turn(site: &Site) -> Self {
-        let counts = |commands: &Commands| {
-            let is_deleted = site.log != Log::Unknown && is_gone(commands.topic_id, site.log.id());
-            commands.own.is_some() && !is_deleted
-        };
+        let counts =
+            |commands: &Commands| commands.own.is_some() && !site.has_lost(commands.topic_id);
         Self {
             commands: site.commands.filter(counts),
             ..Self::default()
@@ -324,7 +331,10 @@ impl Positions {
 
         Commands {
             turn,
-            topic_id: ours.copied_into,
+            topic_id: match ours.copied_into.is_zero() {
+                true => ours.commands.unwrap_or_default().topic_id,
+                false => ours.copied_into,
+            },
             own: Some(promotion),
             seen_ms,
             was_held: false,

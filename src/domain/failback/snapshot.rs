@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crate::state_topic::commands::Commands;
 use crate::state_topic::values::{MirrorValue, TopicValue};
+use crate::topics::ending::is_gone;
 use crate::types::TopicId;
 
 /// The other half of a pair, as the source's state topic shows it.
@@ -95,6 +96,13 @@ pub struct Site {
     pub round: i32,
     /// The topic that a deleted mirror of the same name has stopped.
     pub stopped_before_deletion: Option<TopicId>,
+}
+
+impl Site {
+    /// True if the cluster is listed, and no longer has the topic with this id.
+    pub(super) fn has_lost(&self, id: TopicId) -> bool {
+        self.log != Log::Unknown && is_gone(id, self.log.id())
+    }
 }
 
 /// Whether a copy still has the configs that truemirror has set. See [`release`](super::release).

@@ -471,7 +471,10 @@ impl<'s> Topic<'s> {
             true => last.unwrap_or(0).saturating_add(1),
             false => 0,
         };
-        Some(self.positions.as_standby(turn))
+        Some(Commands {
+            topic_id: self.facts.destination.log.id().unwrap_or_default(),
+            ..self.positions.as_standby(turn)
+        })
     }
 
     fn act(&self, pair: &Pair<'_>) -> Act {
@@ -627,8 +630,10 @@ impl<'s> Topic<'s> {
 
         let is_standby = ours.phase == Phase::Copying && self.recorded == Direction::Source;
         let new = if is_standby && positions.has_unaccepted_command() {
+            let old = ours.commands.unwrap_or_default();
             Commands {
-                was_held: ours.commands.is_some_and(|commands| commands.was_held),
+                topic_id: old.topic_id,
+                was_held: old.was_held,
                 ..positions.as_standby(ours.turn)
             }
         } else if theirs.phase == Phase::Copying && theirs.commands.is_none() && theirs.turn > 0 {

@@ -281,6 +281,35 @@ fn a_cluster_that_was_built_anew_sees_the_commands_of_the_other_site() {
 }
 
 #[test]
+fn a_turn_that_ended_before_its_hold_does_not_outlive_its_topic() {
+    let mut topic = with_logs(
+        facts(None, None),
+        log(SOURCE, true),
+        log(DESTINATION, false),
+    );
+    topic.destination.commands = plan_topic(Link::Mutual, topic.clone()).next_turn;
+    topic.destination.record = Some(copying(1));
+
+    // The stop does not wait for a listing.
+    topic.destination.log = Log::Unknown;
+    let stop = topic_after_command(Link::Mutual, &topic, Cause::Failover, 5);
+    topic.destination.commands = Some(stop);
+    topic.destination.record = Some(TopicValue {
+        desired: DesiredState::Stopped,
+        ..copying(1)
+    });
+
+    for (destination, wanted) in [
+        (log(DESTINATION, true), Direction::Destination),
+        (log(NEW, true), Direction::Open),
+        (Log::Absent, Direction::Open),
+    ] {
+        let topic = with_logs(topic.clone(), log(SOURCE, true), destination);
+        assert_eq!(plan_topic(Link::Mutual, topic).direction, wanted);
+    }
+}
+
+#[test]
 fn a_record_at_the_standby_does_not_turn_an_empty_topic() {
     let topic = with_logs(
         facts(Some(copying(1)), None),
