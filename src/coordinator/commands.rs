@@ -25,7 +25,8 @@ impl ReadModel {
     }
 
     /// The record of a copy whose configs were held in its present turn.
-    pub(super) fn held_copy(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
+    #[doc(hidden)]
+    pub fn held_copy(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         let key = Scope::Topic(Arc::clone(topic)).of(mirror);
         let commands = self.at_home(mirror, |shard| shard.commands().get(&key).copied())??;
         self.topic(mirror, topic)

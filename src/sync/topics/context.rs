@@ -84,6 +84,14 @@ impl Context {
         self.record(topic).is_some_and(|r| r.recreating.is_some())
     }
 
+    /// True if this process must still record that the copy of a pair is held. Without that record a release by hand goes unnoticed.
+    pub(super) fn must_note_hold(&self, topic: &Arc<str>) -> bool {
+        self.pairing.is_some()
+            && self.coordinates()
+            && self.record(topic).is_some_and(|record| record.is_held())
+            && self.states.model().held_copy(&self.mirror, topic).is_none()
+    }
+
     /// True while the coordinators remove the records of the topic.
     pub(super) fn has_ended(&self, topic: &Arc<str>) -> bool {
         self.states

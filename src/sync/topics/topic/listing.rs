@@ -227,7 +227,12 @@ impl Topic {
                 if led.is_some() {
                     self.entry.partitions = partitions;
                 }
-                if self.hold_wanted && !self.is_held() {
+                // A created topic has the held configs at once, so its hold can have ended while no process coordinated the mirror.
+                let is_due = match self.is_held() {
+                    true => context.must_note_hold(name),
+                    false => self.hold_wanted,
+                };
+                if is_due {
                     self.queue(Work::Hold, effects);
                 }
             }

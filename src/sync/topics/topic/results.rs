@@ -110,6 +110,7 @@ impl Topic {
             self.refuse_rival(context, &mirror, effects);
         } else {
             self.entry.gate = TopicGate::Held(hold);
+            effects.extend(context.must_note_hold(&self.name).then_some(Effect::Retry));
             self.logged = None;
         }
     }
