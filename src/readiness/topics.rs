@@ -124,13 +124,33 @@ impl Direction<'_> {
         records.retain(|name, record| {
             record.desired != DesiredState::Stopped && !self.conflicts.contains(name)
         });
+        let mut without_original = Vec::new();
         for name in used.iter().chain(records.keys()).collect::<BTreeSet<_>>() {
-            if !ended.contains(name)
-                && let Some(cause) = self.cause(name, records.get(name), &partitions)
-            {
-                add(name, cause);
+            match self.cause(name, records.get(name), &partitions) {
+                _ if ended.contains(name) => {}
+                Some((Cause::SourceGone, _)) => without_original.push(Arc::clone(name)),
+                Some(cause) => add(name, cause),
+                None => {}
             }
         }
+
+        // The remedy deletes the copy, and its site may have failed over since this view of its records.
+        let is_read = without_original.is_empty() || self.read_records_to_end().await;
+        for name in &without_original {
+            let now = self.states.topic(self.mirror, name);
+            let now = now.filter(|record| record.desired != DesiredState::Stopped);
+            match is_read && now.is_some() == records.contains_key(name) {
+                true => add(name, (Cause::SourceGone, String::new())),
+                false => add(
+                    name,
+                    (
+                        Cause::NotCopied,
+                        format!("the newest state of {name} is not read"),
+                    ),
+                ),
+            }
+        }
+
         for name in &ended {
             add(name, (Cause::Ended, String::new()));
         }
@@ -145,6 +165,14 @@ impl Direction<'_> {
             .into_iter()
             .map(|(cause, (detail, topics))| self.finding(&cause, &detail, &topics).about(topics));
         (findings.collect(), used)
+    }
+
+    /// False if the records of this mirror are at the other site, and cannot be read to their end now.
+    async fn read_records_to_end(&self) -> bool {
+        match &self.inspector.pairing {
+            Some(pairing) if !self.is_local => pairing.read_to_end().await,
+            Some(_) | None => true,
+        }
     }
 
     /// The names whose old records are in the way.
