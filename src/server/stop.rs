@@ -88,6 +88,7 @@ impl MirrorService {
             is_for_all: is_for_all(&request.patterns) && !recorded.is_empty(),
             ..pairing.command(Cause::Failover, None)
         });
+        let now_ms = command.as_ref().map_or(0, |command| command.now_ms);
         let mut outcomes = self.stop_topics(&request, additions, command).await?;
 
         let mut new: BTreeMap<_, _> = named.iter().map(|name| (Arc::clone(name), None)).collect();
@@ -109,22 +110,26 @@ impl MirrorService {
             Listing::Unknown | Listing::Gone => {}
         }
 
+        new.retain(|name, _| !recorded.contains(name));
+
         // In a pair the clients also move with the topics that only the other mirror has copied, and with those that neither has.
         let mut command = None;
         if let Some(pairing) = &pairing {
             let destination = pairing.list_destination().await.ok_or_else(unlisted)?;
             let promoting = command.insert(Command {
+                now_ms,
                 is_for_all: is_for_all(&request.patterns) && recorded.is_empty(),
                 ..pairing.command(Cause::Failover, Some(&destination))
             });
             for (name, facts) in &promoting.snapshot.topics {
-                if facts.is_selected && is_meant(name) {
+                let is_promoted =
+                    recorded.contains(name) && !facts.destination.has_unrecorded_topic();
+                if facts.is_selected && is_meant(name) && !is_promoted {
                     new.entry(Arc::clone(name)).or_default();
                 }
             }
         }
 
-        new.retain(|name, _| !recorded.contains(name));
         if !new.is_empty() {
             let new = new.into_iter().collect();
             outcomes.extend(self.stop_topics(&request, new, command).await?);

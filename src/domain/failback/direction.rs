@@ -268,6 +268,21 @@ impl Positions {
         Self { link, ours, theirs }
     }
 
+    /// Drops a command for a topic that no mirror has had, if the other site has accepted it before its own command for `all` topics.
+    /// That site has no record of its command for this name, because it did not have the topic.
+    pub(super) fn overridden_by(mut self, all: &Self) -> Self {
+        for (position, later) in [(&mut self.ours, all.theirs), (&mut self.theirs, all.ours)] {
+            let accepted_ms = later.seen_ms().filter(|_| later.own().is_some());
+            let times = position.own().zip(accepted_ms);
+            if !position.phase.has_turn()
+                && times.is_some_and(|(own, accepted_ms)| own.time_ms <= accepted_ms)
+            {
+                position.commands = None;
+            }
+        }
+        self
+    }
+
     /// The cluster of the last command. Without the records of the pair, it is the last command that this site knows.
     pub(super) fn direction(&self) -> Direction {
         let Self { ours, theirs, .. } = self;

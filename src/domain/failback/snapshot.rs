@@ -99,6 +99,16 @@ pub struct Site {
 }
 
 impl Site {
+    /// True if the record belongs to an earlier topic of this name, or does not know the listed one. It cannot carry a command then.
+    pub fn has_unrecorded_topic(&self) -> bool {
+        let listed = self.log.id().filter(|id| !id.is_zero());
+        let recorded = self
+            .record
+            .as_ref()
+            .map(|record| record.destination_topic_id);
+        listed.is_some() && listed != recorded
+    }
+
     /// True if the cluster is listed, and no longer has the topic with this id.
     pub(super) fn has_lost(&self, id: TopicId) -> bool {
         self.log != Log::Unknown && is_gone(id, self.log.id())

@@ -194,13 +194,13 @@ struct Pair<'s> {
 }
 
 pub fn plan(snapshot: &Snapshot) -> Plan {
+    let new_topics = Positions::of_new_topics(snapshot);
     let topics: Vec<Topic<'_>> = snapshot
         .topics
         .values()
-        .map(|facts| Topic::new(snapshot.link, facts))
+        .map(|facts| Topic::new(facts, &new_topics))
         .collect();
 
-    let new_topics = Positions::of_new_topics(snapshot);
     let pair = Pair {
         snapshot,
         new_topics,
@@ -327,8 +327,8 @@ impl Pair<'_> {
 }
 
 impl<'s> Topic<'s> {
-    fn new(link: Link, facts: &'s TopicFacts) -> Self {
-        let positions = Positions::of_topic(link, facts);
+    fn new(facts: &'s TopicFacts, new_topics: &Positions) -> Self {
+        let positions = Positions::of_topic(new_topics.link, facts).overridden_by(new_topics);
         let is_released =
             positions.ours.phase == Phase::Copying && facts.held_configs == HeldConfigs::Removed;
         Self {
@@ -549,7 +549,7 @@ impl<'s> Topic<'s> {
         let ours = self.positions.ours;
         ours.phase == Phase::Stopped
             && !self.positions.theirs.phase.has_turn()
-            && is_another(self.facts.source.log, [ours.copied_from])
+            && self.facts.source.has_lost(ours.copied_from)
     }
 
     /// The act for a topic that at least one mirror has stopped, and that neither has now.
@@ -570,9 +570,7 @@ impl<'s> Topic<'s> {
             Direction::Source if link != Link::Mutual => Act::Claim,
             _ if destination == Log::Absent => Act::Wait(Reason::Deleted),
             // A topic that somebody has created in place of the stopped topic never was a standby.
-            Direction::Source
-                if !is_another(destination, [ours.copied_into, theirs.copied_from]) =>
-            {
+            Direction::Source if is_known(destination, [ours.copied_into, theirs.copied_from]) => {
                 Act::Claim
             }
             _ => Act::Wait(Reason::Undecided),
@@ -658,10 +656,8 @@ impl<'s> Topic<'s> {
     }
 }
 
-/// True if the records know topics of this name at a cluster, and the listed topic is none of them.
-fn is_another<const N: usize>(log: Log, known: [TopicId; N]) -> bool {
-    let Some(id) = log.id().filter(|id| !id.is_zero()) else {
-        return false;
-    };
-    known.iter().any(|known| !known.is_zero()) && !known.contains(&id)
+/// True if the records know the listed topic. A cluster without topic ids has only the name.
+fn is_known(log: Log, known: [TopicId; 2]) -> bool {
+    log.id()
+        .is_some_and(|id| id.is_zero() || known.contains(&id))
 }

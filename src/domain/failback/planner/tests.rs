@@ -310,6 +310,57 @@ fn a_turn_that_ended_before_its_hold_does_not_outlive_its_topic() {
 }
 
 #[test]
+fn a_way_back_does_not_begin_with_a_topic_that_no_record_knows() {
+    let unheld = TopicValue {
+        desired: DesiredState::Stopped,
+        ..copying(1)
+    };
+    for (theirs, wanted) in [(stopped_there(1), Act::Claim), (unheld, Wait(Undecided))] {
+        assert_eq!(
+            plan_topic(Link::Mutual, facts(None, Some(theirs))).act,
+            wanted
+        );
+    }
+}
+
+#[test]
+fn a_later_command_for_all_topics_overrides_that_for_a_topic_which_its_site_lacked() {
+    let mut topic = with_logs(
+        facts(None, None),
+        log(SOURCE, true),
+        log(DESTINATION, false),
+    );
+    topic.source.commands = Some(command(0, 5, None));
+
+    for (accepted_ms, wanted) in [(4, Act::Claim), (5, Wait(Undecided))] {
+        let snapshot = Snapshot {
+            source_commands: Some(command(0, accepted_ms, None)),
+            destination_commands: Some(command(0, 9, Some(accepted_ms))),
+            ..snapshot(Link::Mutual, topic.clone())
+        };
+        assert_eq!(plan(&snapshot).topics["t"].act, wanted);
+    }
+}
+
+#[test]
+fn a_command_outlasts_the_record_of_an_earlier_topic() {
+    let old_turn = TopicValue {
+        source_topic_id: NEW,
+        destination_topic_id: NEW,
+        ..stopped_here(1)
+    };
+    let mut topic = facts(Some(old_turn), None);
+    assert!(topic.destination.has_unrecorded_topic());
+
+    let failover = topic_after_command(Link::Unreadable, &topic, Cause::Failover, 9);
+    topic.destination.commands = Some(failover);
+    topic.source.record = Some(stopped_there(2));
+    topic.source.commands = Some(command(2, 5, None));
+
+    assert_eq!(plan_topic(Link::Mutual, topic).act, Wait(Reason::Conflict));
+}
+
+#[test]
 fn a_record_at_the_standby_does_not_turn_an_empty_topic() {
     let topic = with_logs(
         facts(Some(copying(1)), None),
