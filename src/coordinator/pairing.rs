@@ -156,7 +156,7 @@ impl Pairing {
         listings
     }
 
-    /// Reads the configs of the copies that this process has not seen with their held configs yet. Returns those that have lost them.
+    /// Reads the configs of the copies that this process has not seen with their held configs yet. Returns the released copies.
     async fn find_released(&self, destination: &Metadata) -> BTreeSet<Arc<str>> {
         let mirror = &self.names.mirror;
         let mut unseen = BTreeMap::new();
@@ -316,6 +316,14 @@ impl Pairing {
     pub fn their_topics(&self) -> BTreeMap<Arc<str>, TopicValue> {
         let there = self.there(self.link());
         there.map_or_else(BTreeMap::new, |there| there.topics(&self.names.pair))
+    }
+
+    /// By topic: the id of the write fence that a switch of the pair has left at the destination.
+    pub fn their_fences(&self) -> BTreeMap<Arc<str>, i64> {
+        let theirs = self.their_topics().into_iter();
+        theirs
+            .filter_map(|(name, record)| Some((name, record.write_fences.at_source?)))
+            .collect()
     }
 
     /// The facts by which a pair copies ACLs. The active side also decides while the other mirror cannot run.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use truemirror_coordinator::messages::{refused, unavailable};
 use truemirror_coordinator::{Pairing, StartedBy, TurnError};
-use truemirror_domain::failback::planner::{Act, Reason};
+use truemirror_domain::failback::planner::Act;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::changes::Failure;
@@ -19,8 +19,7 @@ impl MirrorService {
     pub(super) fn left_to_pair(&self, pairing: &Pairing) -> Vec<Arc<str>> {
         let mut topics: Vec<Arc<str>> = pairing.their_topics().into_keys().collect();
         for (name, planned) in pairing.plan().topics {
-            if matches!(planned.act, Act::Wait(reason) if reason.needs_operator() || reason == Reason::Empty)
-            {
+            if matches!(planned.act, Act::Wait(reason) if reason.awaits_direction()) {
                 topics.push(name);
             }
         }

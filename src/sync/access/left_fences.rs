@@ -4,11 +4,9 @@
 //! Only the state topic of the other cluster tells the fence from an equal ACL of an administrator, and that cluster can be dead. A failover
 //! must make its topics writable. So the ACL stays only if it is known to be an administrator's.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tracing::warn;
-use truemirror_coordinator::Pairing;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::names::abridged;
 use truemirror_domain::topics::read_only::rule;
@@ -57,8 +55,9 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
         return Ok(());
     }
 
-    if let Some(fenced) = fenced_by_pair(&pairing).await {
-        topics.retain(|topic| fenced.contains(topic));
+    if pairing.read_to_end().await {
+        let fenced = pairing.their_fences();
+        topics.retain(|topic| fenced.contains_key(topic));
     }
     if topics.is_empty() {
         return Ok(());
@@ -78,14 +77,4 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
          administrator had closed these topics, create the ACL again"
     );
     Ok(())
-}
-
-/// The topics that the pair has fenced at this cluster; `None` if its state topic cannot be read.
-async fn fenced_by_pair(pairing: &Pairing) -> Option<BTreeSet<Arc<str>>> {
-    if !pairing.read_to_end().await {
-        return None;
-    }
-    let mut theirs = pairing.their_topics();
-    theirs.retain(|_, record| record.write_fences.at_source.is_some());
-    Some(theirs.into_keys().collect())
 }

@@ -83,7 +83,7 @@ impl Periodic for StandbyFence {
         let mut due = Checked::default();
         if states.coordinates(&mirror) {
             let mut topics = states.model().topics(&mirror);
-            let their_fences = self.their_fences();
+            let their_fences = self.pairing.their_fences();
             topics.retain(|name, record| self.is_due(record, their_fences.get(name)));
             due.topics = topics.into_keys().collect();
         }
@@ -121,14 +121,6 @@ impl Periodic for StandbyFence {
 }
 
 impl StandbyFence {
-    /// The ids of the fences that switches of the pair have left at the destination.
-    fn their_fences(&self) -> BTreeMap<Arc<str>, i64> {
-        let theirs = self.pairing.their_topics().into_iter();
-        theirs
-            .filter_map(|(name, record)| Some((name, record.write_fences.at_source?)))
-            .collect()
-    }
-
     /// The fence of a switch is taken over first, and an ACL for all users needs no further ACL.
     fn is_due(&self, record: &TopicValue, their_fence: Option<&i64>) -> bool {
         let has_no_other_fence =
@@ -162,7 +154,7 @@ impl StandbyFence {
         };
         let _lock = self.read_only.exclusive_lock().await;
         let (_, mut records) = states.records_here(mirror).await?;
-        let their_fences = self.their_fences();
+        let their_fences = self.pairing.their_fences();
         records.retain(|name, record| {
             self.is_due(record, their_fences.get(name))
                 && (!self.is_wanted || standbys.contains_key(name))

@@ -235,7 +235,7 @@ impl Turns {
         let mut waiting = BTreeMap::new();
         for (name, planned) in &self.planned {
             if let Act::Wait(reason) = planned.act
-                && (reason.needs_operator() || reason == Reason::Empty)
+                && reason.awaits_direction()
             {
                 waiting.insert(Arc::clone(name), reason);
             }

@@ -85,6 +85,11 @@ impl Reason {
             Self::Conflict | Self::Undecided | Self::Deleted | Self::OnlyAtStandby
         )
     }
+
+    /// True if neither mirror copies the topic until an operator chooses a side, or until the topic gets its first record.
+    pub fn awaits_direction(self) -> bool {
+        self.needs_operator() || self == Self::Empty
+    }
 }
 
 /// Why the copy of a topic may be neither fenced nor repaired.
