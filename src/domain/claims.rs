@@ -23,7 +23,7 @@ impl AclClaims {
         self.following.contains(rule) || self.failed_over.contains(rule)
     }
 
-    /// Adjusts the records of the `existing` ACLs: those that the mirror wants and the destination has.
+    /// Adjusts the records of the `existing` ACLs, which the mirror wants and the destination has already.
     pub fn join<'r>(
         &self,
         existing: impl IntoIterator<Item = &'r AclRule>,

@@ -112,7 +112,7 @@ impl MirrorService {
 
         new.retain(|name, _| !recorded.contains(name));
 
-        // In a pair the clients also move with the topics that only the other mirror has copied, and with those that neither has.
+        // In a pair the clients also move with the topics that only the other mirror has copied, and with the topics that no mirror has copied.
         let mut command = None;
         if let Some(pairing) = &pairing {
             let destination = pairing.list_destination().await.ok_or_else(unlisted)?;

@@ -58,7 +58,7 @@ impl Draft<'_> {
     /// Applies each update whose record has not changed since it was planned.
     #[doc(hidden)]
     pub fn update_commands(&mut self, mirror: &Arc<str>, updates: Vec<Update>) {
-        // Nobody would remove a record that comes after the deletion of its mirror.
+        // The deletion of a mirror removes its records of commands once, so a later record would stay in the state topic.
         if self.mirror(mirror).is_none_or(|mirror| mirror.deleting) {
             return;
         }

@@ -5,7 +5,7 @@
 //! created, and taken off the list after it is removed. After a crash in between, the list has an ACL that does not exist: the next round
 //! creates it or forgets it. If all topics of a mirror are stopped, it has failed over, and its ACLs stay as they are.
 //!
-//! Each mirror of a destination that wants a copied ACL lists it. The last one that gives it up removes it.
+//! Each mirror of a destination that wants a copied ACL lists that ACL. The last mirror that takes it off its list deletes it at the destination.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

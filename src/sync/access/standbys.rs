@@ -8,7 +8,8 @@ use super::acl_error::AclError;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 
-/// Those of `topics` that may be fenced now. While a fact is not read, the error makes the job try again soon.
+/// The topics that may be fenced now. While the state topic of the source or the configs of a copy are not read, the error makes the job
+/// try again soon.
 pub(super) async fn standbys(
     context: &MirrorContext,
     topics: Vec<Arc<str>>,

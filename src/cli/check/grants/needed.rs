@@ -196,7 +196,7 @@ impl Direction<'_> {
             (_, false) => rights.add(Kind::Topic, &rescue, &[CREATE]),
         }
 
-        // A repair waits for open transactions, and coordinators list only those that we may describe.
+        // A repair waits for open transactions, and a coordinator lists only the transactional ids on which truemirror has Describe.
         if self.on_divergence != OnDivergence::Fail {
             rights.add(Kind::TransactionalId, &[Scope::All], &[DESCRIBE]);
         }

@@ -24,7 +24,7 @@ use crate::network;
 struct Used {
     side: usize,
     id: TopicId,
-    /// The records that the first partition had when the applications came, and those that they have written since.
+    /// The records that the first partition had when the applications came, and the records that the applications have written since.
     records: RefCell<Numbers>,
     /// Readers, and whether they have their right.
     rights: BTreeMap<AclRule, bool>,
