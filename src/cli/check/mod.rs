@@ -201,7 +201,8 @@ async fn check_mirror(
             report,
         ))
         .await;
-        let planned = plan_topics(&pair, taken).await;
+        let pairing = Box::pin(survey::topics::pairing(&pair)).await.map(Arc::new);
+        let planned = plan_topics(&pair, pairing.as_deref(), taken).await;
         topics::check(&pair, &planned, report).await;
         old_copies::check(config, &pair, report);
         for row in plan::unselected::rows(&pair) {
@@ -214,7 +215,7 @@ async fn check_mirror(
         read_only::check(&pair, report).await;
         write_fence::check(&pair, &planned, report).await;
         divergence::check(&pair, &planned, report).await;
-        Box::pin(readiness::check(config, &pair, report)).await;
+        Box::pin(readiness::check(config, &pair, pairing, report)).await;
         if plan::identity(&pair).is_none() {
             let existing = plan::existing::plan(&pair, &planned).await;
             existing_topics(existing.rows, report);

@@ -7,19 +7,23 @@ use futures::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use truemirror_config::FullConfig;
+use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::reasons::Code;
 use truemirror_readiness::{Depth, Inspector, Process, Severity};
 
 use super::report::CheckReport;
 use crate::survey::Pair;
-use crate::survey::topics::pairing;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 
-pub(super) async fn check(config: &FullConfig, pair: &Pair<'_>, report: &mut CheckReport) {
+pub(super) async fn check(
+    config: &FullConfig,
+    pair: &Pair<'_>,
+    pairing: Option<Arc<Pairing>>,
+    report: &mut CheckReport,
+) {
     let (mirror, is_one_file) = (pair.mirror, config.other_site.is_some());
-    let pairing = pairing(pair).await.map(Arc::new);
     let is_new = pair.states.mirror(&mirror.name.as_str().into()).is_none();
     if let Some(pairing) = &pairing {
         match pairing.names.fault(pairing.link()) {

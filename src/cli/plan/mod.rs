@@ -110,7 +110,9 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     if let Some(refused) = identity(pair) {
         return vec![refused];
     }
-    let topics = plan_topics(pair, taken).await;
+    let pairing = Box::pin(survey::topics::pairing(pair)).await;
+    let pairing = pairing.as_ref();
+    let topics = plan_topics(pair, pairing, taken).await;
     let mut rows = topics::rows(pair, &topics);
     rows.extend(unselected::rows(pair));
     let existing = existing::plan(pair, &topics).await;
@@ -118,8 +120,7 @@ async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) 
     rows.extend(fill::rows(pair, &topics, &existing.restarts.deleted).await);
     rows.extend(read_only::rows(pair, &topics).await);
     rows.extend(groups::rows(pair, &topics, existing.restarts).await);
-    let pairing = Box::pin(survey::topics::pairing(pair)).await;
-    let (active, pairing) = (topics::count_active(&topics), pairing.as_ref());
+    let active = topics::count_active(&topics);
     // If all topics are stopped, the mirror has failed over.
     if active > 0 {
         rows.extend(acls::rows(pair, pairing).await);

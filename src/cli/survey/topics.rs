@@ -100,6 +100,7 @@ pub(crate) fn to_be_copied(topics: &MirrorTopics) -> Vec<Arc<str>> {
 /// Plans every topic that the mirror selects.
 pub(crate) async fn plan_topics(
     pair: &Pair<'_>,
+    pairing: Option<&Pairing>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
 ) -> MirrorTopics {
     let mut topics = MirrorTopics::new();
@@ -123,7 +124,6 @@ pub(crate) async fn plan_topics(
         configs(pair.destination, &copied)
     );
     let upstream = pair.upstream;
-    let pairing = pairing(pair).await;
     pair.states
         .show_late_starts(&pair.source.cluster, &pair.destination.cluster);
     let other_prefix = pair.states.other_prefix(
@@ -143,7 +143,6 @@ pub(crate) async fn plan_topics(
     let together = |one: &str, other: &str| pair.mirror.topics.filter.selects_together(one, other);
     let mut missing = Vec::new();
     let acts = pairing
-        .as_ref()
         .map(|pairing| pairing.plan().topics)
         .unwrap_or_default();
     let there = upstream
@@ -168,7 +167,7 @@ pub(crate) async fn plan_topics(
 
         let plan = if let Some(text) = &other_prefix {
             Err(TopicPlan::Taken(format!("{text}; {KEEP_PREFIX}")))
-        } else if let (Some(pairing), Some(reason)) = (&pairing, waits) {
+        } else if let (Some(pairing), Some(reason)) = (pairing, waits) {
             Err(TopicPlan::StandsBy(pairing.names.reason(reason, &name)))
         } else if known.desired != DesiredState::Mirroring {
             Ok(Some(TopicPlan::Leave(known.desired)))
