@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod chance;
+mod digest;
 mod directions;
 mod journey;
 mod kafka;

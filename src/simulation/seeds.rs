@@ -21,6 +21,8 @@ pub(crate) fn from_env(count: &str, default_count: u64) -> Range<u64> {
 /// The message of a panic.
 pub(crate) fn run<T>(seed: u64, simulation: impl Future<Output = T>) -> Result<T, String> {
     set_seed(seed);
+    crate::digest::reset();
+
     let runtime = Builder::new_current_thread()
         .enable_time()
         .start_paused(true)

@@ -44,7 +44,7 @@ use self::runbook::old_sources::{Phase, Ways};
 use self::story::Story;
 use self::world::World;
 use crate::kafka::{Cleaner, Fill};
-use crate::seeds;
+use crate::{digest, seeds};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -139,6 +139,10 @@ fn assert_all_pass(kind: Kind, count: u64, wanted: &[(Phase, Fill)]) {
     let has_hit_takeover = AtomicBool::new(![Kind::WaysBack, Kind::OldSources].contains(&kind));
     seeds::assert_all_pass(seeds.clone(), |seed| {
         let (story, result) = journey(kind, seed);
+        println!(
+            "requests of seed {seed} of {kind:?}: {:016x}",
+            digest::of_requests()
+        );
         if seeds.end == seeds.start + 1 {
             println!("{story}");
         }
@@ -211,8 +215,15 @@ fn a_seed_repeats_exactly() {
         (Kind::Switches, 1),
         (Kind::OldSources, 0),
         (Kind::OldSources, 1),
+        (Kind::CutPaths, 0),
+        (Kind::Life, 0),
+        (Kind::OneWay, 0),
     ] {
-        let (first, second) = (journey(kind, seed).0, journey(kind, seed).0);
+        let (first, _) = journey(kind, seed);
+        let first_digest = digest::of_requests();
+        let (second, _) = journey(kind, seed);
+        let second_digest = digest::of_requests();
+
         let mut lines = first.lines().zip(second.lines());
         assert_eq!(
             lines.find(|(first, second)| first != second),
@@ -220,5 +231,6 @@ fn a_seed_repeats_exactly() {
             "seed {seed} of {kind:?}"
         );
         assert_eq!(first.len(), second.len(), "seed {seed} of {kind:?}");
+        assert_eq!(first_digest, second_digest, "seed {seed} of {kind:?}");
     }
 }

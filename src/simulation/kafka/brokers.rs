@@ -1,7 +1,6 @@
 //! The brokers of a cluster: their ports and connections, their deaths, slow followers and the faults of requests. Must not know the
 //! content of a request.
 
-use std::hash::Hash;
 use std::time::Duration;
 
 use tokio::io::{AsyncWriteExt, DuplexStream};
@@ -16,6 +15,7 @@ use truemirror_wire::schema::Request;
 
 use super::{Kafka, State, read_frame};
 use crate::chance::{chance, millis_below};
+use crate::digest;
 
 /// Longer than any simulation.
 const FOR_EVER: Duration = Duration::from_secs(1_000_000);
@@ -146,9 +146,7 @@ impl Kafka {
     async fn serve(self, node: i32, mut stream: DuplexStream) {
         let happens = |percent: f64| percent > 0.0 && random::<f64>() * 100.0 < percent;
         while let Some(frame) = read_frame(&mut stream).await {
-            if let Some(digest) = &mut self.state().digest {
-                (truemirror_host::wall_clock_ms(), node, &frame).hash(digest);
-            }
+            digest::add_request(self.state().port_of(node), &frame);
             let thawed = |state: &mut State| (state.frozen != Some(node)).then_some(state.faults);
             let faults = self.wait_for(FOR_EVER, thawed).await.unwrap();
             if self.state().is_silent {

@@ -14,7 +14,6 @@ mod topics;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::DefaultHasher;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -97,8 +96,6 @@ pub(crate) struct State {
     pub(crate) loses_unreplicated: bool,
     /// A fetch beyond the end of a log is out of range, whatever its epoch is.
     pub(crate) has_lost_epochs: bool,
-    /// The time, the broker and the bytes of each request, if they are wanted.
-    pub(crate) digest: Option<DefaultHasher>,
     /// Topics that truemirror may not create.
     pub(crate) create_denied: BTreeSet<Arc<str>>,
     pub(crate) has_authorizer: bool,

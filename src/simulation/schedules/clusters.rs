@@ -1,7 +1,6 @@
 //! The clusters of a schedule: two brokers and the topic `t`, with up to three partitions. The faults of a log hit partition 0. Must not
 //! choose an event.
 
-use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,7 +33,7 @@ pub(super) fn cluster(side: Side, neighbours: usize) -> Kafka {
         state.create_topic("t", 1 + neighbours, Configs::new());
         state.topics.get_mut("t").unwrap().id = id;
         state.clock_behind_ms = state.now_ms() - TIME;
-        (state.short_fetches, state.digest) = (25, Some(DefaultHasher::new()));
+        state.short_fetches = 25;
         // A loss at the source would be a divergence.
         state.loses_unreplicated = side == Side::Destination;
     });
@@ -58,11 +57,6 @@ impl Kafka {
 
     pub(super) fn elect(&self) {
         self.change(State::elect_others);
-    }
-
-    /// Identifies the requests so far.
-    pub(super) fn digest(&self) -> u64 {
-        self.state().digest.as_ref().unwrap().finish()
     }
 }
 

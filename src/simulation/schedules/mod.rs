@@ -476,7 +476,7 @@ impl World {
     /// Identifies the requests to both clusters, and the last state.
     fn digest(&self) -> u64 {
         let state_epoch = self.recorded().state_epoch.unsigned_abs();
-        self.source.digest() ^ self.destination.digest() ^ u64::from(state_epoch)
+        crate::digest::of_requests() ^ u64::from(state_epoch)
     }
 
     fn recorded(&self) -> PartitionValue {
