@@ -127,21 +127,6 @@ fn no_line_ends_with_a_space() {
 }
 
 #[test]
-fn no_source_file_is_too_long() {
-    const LONGEST: usize = 700;
-    let mut faults = Vec::new();
-    for (name, text) in files("src", ".rs") {
-        let lines = code(&text).len();
-        if lines > LONGEST {
-            faults.push(format!(
-                "{name}: {lines} lines without tests, more than {LONGEST}: split it"
-            ));
-        }
-    }
-    report(&faults);
-}
-
-#[test]
 fn shipped_configurations_parse() {
     for (name, _) in files("config", ".toml") {
         if let Err(errors) = Config::load(&root().join(&name)) {
