@@ -10,7 +10,8 @@ use truemirror_domain::error_chain::chain;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // With transparent huge pages, each partly used 2 MiB of the allocator counts in full. A refusal costs only memory.
+    // With transparent huge pages, each partly used 2 MiB of the allocator counts in full. A
+    // refusal costs only memory.
     #[cfg(target_os = "linux")]
     rustix::thread::disable_transparent_huge_pages(true).ok();
     truemirror_kafka::network::login::endpoint_guard::allow_real_endpoints();

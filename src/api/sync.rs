@@ -1,4 +1,5 @@
-//! Syncs everything around the records: topics, configs, committed offsets of groups, ACLs and quotas.
+//! Syncs everything around the records: topics, configs, committed offsets of groups, ACLs and
+//! quotas.
 
 pub mod acls {
     pub use crate::legacy::tasks::run_acls as run;

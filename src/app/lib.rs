@@ -1,4 +1,5 @@
-//! Builds all parts, binds ports, and starts and stops the parts in order. Must not have other logic.
+//! Builds all parts, binds ports, and starts and stops the parts in order. Must not have other
+//! logic.
 
 mod mirrors;
 mod probes;
@@ -132,8 +133,8 @@ impl AppError {
     }
 }
 
-/// Container runtimes kill a process 10 s after the stop signal. Mirrors and coordinators wait 2.5 s for unanswered appends, and the HTTP
-/// endpoint, which ends last, waits 2 s.
+/// Container runtimes kill a process 10 s after the stop signal. Mirrors and coordinators wait 2.5
+/// s for unanswered appends, and the HTTP endpoint, which ends last, waits 2 s.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 
 /// A mirror that leads partitions as a broker gives them back first.
@@ -143,8 +144,8 @@ const STOP_DEADLINE_WITH_TAKEOVERS: Duration =
 /// The status page shows a cluster as silent after this time.
 const PAGE_PATIENCE: Duration = Duration::from_secs(4);
 
-/// Runs the daemon until SIGTERM or SIGINT. A second signal ends the process at once. Reloads the mirrors of `path` on SIGHUP and after a
-/// change of the file.
+/// Runs the daemon until SIGTERM or SIGINT. A second signal ends the process at once. Reloads the
+/// mirrors of `path` on SIGHUP and after a change of the file.
 ///
 /// # Errors
 /// [`AppError`]: the daemon could not start, or did not end in order.
@@ -225,7 +226,8 @@ pub async fn run(config: FullConfig, path: PathBuf) -> Result<(), AppError> {
     Ok(())
 }
 
-/// The running parts of a process, without signals, the reload of the file and the HTTP endpoint. Dropping it ends all parts at once.
+/// The running parts of a process, without signals, the reload of the file and the HTTP endpoint.
+/// Dropping it ends all parts at once.
 pub struct Daemon {
     pub parts: JoinSet<Result<(), AppError>>,
     stop: CancellationToken,
@@ -367,7 +369,8 @@ async fn drain(
 struct Context<'a> {
     config: &'a Config,
     metrics: &'a Metrics,
-    /// TLS and login at the destination. Shared, so that all connections count failed logins together.
+    /// TLS and login at the destination. Shared, so that all connections count failed logins
+    /// together.
     to_destination: &'a Secured,
     to_peers: Secured,
     stop: &'a CancellationToken,
@@ -402,7 +405,8 @@ fn expiry_observer(metrics: &Metrics, whose: &str) -> CertificateCallback {
     Arc::new(move |facts| gauges.with_label_values(&[&whose]).set(facts.not_after))
 }
 
-/// TLS and users of the listener. The process does not start with unreadable files, because the port would refuse or accept everybody.
+/// TLS and users of the listener. The process does not start with unreadable files, because the
+/// port would refuse or accept everybody.
 fn listener_security(config: &Listener, metrics: &Metrics) -> Result<ListenerSecurity, AppError> {
     let tls = config
         .tls
@@ -415,7 +419,8 @@ fn listener_security(config: &Listener, metrics: &Metrics) -> Result<ListenerSec
     })
 }
 
-/// TLS and token of the HTTP endpoint. As with the listener, the process does not start with unreadable files.
+/// TLS and token of the HTTP endpoint. As with the listener, the process does not start with
+/// unreadable files.
 fn http_access(config: &Http, metrics: &Metrics) -> Result<http::Access, AppError> {
     let tls = config
         .tls

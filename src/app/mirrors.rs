@@ -1,5 +1,6 @@
-//! The mirrors of this process. Each mirror has separate tasks, connections and a stop token, so that it can start, stop or change while
-//! the others go on. Must not know where a configuration comes from.
+//! The mirrors of this process. Each mirror has separate tasks, connections and a stop token, so
+//! that it can start, stop or change while the others go on. Must not know where a configuration
+//! comes from.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,30 +64,34 @@ pub(super) struct Shared {
 /// The running mirrors. Other parts see them through [`Mirrors::views`] and [`Mirrors::work`].
 pub(super) struct Mirrors {
     shared: Shared,
-    /// The active configuration: the mirrors of the last reload, and all other tables from the start of the process.
+    /// The active configuration: the mirrors of the last reload, and all other tables from the
+    /// start of the process.
     config: FullConfig,
     running: BTreeMap<String, Running>,
-    /// Topic filters of earlier configurations of this process. Removing a mirror removes its filters.
+    /// Topic filters of earlier configurations of this process. Removing a mirror removes its
+    /// filters.
     earlier: BTreeMap<String, Vec<NameFilter>>,
     tasks: JoinSet<(String, Result<(), AppError>)>,
     views: watch::Sender<Arc<[MirrorView]>>,
     work: watch::Sender<Arc<[MirrorWork]>>,
     /// Memory limit of each mirror.
     memory_share: Arc<AtomicUsize>,
-    /// The takeover of the first mirror. All mirrors share its lock, because the process has one broker id and one port.
+    /// The takeover of the first mirror. All mirrors share its lock, because the process has one
+    /// broker id and one port.
     takeover: Option<Takeover>,
 }
 
 struct Running {
     stop: CancellationToken,
     view: MirrorView,
-    /// The mirror exists since the start of the process, so that its configuration errors end the process.
+    /// The mirror exists since the start of the process, so that its configuration errors end the
+    /// process.
     from_start: bool,
 }
 
 impl Mirrors {
-    /// Starts every mirror of `config`. `compared` has a token for each mirror, which is cancelled when source and destination are known
-    /// to be different clusters.
+    /// Starts every mirror of `config`. `compared` has a token for each mirror, which is cancelled
+    /// when source and destination are known to be different clusters.
     pub(super) fn start(
         config: FullConfig,
         shared: Shared,
@@ -120,7 +125,8 @@ impl Mirrors {
         self.work.subscribe()
     }
 
-    /// Runs until the stop, and then until every mirror has ended. Applies new configurations from `configs`.
+    /// Runs until the stop, and then until every mirror has ended. Applies new configurations from
+    /// `configs`.
     pub(super) async fn run(
         mut self,
         mut configs: mpsc::Receiver<FullConfig>,
@@ -209,8 +215,8 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Remembers the old topic filters of changed mirrors, because topics that a new filter leaves out may be stopped. Removing a mirror stops
-    /// no topics, even if the mirror returns later.
+    /// Remembers the old topic filters of changed mirrors, because topics that a new filter leaves
+    /// out may be stopped. Removing a mirror stops no topics, even if the mirror returns later.
     fn remember_filters(&mut self, changes: &Changes) {
         for name in &changes.removed {
             self.earlier.remove(name);

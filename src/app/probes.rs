@@ -1,5 +1,6 @@
-//! Probes the paths of this process to both clusters and to the other processes, and tells the group. A single process probes nothing.
-//! Must not decide who does the work: `domain::assign::paths` does.
+//! Probes the paths of this process to both clusters and to the other processes, and tells the
+//! group. A single process probes nothing. Must not decide who does the work:
+//! `domain::assign::paths` does.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -152,7 +153,8 @@ impl Probes {
             let is_silent = failed
                 .iter()
                 .all(|(target, has_failed)| *has_failed || !is_broker(target));
-            // A fetch fails only after the request timeout, and a stop would wait for the source once more.
+            // A fetch fails only after the request timeout, and a stop would wait for the source
+            // once more.
             if is_silent
                 && contact.reachable
                 && contact.since_last_answer > Some(SILENT)
@@ -170,7 +172,8 @@ impl Probes {
         failed
     }
 
-    /// Asks the other processes about a source that does not answer here. A stop must not take this for the death of the source.
+    /// Asks the other processes about a source that does not answer here. A stop must not take this
+    /// for the death of the source.
     async fn ask_about_sources(&self) {
         let mut not_before: BTreeMap<Arc<str>, Instant> = BTreeMap::new();
         loop {

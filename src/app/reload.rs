@@ -36,7 +36,8 @@ pub(super) struct Reload {
 }
 
 impl Reload {
-    /// Sends every new configuration until the stop. Logs the errors of a bad file, sets the metric, and changes nothing.
+    /// Sends every new configuration until the stop. Logs the errors of a bad file, sets the
+    /// metric, and changes nothing.
     pub(super) async fn run(mut self, stop: CancellationToken) {
         self.succeeded();
         stop.run_until_cancelled(self.watch()).await;

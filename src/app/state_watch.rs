@@ -1,4 +1,5 @@
-//! Reports a state topic that takes no writes: in the log, in a metric and on the status page. Must not find the cause: `coordinator` does.
+//! Reports a state topic that takes no writes: in the log, in a metric and on the status page. Must
+//! not find the cause: `coordinator` does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use truemirror_metrics::Metrics;
 const CHECK_PAUSE: Duration = Duration::from_secs(5);
 const IDLE_PAUSE: Duration = Duration::from_secs(60);
 
-/// A state partition is ready after its first write. A longer wait counts as a refusal, also without a known cause.
+/// A state partition is ready after its first write. A longer wait counts as a refusal, also
+/// without a known cause.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) struct StateWatch {

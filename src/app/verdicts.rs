@@ -1,4 +1,5 @@
-//! The verdicts on readiness in a running process: on request, and regularly for the log and a metric. Must not judge: `readiness` does.
+//! The verdicts on readiness in a running process: on request, and regularly for the log and a
+//! metric. Must not judge: `readiness` does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -162,7 +163,8 @@ impl View {
         verdicts
     }
 
-    /// Logs new findings of the mirrors that this process coordinates, and counts them in the metric. Runs until it is dropped.
+    /// Logs new findings of the mirrors that this process coordinates, and counts them in the
+    /// metric. Runs until it is dropped.
     pub(crate) async fn watch_verdicts(self, metrics: Metrics) {
         let mut logged = BTreeSet::new();
         loop {
@@ -236,7 +238,8 @@ fn patience(request: &DescribeReadinessRequest) -> Duration {
     Duration::from_millis(request.patience_ms.unsigned_abs().into()).min(LONGEST_PATIENCE)
 }
 
-/// Removes the first ends that a copy has reached, and the acknowledgements of deleted rescue topics.
+/// Removes the first ends that a copy has reached, and the acknowledgements of deleted rescue
+/// topics.
 async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
     let MirrorContext {
         mirror,

@@ -1,4 +1,5 @@
-//! The data of the HTTP endpoint: readiness, status, and gauges that are computed at each request. Must not change anything but gauges.
+//! The data of the HTTP endpoint: readiness, status, and gauges that are computed at each request.
+//! Must not change anything but gauges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +49,8 @@ use truemirror_wire::mirror_rpc::{
 };
 use truemirror_wire::switch_record::SwitchResult;
 
-/// Time limit for the connection to another process, and for its response. The status page waits meanwhile.
+/// Time limit for the connection to another process, and for its response. The status page waits
+/// meanwhile.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A stop waits this long for the last ACLs, quotas and configs of groups.
@@ -281,7 +283,8 @@ impl View {
 
     /// Describes the mirrors at all other processes, at each request.
     pub(super) fn peers(&self, secured: Secured) -> http::PeersSource {
-        // Not the connections of the coordinator: a missed deadline closes a connection, with the state changes on it.
+        // Not the connections of the coordinator: a missed deadline closes a connection, with the
+        // state changes on it.
         let (view, peers) = (self.clone(), Arc::new(Peers::new(secured)));
         Arc::new(move || {
             let requests = view
@@ -368,7 +371,8 @@ fn destination_view(mirrors: &[MirrorView]) -> ContactView {
     best.unwrap_or_default()
 }
 
-/// The leader of the group assigns no work, not even the state topic, before it knows the topics of all mirrors.
+/// The leader of the group assigns no work, not even the state topic, before it knows the topics of
+/// all mirrors.
 fn unknown_work<'n>(
     leads: bool,
     mut mirrors: impl Iterator<Item = (&'n str, bool)>,
@@ -462,7 +466,8 @@ fn recorded<'n>(
         .collect()
 }
 
-/// Sets the gauge of these topics. Its label has only the first producer, so that a further one does not begin another series.
+/// Sets the gauge of these topics. Its label has only the first producer, so that a further one
+/// does not begin another series.
 fn show_late_writes(metrics: &Metrics, model: &ReadModel) {
     let all = model.mirrors().into_keys();
     let all: Vec<_> = all

@@ -1,5 +1,5 @@
-//! `truemirror move-states`: copies the records of the state topic into a new topic, partition by partition. Must not change the old topic,
-//! nor decode a record.
+//! `truemirror move-states`: copies the records of the state topic into a new topic, partition by
+//! partition. Must not change the old topic, nor decode a record.
 
 use std::error::Error;
 use std::ops::Range;

@@ -6,7 +6,8 @@ use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
 pub(super) use truemirror_domain::names::abridged;
 
-/// A table without borders, at most as wide as the terminal. The columns in `right` are aligned to the right.
+/// A table without borders, at most as wide as the terminal. The columns in `right` are aligned to
+/// the right.
 pub(super) fn plain_table(header: &[&str], right: &[usize]) -> Table {
     let mut table = Table::new();
     table
@@ -28,7 +29,8 @@ pub(super) fn framed_table(header: &[&str]) -> Table {
     table
 }
 
-/// Indented JSON without a final line feed. Only a map whose keys are not strings could fail, and no document has such a map.
+/// Indented JSON without a final line feed. Only a map whose keys are not strings could fail, and
+/// no document has such a map.
 pub(super) fn to_json(document: &impl Serialize) -> String {
     serde_json::to_string_pretty(document).unwrap_or_else(|error| error.to_string())
 }

@@ -1,4 +1,5 @@
-//! Runs a command line: loads the configuration, calls the command and chooses the exit code. Must not do the work of a command.
+//! Runs a command line: loads the configuration, calls the command and chooses the exit code. Must
+//! not do the work of a command.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -31,7 +32,8 @@ use crate::user::UserArgs;
 use crate::verify::VerifyArgs;
 use crate::{AnyCommand, CheckArgs, Command, CommandLine, ConfigArgs, Flags, MoveStatesArgs, exit};
 
-/// Runs the daemon with the configuration of a file, until a signal ends it. It is an argument, so this crate builds beside the daemon's.
+/// Runs the daemon with the configuration of a file, until a signal ends it. It is an argument, so
+/// this crate builds beside the daemon's.
 pub type Daemon = fn(FullConfig, PathBuf) -> LocalBoxFuture<'static, Result<(), DaemonError>>;
 
 /// Why the daemon did not start, or did not end in order.
@@ -149,7 +151,8 @@ fn run(args: &ConfigArgs, daemon: Daemon) -> Result<u8, u8> {
             ),
         ));
     }
-    // The first reading had no log yet. This one logs the keys of properties files that have no effect.
+    // The first reading had no log yet. This one logs the keys of properties files that have no
+    // effect.
     if args.config.is_file() {
         Config::load(&args.config).ok();
     }
@@ -305,7 +308,8 @@ fn user(args: &UserArgs) -> Result<u8, u8> {
     Ok(exit::DONE)
 }
 
-/// Runs a command that calls a running truemirror. It needs no configuration, and logs errors unless RUST_LOG is set.
+/// Runs a command that calls a running truemirror. It needs no configuration, and logs errors
+/// unless RUST_LOG is set.
 fn operate(command: impl Future<Output = Result<u8, OperateError>>) -> Result<u8, u8> {
     start_logging(&errors_only()).map_err(failed)?;
     match runtime()?.block_on(command) {
@@ -326,8 +330,9 @@ fn errors_only() -> Log {
     }
 }
 
-/// Loads the configuration, and starts logging and the runtime. The configured log level is for the daemon. Commands that print a table
-/// pass a higher `level`, so that only problems appear beside the table.
+/// Loads the configuration, and starts logging and the runtime. The configured log level is for the
+/// daemon. Commands that print a table pass a higher `level`, so that only problems appear beside
+/// the table.
 fn prepare(args: &ConfigArgs, level: Option<&str>) -> Result<(FullConfig, Runtime), u8> {
     let config = FullConfig::load(&args.config).map_err(bad_config)?;
     let mut log = config.log.clone();
@@ -352,7 +357,8 @@ fn print(text: &str, failed: bool) -> u8 {
     if failed { exit::FAILED } else { exit::DONE }
 }
 
-/// Prints the reason and returns `code`. If standard error is closed, the exit code still has the result.
+/// Prints the reason and returns `code`. If standard error is closed, the exit code still has the
+/// result.
 fn fail(code: u8, reason: impl Display) -> u8 {
     writeln!(io::stderr(), "{reason}").ok();
     code

@@ -9,7 +9,8 @@ pub(super) fn key(name: &str) -> String {
     value(name)
 }
 
-/// A text in quotes. A text with backslashes, such as a regular expression, keeps them single if it can.
+/// A text in quotes. A text with backslashes, such as a regular expression, keeps them single if it
+/// can.
 pub(super) fn value(text: &str) -> String {
     if text.contains('\\') && !text.chars().any(|c| c == '\'' || c.is_control()) {
         return format!("'{text}'");

@@ -1,4 +1,5 @@
-//! `truemirror reverse`: prints the configuration for the way back after a failover. Must not send requests: `check` does.
+//! `truemirror reverse`: prints the configuration for the way back after a failover. Must not send
+//! requests: `check` does.
 
 use std::net::SocketAddr;
 
@@ -174,7 +175,8 @@ fn after_late_start(name: &str, mut tables: Table, mut mirror: Table) -> String 
     )
 }
 
-/// Moves the listener and the HTTP port up, so that both directions can run on one host. Port 0 stays.
+/// Moves the listener and the HTTP port up, so that both directions can run on one host. Port 0
+/// stays.
 fn move_ports(tables: &mut Table) {
     let binds = [("listener", LISTENER_BIND), ("http", HTTP_BIND)].map(|(table, default)| {
         let bind = tables

@@ -76,7 +76,8 @@ pub(super) fn write_prompt(text: &str) -> Result<(), StdinError> {
 }
 
 fn read_line(mut input: impl Read) -> Result<Option<Zeroizing<String>>, StdinError> {
-    // Full capacity from the start: a growing buffer would leave copies of a password in memory. The line break can have two bytes.
+    // Full capacity from the start: a growing buffer would leave copies of a password in memory.
+    // The line break can have two bytes.
     let longest = MAX_LINE_BYTES.saturating_add(2);
     let mut line = Zeroizing::new(Vec::with_capacity(longest));
     // One byte at a time: the input after the line belongs to other readers.
@@ -100,7 +101,8 @@ fn read_line(mut input: impl Read) -> Result<Option<Zeroizing<String>>, StdinErr
     Ok(Some(Zeroizing::new(text.to_owned())))
 }
 
-/// Switches off the echo of a terminal until it is dropped. After an interrupt the shell restores the echo.
+/// Switches off the echo of a terminal until it is dropped. After an interrupt the shell restores
+/// the echo.
 pub(super) struct EchoGuard {
     terminal: OwnedFd,
     before: Termios,

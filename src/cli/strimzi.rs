@@ -1,5 +1,6 @@
-//! `truemirror strimzi`: prints a `KafkaTopic` for each copy, with the `spec.config` that the topic has after `stop`. Strimzi's Topic
-//! Operator deletes every config that the spec does not name. Must not change a cluster, nor need the source.
+//! `truemirror strimzi`: prints a `KafkaTopic` for each copy, with the `spec.config` that the topic
+//! has after `stop`. Strimzi's Topic Operator deletes every config that the spec does not name.
+//! Must not change a cluster, nor need the source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -133,7 +134,8 @@ spec:
     )
 }
 
-/// The topic's name if Kubernetes allows it as the name of a resource. Otherwise a similar name with a checksum, which keeps it unique.
+/// The topic's name if Kubernetes allows it as the name of a resource. Otherwise a similar name
+/// with a checksum, which keeps it unique.
 fn resource_name(topic: &str) -> String {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let is_label = |label: &str| {

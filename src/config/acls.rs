@@ -1,4 +1,5 @@
-//! The filter of ACLs in a configuration. Must not know where ACLs come from, nor how they are copied.
+//! The filter of ACLs in a configuration. Must not know where ACLs come from, nor how they are
+//! copied.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,7 +17,8 @@ pub struct AclFilter {
     mirrored: NameFilter,
 }
 
-/// `resourceType;resourceName;operation;permissionType;principal`. A missing field matches everything.
+/// `resourceType;resourceName;operation;permissionType;principal`. A missing field matches
+/// everything.
 #[derive(Clone, PartialEq, Eq)]
 struct Include {
     text: String,
@@ -41,8 +43,9 @@ impl AclFilter {
         Ok(())
     }
 
-    /// Sets the mirrored topics. The filter never selects an ACL that denies Write on them to all users. A source has such an ACL
-    /// while it is itself a destination. Its copy would block all writers after a failover.
+    /// Sets the mirrored topics. The filter never selects an ACL that denies Write on them to all
+    /// users. A source has such an ACL while it is itself a destination. Its copy would block all
+    /// writers after a failover.
     pub(super) fn set_mirrored(&mut self, topics: NameFilter) {
         self.mirrored = topics;
     }

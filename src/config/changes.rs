@@ -1,4 +1,5 @@
-//! The difference between two configurations, and the tables that need a restart. Must not apply it.
+//! The difference between two configurations, and the tables that need a restart. Must not apply
+//! it.
 
 use std::collections::BTreeMap;
 

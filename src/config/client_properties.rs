@@ -1,5 +1,6 @@
-//! Makes TLS and login of a Kafka client's properties file, in the spellings of Java and of librdkafka. Must not hold secrets: it
-//! keeps their places, so that a changed secret is read again.
+//! Makes TLS and login of a Kafka client's properties file, in the spellings of Java and of
+//! librdkafka. Must not hold secrets: it keeps their places, so that a changed secret is read
+//! again.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +18,8 @@ use super::{
 
 const PROTOCOL: &str = "security.protocol";
 
-/// Beginnings of security keys without effect here: they tune Java, or belong to brokers or to Kerberos.
+/// Beginnings of security keys without effect here: they tune Java, or belong to brokers or to
+/// Kerberos.
 const WITHOUT_EFFECT: &[&str] = &[
     "enable.sasl.oauthbearer.unsecure.jwt",
     "jaas:awsDebugCreds",
@@ -65,8 +67,8 @@ pub(super) fn is_of_kafka(properties: &Properties) -> bool {
     keys.any(|(key, _)| is_name(key) && key.contains('.'))
 }
 
-/// TLS and login of `properties`, the content of `file`. `prefix` is empty, or a cluster alias of MirrorMaker 2 with its dot. Logs the
-/// keys that have no effect.
+/// TLS and login of `properties`, the content of `file`. `prefix` is empty, or a cluster alias of
+/// MirrorMaker 2 with its dot. Logs the keys that have no effect.
 pub(super) fn read(
     file: &Path,
     properties: &Properties,
@@ -129,7 +131,8 @@ fn refuse_unsupported(settings: &mut Settings<'_>, security: &Security) -> Vec<S
     ignored
 }
 
-/// The keys for the log. A line that does not look like a setting is only counted, because it can be a part of a secret.
+/// The keys for the log. A line that does not look like a setting is only counted, because it can
+/// be a part of a secret.
 fn listing(keys: &[String], properties: &Properties) -> String {
     let (mut shown, mut hidden) = (Vec::new(), 0_usize);
     for key in keys.iter().filter(|key| !key.starts_with(OPTION)) {
@@ -221,7 +224,8 @@ fn read_tls(settings: &mut Settings<'_>) -> ClientTls {
     }
 }
 
-/// The trusted certificates. Java's keys begin with one of `starts`, those of librdkafka with `stem`.
+/// The trusted certificates. Java's keys begin with one of `starts`, those of librdkafka with
+/// `stem`.
 fn read_trust(settings: &mut Settings<'_>, starts: &[&str], stem: &str) -> Option<PathBuf> {
     let mut take = |java: &str, librdkafka: Option<&str>| {
         let names = starts
@@ -319,7 +323,8 @@ fn secret(setting: Setting) -> SecretSource {
     SecretSource::File(setting.location().into_path())
 }
 
-/// The name of a Java class without its package. Products ship Kafka's classes in packages of their own.
+/// The name of a Java class without its package. Products ship Kafka's classes in packages of their
+/// own.
 fn class_name(class: &str) -> &str {
     class.rsplit('.').next().unwrap_or(class)
 }
@@ -511,7 +516,8 @@ fn read_oauth_client(settings: &mut Settings<'_>) -> Option<OauthClient> {
     })
 }
 
-/// Java has an option `extension_NAME` for each SASL extension. librdkafka has one list of `NAME=VALUE`.
+/// Java has an option `extension_NAME` for each SASL extension. librdkafka has one list of
+/// `NAME=VALUE`.
 fn read_extensions(settings: &mut Settings<'_>) -> Vec<(String, String)> {
     let mut extensions = Vec::new();
     for key in settings.left() {
@@ -551,7 +557,8 @@ mod tests {
     const OAUTH: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n";
     const TLS: &str = "security.protocol=SSL\n";
 
-    /// The security in a few words. A place is a file, `FILE+KEY` for a store with a password, or `<KEY>`.
+    /// The security in a few words. A place is a file, `FILE+KEY` for a store with a password, or
+    /// `<KEY>`.
     fn summary(text: &str, prefix: &str) -> Result<String, String> {
         fn place(location: &Location) -> String {
             match location {

@@ -1,5 +1,6 @@
-//! The settings of one Kafka client in a properties file: selects the settings, returns each setting once, and lists the unread
-//! settings. Must not know the meaning of a setting, nor show text that may be a secret.
+//! The settings of one Kafka client in a properties file: selects the settings, returns each
+//! setting once, and lists the unread settings. Must not know the meaning of a setting, nor show
+//! text that may be a secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -53,14 +54,16 @@ pub(super) fn is_security_key(key: &str) -> bool {
     STARTS.iter().any(|start| key.starts_with(start))
 }
 
-/// True if `text` has only characters of keys and class names. Other text can be a secret on a line that lost its backslash.
+/// True if `text` has only characters of keys and class names. Other text can be a secret on a line
+/// that lost its backslash.
 pub(super) fn is_name(text: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-,>".contains(c);
     text.len() <= 200 && text.chars().all(plain)
 }
 
 impl<'p> Settings<'p> {
-    /// Selects all keys, or with a `prefix` such as `primary.` the security keys that MirrorMaker 2 uses for that cluster.
+    /// Selects all keys, or with a `prefix` such as `primary.` the security keys that MirrorMaker 2
+    /// uses for that cluster.
     pub(super) fn new(file: &'p Path, properties: &'p Properties, prefix: &'p str) -> Self {
         let mut settings = Self {
             file,
@@ -90,7 +93,8 @@ impl<'p> Settings<'p> {
         self.left.insert(name.to_owned(), property);
     }
 
-    /// Each client of MirrorMaker 2 takes `ALIAS.CLIENT.key`, else `ALIAS.key`, else `key`. truemirror is all three clients at once.
+    /// Each client of MirrorMaker 2 takes `ALIAS.CLIENT.key`, else `ALIAS.key`, else `key`.
+    /// truemirror is all three clients at once.
     fn select_cluster(&mut self) {
         const CLIENTS: [&str; 3] = ["consumer.", "producer.", "admin."];
         let (properties, prefix) = (self.properties, self.prefix);

@@ -1,4 +1,5 @@
-//! The keys of a login with the identity of a cloud: `oauth_provider` and `aws_*`. Must not read credentials or the environment.
+//! The keys of a login with the identity of a cloud: `oauth_provider` and `aws_*`. Must not read
+//! credentials or the environment.
 
 use super::document::Section;
 
@@ -13,7 +14,8 @@ pub enum CloudProvider {
 }
 
 impl CloudProvider {
-    /// The login at Amazon; `None` for Google. A match in another crate would not notice a new cloud.
+    /// The login at Amazon; `None` for Google. A match in another crate would not notice a new
+    /// cloud.
     #[doc(hidden)]
     pub fn aws_login(&self) -> Option<&AwsLogin> {
         match self {
@@ -27,7 +29,8 @@ impl CloudProvider {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AwsLogin {
-    /// The region of the cluster. Default: the region in the broker's host name, else that of the environment.
+    /// The region of the cluster. Default: the region in the broker's host name, else that of the
+    /// environment.
     pub region: Option<String>,
     /// The profile that has the credentials. Default: the first credentials that are found.
     pub profile: Option<String>,

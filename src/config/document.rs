@@ -1,7 +1,9 @@
-//! Reads typed values from a TOML document and records every error with its position. Must not know keys or defaults.
+//! Reads typed values from a TOML document and records every error with its position. Must not know
+//! keys or defaults.
 //!
-//! serde stops at the first error, but an operator wants to see all errors at once. So a [`Section`] always returns a value: for a
-//! bad value it records the fault and returns the default.
+//! serde stops at the first error, but an operator wants to see all errors at once. So a
+//! [`Section`] always returns a value: for a bad value it records the fault and returns the
+//! default.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -21,7 +23,8 @@ pub struct ConfigError {
     pub file: String,
     /// Line and column, both from 1, if known.
     pub place: Option<(usize, usize)>,
-    /// The key with its tables in front of it, such as `mirror.fetch.max_wait`; empty for the file as a whole.
+    /// The key with its tables in front of it, such as `mirror.fetch.max_wait`; empty for the file
+    /// as a whole.
     pub key: String,
     /// The found value and the allowed values.
     pub message: String,
@@ -239,7 +242,8 @@ impl<'d> Section<'d> {
         sections
     }
 
-    /// Reads keys that have an effect only if `applies`. Otherwise records `message` for each of them that the table has.
+    /// Reads keys that have an effect only if `applies`. Otherwise records `message` for each of
+    /// them that the table has.
     pub(super) fn only_if<T>(
         &self,
         applies: bool,
@@ -398,7 +402,8 @@ impl<'d> Section<'d> {
         found.unwrap_or(default)
     }
 
-    /// A duration from one millisecond to about 24 days (what a Kafka request can carry), or `default`.
+    /// A duration from one millisecond to about 24 days (what a Kafka request can carry), or
+    /// `default`.
     pub(super) fn duration(&self, key: &'static str, default: Duration) -> Duration {
         const ALLOWED: &str =
             "a duration in quotes from \"1ms\" to \"24days\", such as \"30s\" or \"500ms\"";
@@ -419,7 +424,8 @@ impl<'d> Section<'d> {
         found.unwrap_or(default)
     }
 
-    /// A number of bytes from 1 to 2 GiB - 1 (what a Kafka request can carry), or `default`. Text with a unit, or a bare number.
+    /// A number of bytes from 1 to 2 GiB - 1 (what a Kafka request can carry), or `default`. Text
+    /// with a unit, or a bare number.
     pub(super) fn size(&self, key: &'static str, default: i32) -> i32 {
         const ALLOWED: &str = "a size in quotes from \"1B\" to below \"2GiB\", such as \"16MiB\"";
         let found = self.parsed(key, ALLOWED, |value| {
@@ -488,7 +494,8 @@ impl<'d> Section<'d> {
         );
     }
 
-    /// Records `message` for each key that nobody has read yet, in place of the message for an unknown key.
+    /// Records `message` for each key that nobody has read yet, in place of the message for an
+    /// unknown key.
     pub(super) fn refuse_others(&self, message: &str) {
         let Some(table) = self.table else { return };
         for (name, _) in table.iter() {

@@ -23,7 +23,8 @@ struct Compiled {
     regexes: Vec<(Arc<str>, Regex)>,
 }
 
-/// A pattern of characters and dots, perhaps with `.*` at its end. It needs no [`Regex`], which is large and slow to build.
+/// A pattern of characters and dots, perhaps with `.*` at its end. It needs no [`Regex`], which is
+/// large and slow to build.
 #[derive(Clone)]
 struct Simple {
     /// ASCII characters, [`ANY_CHAR`], and at the end perhaps [`ANY_REST`].
@@ -50,7 +51,8 @@ impl NamePatterns {
                 .partition_point(|one| one.symbols <= symbols);
             compiled.simple.insert(at, Simple { symbols, text });
         } else {
-            // Parse the pattern alone first: between the parentheses below, the broken pattern `a)|(b` would be valid.
+            // Parse the pattern alone first: between the parentheses below, the broken pattern
+            // `a)|(b` would be valid.
             Regex::new(pattern).map_err(|error| reason(&error))?;
             let whole = Regex::new(&format!("^(?:{pattern})$")).map_err(|error| reason(&error))?;
             compiled.regexes.push((Arc::clone(&text), whole));
@@ -114,8 +116,8 @@ fn symbols(pattern: &str) -> Option<Vec<u8>> {
     }
 }
 
-/// Adds the patterns whose symbols from `at` on match `rest`. The patterns are sorted and have the same symbols before `at`, so each
-/// character narrows them by binary search.
+/// Adds the patterns whose symbols from `at` on match `rest`. The patterns are sorted and have the
+/// same symbols before `at`, so each character narrows them by binary search.
 fn search<'p>(patterns: &'p [Simple], at: usize, rest: &str, found: &mut Vec<&'p str>) {
     if patterns.is_empty() {
         return;
@@ -182,7 +184,8 @@ impl NameFilter {
         &self.include.prefix
     }
 
-    /// See [`TopicPrefix::closes_ring`]. A topic that `include` has by its name cannot grow without end.
+    /// See [`TopicPrefix::closes_ring`]. A topic that `include` has by its name cannot grow without
+    /// end.
     #[doc(hidden)]
     pub fn closes_ring(&self, name: &str) -> bool {
         self.prefix().closes_ring(name)

@@ -1,5 +1,5 @@
-//! Fingerprints of `[[mirror]]` tables, by which processes notice that their files differ. Must not depend on the compiler, nor on TLS and
-//! logins, which may differ from host to host.
+//! Fingerprints of `[[mirror]]` tables, by which processes notice that their files differ. Must not
+//! depend on the compiler, nor on TLS and logins, which may differ from host to host.
 
 use std::fmt::Display;
 
@@ -23,7 +23,8 @@ pub fn are_known_to_differ(one: u64, other: u64) -> bool {
 struct Checksum(u32);
 
 impl Checksum {
-    /// A key without values adds nothing. Give a new key no value while it has its default, so that fingerprints stay.
+    /// A key without values adds nothing. Give a new key no value while it has its default, so that
+    /// fingerprints stay.
     fn add(&mut self, key: &str, values: impl IntoIterator<Item: Display>) {
         for value in values {
             self.0 = crc32c::crc32c_append(self.0, format!("{key}={value}\0").as_bytes());

@@ -1,4 +1,5 @@
-//! The whole configuration: the released [`Config`], and the keys for which its types have no field. Must not read keys: `keys` does.
+//! The whole configuration: the released [`Config`], and the keys for which its types have no
+//! field. Must not read keys: `keys` does.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -18,7 +19,8 @@ pub struct FullConfig {
     pub released: Config,
     /// In the file of a pair: the name of the source.
     pub other_site: Option<String>,
-    /// In the file of a pair: the name of the cluster that clients use at the first start. The file calls it the source.
+    /// In the file of a pair: the name of the cluster that clients use at the first start. The file
+    /// calls it the source.
     pub first_active: Option<String>,
     /// By the name of the mirror.
     pub(crate) added: BTreeMap<String, AddedMirrorKeys>,
@@ -40,7 +42,8 @@ pub struct AddedMirrorKeys {
 }
 
 impl FullConfig {
-    /// Reads and checks the file at `path`. The error has all faults of the file. `TRUEMIRROR_BROKER_ID` wins over `destination.broker_id`.
+    /// Reads and checks the file at `path`. The error has all faults of the file.
+    /// `TRUEMIRROR_BROKER_ID` wins over `destination.broker_id`.
     pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
         let mut config = read_file(path).and_then(|(file, text)| Self::parse(&file, &text))?;
         if let Some(text) = std::env::var_os(BROKER_ID) {
@@ -77,7 +80,8 @@ impl FullConfig {
         Some(read_file(path).and_then(|(file, text)| Self::parse_site(&file, &text, Some(site))))
     }
 
-    /// The names of the source and of the destination. A cluster without a name has its first bootstrap server.
+    /// The names of the source and of the destination. A cluster without a name has its first
+    /// bootstrap server.
     pub fn cluster_names(&self, mirror: &Mirror) -> [String; 2] {
         let [source, destination] = self.added_keys(&mirror.name).names;
         [

@@ -1,4 +1,5 @@
-//! Reads the value of `sasl.jaas.config`: a login module with its options. Must not know modules, nor put a value into an error.
+//! Reads the value of `sasl.jaas.config`: a login module with its options. Must not know modules,
+//! nor put a value into an error.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +62,8 @@ fn word(text: &str) -> Option<(&str, &str)> {
     Some(text.split_at(end.unwrap_or(text.len()))).filter(|(word, _)| !word.is_empty())
 }
 
-/// The value at the start of `text`, and the text behind it. Escapes are those of Java's `StreamTokenizer`.
+/// The value at the start of `text`, and the text behind it. Escapes are those of Java's
+/// `StreamTokenizer`.
 fn value(text: &str) -> Option<(Zeroizing<String>, &str)> {
     let mut value = Zeroizing::new(String::with_capacity(text.len()));
     let mut rest = text.chars();

@@ -1,4 +1,5 @@
-//! The settings of a login with Kerberos, from the security table and from a JAAS line. Must not read the keytab.
+//! The settings of a login with Kerberos, from the security table and from a JAAS line. Must not
+//! read the keytab.
 
 use std::path::PathBuf;
 
@@ -20,7 +21,8 @@ pub struct Keytab {
 }
 
 impl Keytab {
-    /// [`Sasl`] is released, and has no variant for Kerberos. So the keytab stands in the place of a password.
+    /// [`Sasl`] is released, and has no variant for Kerberos. So the keytab stands in the place of
+    /// a password.
     fn login(self, username: String) -> Sasl {
         Sasl::Plain(Login {
             username,

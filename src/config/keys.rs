@@ -1,4 +1,5 @@
-//! The keys of the file with their defaults and checks, table by table. Must not read the file itself.
+//! The keys of the file with their defaults and checks, table by table. Must not read the file
+//! itself.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -201,7 +202,8 @@ fn read_http(section: &Section<'_>, listener: &Listener) -> Http {
     }
 }
 
-/// An address to listen on and its place in the file. Only with `may_expose` may other machines reach it.
+/// An address to listen on and its place in the file. Only with `may_expose` may other machines
+/// reach it.
 fn read_bind(
     section: &Section<'_>,
     default: &str,
@@ -271,7 +273,8 @@ fn read_log(section: &Section<'_>) -> Log {
     }
 }
 
-/// Refuses unknown words. In the syntax of RUST_LOG a single word is a module, so a mistyped level would silence the log.
+/// Refuses unknown words. In the syntax of RUST_LOG a single word is a module, so a mistyped level
+/// would silence the log.
 fn check_level(level: &str) -> Result<(), String> {
     const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
     if !level.contains('[') {
@@ -363,7 +366,8 @@ pub fn is_topic_name(text: &str) -> bool {
         && text.chars().all(plain)
 }
 
-/// A mirror's name follows the rule of topic names, because metrics, logs and state records contain it.
+/// A mirror's name follows the rule of topic names, because metrics, logs and state records contain
+/// it.
 fn check_name(section: &Section<'_>, name: &Text, earlier: &[Mirror]) {
     let text = name.text.as_str();
     if !is_topic_name(text) {

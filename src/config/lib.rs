@@ -1,4 +1,5 @@
-//! The configuration file: every key, every default, every check, all faults at once. Must not open connections or ports.
+//! The configuration file: every key, every default, every check, all faults at once. Must not open
+//! connections or ports.
 //!
 //! Other modules get their part of [`Config`] parsed and checked, and do not check it again.
 
@@ -66,7 +67,8 @@ pub use self::takeover::Takeover;
 pub use self::text::decode;
 pub use self::variables::{resolved, variable_remedy};
 
-/// The environment variable with the id of the broker beside this process. Processes beside several brokers can share one file.
+/// The environment variable with the id of the broker beside this process. Processes beside several
+/// brokers can share one file.
 const BROKER_ID: &str = "TRUEMIRROR_BROKER_ID";
 
 /// The whole configuration of one process.
@@ -99,7 +101,8 @@ pub struct Config {
 pub struct Destination {
     /// At least one.
     pub bootstrap_servers: Vec<Address>,
-    /// The broker on the host of this process: the process gets the partitions that this broker leads.
+    /// The broker on the host of this process: the process gets the partitions that this broker
+    /// leads.
     pub broker_id: Option<i32>,
     /// Settings of all connections, also to sources.
     pub connection: Connection,
@@ -109,7 +112,8 @@ pub struct Destination {
     pub takeover: Option<Takeover>,
 }
 
-/// The keys of `[destination]` that apply to every connection of the process, to the destination and to sources.
+/// The keys of `[destination]` that apply to every connection of the process, to the destination
+/// and to sources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Connection {
     /// The client name in logs and quotas of brokers.
@@ -118,17 +122,19 @@ pub struct Connection {
     pub request_timeout: Duration,
     /// Time limit of connecting, with TLS and login.
     pub connect_timeout: Duration,
-    /// Size of the send buffer and of the receive buffer. Without it the system adapts both to the distance.
+    /// Size of the send buffer and of the receive buffer. Without it the system adapts both to the
+    /// distance.
     pub socket_buffer_bytes: Option<u32>,
 }
 
 /// `[listener]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// The address of the port. Must be a loopback address without TLS and a login, unless `insecure` is set.
+    /// The address of the port. Must be a loopback address without TLS and a login, unless
+    /// `insecure` is set.
     pub bind: SocketAddr,
-    /// The address that other processes call. Default: `bind`, or the host name with the port of `bind` if `bind` is `0.0.0.0` or
-    /// `[::]`.
+    /// The address that other processes call. Default: `bind`, or the host name with the port of
+    /// `bind` if `bind` is `0.0.0.0` or `[::]`.
     pub advertised: Option<Address>,
     /// Allows other addresses than loopback without a login.
     pub insecure: bool,
@@ -141,7 +147,8 @@ pub struct Listener {
 /// `[http]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Http {
-    /// The address of the port. Must be a loopback address without TLS and a token, unless `insecure` is set.
+    /// The address of the port. Must be a loopback address without TLS and a token, unless
+    /// `insecure` is set.
     pub bind: SocketAddr,
     /// Allows other addresses than loopback without a token.
     pub insecure: bool,
@@ -309,7 +316,8 @@ pub struct Fetch {
     pub max_bytes: i32,
     /// Maximum bytes of one partition in a response, at most `max_bytes`.
     pub partition_max_bytes: i32,
-    /// The file names `max_bytes` or `partition_max_bytes`. Both then limit the responses for a backlog, too.
+    /// The file names `max_bytes` or `partition_max_bytes`. Both then limit the responses for a
+    /// backlog, too.
     pub has_fixed_sizes: bool,
     /// A broker delays its response until it has this many bytes, at most for `max_wait`.
     pub min_bytes: i32,
@@ -341,9 +349,11 @@ impl Fetch {
 pub struct Append {
     /// Replicas that must have a batch before the leader acknowledges it.
     pub acks: Acks,
-    /// Produce requests in flight per partition, 1 to 5: a broker remembers five batches per producer.
+    /// Produce requests in flight per partition, 1 to 5: a broker remembers five batches per
+    /// producer.
     pub max_in_flight: usize,
-    /// Appends a backlog more slowly while the destination answers late and may have other producers.
+    /// Appends a backlog more slowly while the destination answers late and may have other
+    /// producers.
     pub back_off: bool,
     /// Maximum bytes that this process appends in a second. Default: no limit.
     pub max_bytes_per_second: Option<usize>,
@@ -352,8 +362,8 @@ pub struct Append {
 /// `[mirror.fill]`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fill {
-    /// Maximum number of offsets to fill in front of a log that starts above 0. A partition with more becomes FAILED, unless
-    /// it can jump there as the leader.
+    /// Maximum number of offsets to fill in front of a log that starts above 0. A partition with
+    /// more becomes FAILED, unless it can jump there as the leader.
     pub prefix_limit: i64,
     /// How the copy passes offsets without records, where plain appends are slow.
     pub method: Method,
@@ -439,7 +449,8 @@ fn read_advertised(section: &Section<'_>) -> Option<Address> {
 }
 
 impl Config {
-    /// Reads and checks the file at `path`. The error has all faults of the file. `TRUEMIRROR_BROKER_ID` wins over `destination.broker_id`.
+    /// Reads and checks the file at `path`. The error has all faults of the file.
+    /// `TRUEMIRROR_BROKER_ID` wins over `destination.broker_id`.
     pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
         Ok(FullConfig::load(path)?.released)
     }
@@ -461,8 +472,8 @@ impl Config {
 }
 
 impl Security {
-    /// Reads the keys of a `[....security]` table from a file without tables, or the properties file of a Kafka client, for commands
-    /// that call a listener.
+    /// Reads the keys of a `[....security]` table from a file without tables, or the properties
+    /// file of a Kafka client, for commands that call a listener.
     ///
     /// # Errors
     /// All faults of the file.

@@ -1,7 +1,9 @@
-//! Splits a list that is written as one text, as in Kafka's files and tools. Must not know what the entries mean.
+//! Splits a list that is written as one text, as in Kafka's files and tools. Must not know what the
+//! entries mean.
 
-/// The entries between the commas, without the spaces around them. An entry can be empty. A comma belongs to its entry in braces, in
-/// brackets and behind a backslash, because entries can be regular expressions.
+/// The entries between the commas, without the spaces around them. An entry can be empty. A comma
+/// belongs to its entry in braces, in brackets and behind a backslash, because entries can be
+/// regular expressions.
 pub fn split_list(text: &str) -> impl Iterator<Item = &str> {
     let (mut closer, mut is_escaped) = (None, false);
     let entries = text.split(move |c: char| {

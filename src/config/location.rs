@@ -1,8 +1,9 @@
-//! Where a certificate, a key or a secret is: in a file, in a store with a password, or under a key of a properties file. Must not
-//! hold the secret itself.
+//! Where a certificate, a key or a secret is: in a file, in a store with a password, or under a key
+//! of a properties file. Must not hold the secret itself.
 //!
-//! The public types of the configuration have only a path for this, and another field would break the programs that build them. So
-//! a location that is more than a file travels as a path that no file can have: it begins with a NUL.
+//! The public types of the configuration have only a path for this, and another field would break
+//! the programs that build them. So a location that is more than a file travels as a path that no
+//! file can have: it begins with a NUL.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -116,7 +117,8 @@ impl Property {
         }
     }
 
-    /// The value with its placeholders resolved; empty if it is missing. Notes the files that they name.
+    /// The value with its placeholders resolved; empty if it is missing. Notes the files that they
+    /// name.
     pub(super) fn value_in(&mut self, all: &Properties) -> Result<Zeroizing<String>, String> {
         let resolved = resolve(all.get(&self.key).unwrap_or_default(), all)?;
         self.other_files = resolved.files;

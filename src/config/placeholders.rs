@@ -1,5 +1,5 @@
-//! Resolves the placeholders of Kafka's config providers: `${env:NAME}`, `${file:PATH:KEY}` and `${dir:PATH:NAME}`. Must not put a
-//! resolved value into an error.
+//! Resolves the placeholders of Kafka's config providers: `${env:NAME}`, `${file:PATH:KEY}` and
+//! `${dir:PATH:NAME}`. Must not put a resolved value into an error.
 
 use std::path::{Path, PathBuf};
 
@@ -19,8 +19,9 @@ pub(super) struct Resolved {
     pub(super) files: Vec<PathBuf>,
 }
 
-/// Resolves the placeholders in `value`, once. `properties` can declare providers under other names. As in Kafka, a placeholder of
-/// an unknown provider is plain text: a password may look like one.
+/// Resolves the placeholders in `value`, once. `properties` can declare providers under other
+/// names. As in Kafka, a placeholder of an unknown provider is plain text: a password may look like
+/// one.
 pub(super) fn resolve(value: &str, properties: &Properties) -> Result<Resolved, String> {
     let mut resolved = Resolved::default();
     let mut rest = value;

@@ -1,4 +1,5 @@
-//! Reads a file in the syntax of Java's properties. Must not know keys, nor put a value into an error.
+//! Reads a file in the syntax of Java's properties. Must not know keys, nor put a value into an
+//! error.
 
 use std::fmt;
 use std::fs::File;
@@ -17,7 +18,8 @@ const LARGEST_BYTES: usize = 1 << 20;
 /// White space for Java's reader.
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
-/// The keys and values of a properties file, in the order of the file. Of two equal keys the later value counts.
+/// The keys and values of a properties file, in the order of the file. Of two equal keys the later
+/// value counts.
 #[derive(Clone, Default)]
 pub struct Properties {
     entries: IndexMap<String, Zeroizing<String>>,
@@ -64,7 +66,8 @@ impl Properties {
         });
         let lines = text.split('\n');
         let lines = lines.flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'));
-        // Java ends a line at a backslash with a space behind it. Nobody sees that space, so here the line continues.
+        // Java ends a line at a backslash with a space behind it. Nobody sees that space, so here
+        // the line continues.
         let mut lines = lines.map(|line| line.trim_matches(BLANKS)).zip(1_usize..);
         let (mut entries, mut numbers) = (IndexMap::new(), IndexMap::new());
         while let Some((mut part, number)) = lines.next() {
@@ -117,7 +120,8 @@ pub fn refuse_pipe(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads a file that may hold secrets. A file above `largest_bytes`, a whole number of MiB, is an error.
+/// Reads a file that may hold secrets. A file above `largest_bytes`, a whole number of MiB, is an
+/// error.
 pub fn read_limited(path: &Path, largest_bytes: usize) -> io::Result<Zeroizing<Vec<u8>>> {
     let file = File::open(path)?;
     // Reserves all memory first: a buffer that grows would leave a copy of the secrets behind.

@@ -1,5 +1,6 @@
-//! TLS and logins, in both directions: `[destination.security]`, `[mirror.source.security]`, `[peers.security]`, `[listener.tls]`,
-//! `[listener.sasl]`, `[http.tls]`. Must not hold secrets, nor read a file that these tables name, except `properties_file`.
+//! TLS and logins, in both directions: `[destination.security]`, `[mirror.source.security]`,
+//! `[peers.security]`, `[listener.tls]`, `[listener.sasl]`, `[http.tls]`. Must not hold secrets,
+//! nor read a file that these tables name, except `properties_file`.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,8 @@ use super::document::Section;
 use super::location::Location;
 use super::properties::Properties;
 
-/// TLS and login of connections to one cluster or to other processes: Kafka's `security.protocol` and its settings.
+/// TLS and login of connections to one cluster or to other processes: Kafka's `security.protocol`
+/// and its settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Security {
     /// TLS, with `SSL` and `SASL_SSL`.
@@ -30,8 +32,8 @@ impl Security {
         }
     }
 
-    /// Our principal for printed commands, if the broker does not map principals. A placeholder in angle brackets if only the broker
-    /// knows it.
+    /// Our principal for printed commands, if the broker does not map principals. A placeholder in
+    /// angle brackets if only the broker knows it.
     pub fn principal(&self) -> String {
         let identity = self.tls.as_ref().and_then(|tls| tls.identity.as_ref());
         let name = match (&self.sasl, identity) {
@@ -55,10 +57,11 @@ impl Security {
 /// TLS as a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientTls {
-    /// PEM certificates of trusted authorities, or a trust store. Default: the authorities of the system.
+    /// PEM certificates of trusted authorities, or a trust store. Default: the authorities of the
+    /// system.
     ///
-    /// This path, those of [`Identity`] and that of a [`SecretSource`] are opaque if they stand for a store with a password, or for a
-    /// value in a properties file.
+    /// This path, those of [`Identity`] and that of a [`SecretSource`] are opaque if they stand for
+    /// a store with a password, or for a value in a properties file.
     pub ca_file: Option<PathBuf>,
     /// Our certificate, for mutual TLS.
     pub identity: Option<Identity>,
@@ -174,7 +177,8 @@ pub struct OauthClient {
     pub client_secret: SecretSource,
     /// The requested scope. An audience follows behind a NUL.
     pub scope: Option<String>,
-    /// PEM certificates of authorities that the endpoint's certificate must come from. Default: the authorities of the system.
+    /// PEM certificates of authorities that the endpoint's certificate must come from. Default: the
+    /// authorities of the system.
     pub ca_file: Option<PathBuf>,
 }
 
@@ -202,7 +206,8 @@ impl OauthClient {
 pub struct ServerTls {
     /// Our certificate.
     pub identity: Identity,
-    /// PEM certificates of trusted authorities for clients. If set, every client must have a certificate (mutual TLS).
+    /// PEM certificates of trusted authorities for clients. If set, every client must have a
+    /// certificate (mutual TLS).
     pub client_ca_file: Option<PathBuf>,
 }
 
@@ -272,7 +277,8 @@ fn read_keys(section: &Section<'_>) -> Security {
     Security { tls, sasl }
 }
 
-/// Reads the login, if the protocol has one. Reads all keys in any case, because unread keys count as unknown.
+/// Reads the login, if the protocol has one. Reads all keys in any case, because unread keys count
+/// as unknown.
 fn read_sasl(section: &Section<'_>, requested: bool) -> Option<Sasl> {
     #[derive(Clone, Copy)]
     enum Secret {

@@ -1,4 +1,5 @@
-//! Lists of servers as Kafka users type them: with commas or spaces, and with a protocol in front. Must not resolve names.
+//! Lists of servers as Kafka users type them: with commas or spaces, and with a protocol in front.
+//! Must not resolve names.
 
 use truemirror_domain::address::Address;
 
@@ -39,7 +40,8 @@ fn server(text: &str) -> Result<Server, HostPortError> {
     Ok(Server { address, scheme })
 }
 
-/// The servers of the required `key`, with their places in the file. `security` is the table for connections to them.
+/// The servers of the required `key`, with their places in the file. `security` is the table for
+/// connections to them.
 pub(super) fn read_servers(
     section: &Section<'_>,
     key: &'static str,

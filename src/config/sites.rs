@@ -1,5 +1,6 @@
-//! One file for both mirrors of a pair. Its tables describe one direction. At the other site the clusters change places, and `[site.NAME]`
-//! has the keys that differ. Must not read the keys: `keys` does.
+//! One file for both mirrors of a pair. Its tables describe one direction. At the other site the
+//! clusters change places, and `[site.NAME]` has the keys that differ. Must not read the keys:
+//! `keys` does.
 
 use std::sync::OnceLock;
 
@@ -100,7 +101,8 @@ pub(crate) fn source_name(root: &mut DeTable<'_>) -> Option<String> {
     text(as_table(mirror.get_mut("source")?)?, "name")
 }
 
-/// Makes the tables those of `site`; by default it is the destination. Returns the other site, if the file is that of a pair.
+/// Makes the tables those of `site`; by default it is the destination. Returns the other site, if
+/// the file is that of a pair.
 pub(crate) fn resolve(
     root: &mut DeTable<'_>,
     site: Option<&str>,

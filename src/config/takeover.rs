@@ -28,7 +28,8 @@ pub struct Takeover {
     pub sasl: Option<Login>,
 }
 
-/// The address of this host, if `bind` has all addresses. A pod learns its address only when it starts.
+/// The address of this host, if `bind` has all addresses. A pod learns its address only when it
+/// starts.
 const HOST: &str = "TRUEMIRROR_HOST";
 
 /// Reads the table, if it is there.

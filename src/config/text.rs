@@ -1,4 +1,5 @@
-//! Decodes text files: UTF-8 with or without a byte-order mark, and UTF-16 with a byte-order mark. Must not know keys.
+//! Decodes text files: UTF-8 with or without a byte-order mark, and UTF-16 with a byte-order mark.
+//! Must not know keys.
 
 use std::borrow::Cow;
 

@@ -1,15 +1,18 @@
-//! `${...}` in values: truemirror replaces it in properties files, and only explains it in its own file. Must not show a value.
+//! `${...}` in values: truemirror replaces it in properties files, and only explains it in its own
+//! file. Must not show a value.
 
 use super::placeholders::resolve;
 use super::properties::Properties;
 
-/// A value of `properties` that is no secret, with its placeholders resolved. The value stays as it is if that fails.
+/// A value of `properties` that is no secret, with its placeholders resolved. The value stays as it
+/// is if that fails.
 pub fn resolved(value: &str, properties: &Properties) -> String {
     let found = resolve(value, properties);
     found.map_or_else(|_| value.to_owned(), |found| found.text.trim().to_owned())
 }
 
-/// The key to use instead, if the value of `key` has `${NAME}`. `key` is the name without its tables.
+/// The key to use instead, if the value of `key` has `${NAME}`. `key` is the name without its
+/// tables.
 pub fn variable_remedy(key: &str, value: &str) -> Option<String> {
     let (_, rest) = value.split_once("${")?;
     rest.contains('}').then_some(())?;

@@ -1,4 +1,5 @@
-//! The coordinator of one state partition: decide, append, apply, answer. Must not know its callers, nor choose its partition.
+//! The coordinator of one state partition: decide, append, apply, answer. Must not know its
+//! callers, nor choose its partition.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +18,8 @@ use truemirror_kafka::network::backoff::Backoff;
 use super::log::{LogError, StateLog};
 use super::model::ReadModel;
 
-/// Interval of the coordinator record. It keeps the producer known to the broker, which forgets a producer one day after its last
-/// record by default.
+/// Interval of the coordinator record. It keeps the producer known to the broker, which forgets a
+/// producer one day after its last record by default.
 const REPEAT_AFTER: Duration = Duration::from_secs(4 * 60 * 60);
 
 /// Maximum number of requests in one batch.
@@ -33,7 +34,8 @@ const RETRIES: Backoff = Backoff {
 /// Failed loads in a row before a WARN line. An election takes fewer.
 const FAILURES_BEFORE_WARNING: u32 = 8;
 
-/// Pause after another process took over a partition that the group still assigns to us. The group catches up in this time.
+/// Pause after another process took over a partition that the group still assigns to us. The group
+/// catches up in this time.
 const DEPOSED_PAUSE: Duration = Duration::from_secs(5);
 
 /// Pause between two checks at a lease that has ended.
@@ -42,7 +44,8 @@ const LEASE_PAUSE: Duration = Duration::from_millis(100);
 /// Called when the records of a request are in the log. Dropped if their outcome is unknown.
 pub(super) type Reply = Box<dyn FnOnce() + Send>;
 
-/// One request: changes a draft and returns the response. If the job is dropped, its caller gets an error and retries.
+/// One request: changes a draft and returns the response. If the job is dropped, its caller gets an
+/// error and retries.
 pub(super) struct Decision(pub(super) Box<dyn FnOnce(&mut Draft<'_>) -> Reply + Send>);
 
 /// The coordinating process.
@@ -61,8 +64,8 @@ pub(super) struct Actor {
     pub(super) model: ReadModel,
     pub(super) jobs: mpsc::Receiver<Decision>,
     pub(super) wall_clock_ms: fn() -> i64,
-    /// The right to decide. It expires without contact to the group, because another process may have taken over. It never returns to
-    /// this actor, whose states may be out of date by then.
+    /// The right to decide. It expires without contact to the group, because another process may
+    /// have taken over. It never returns to this actor, whose states may be out of date by then.
     pub(super) may_decide: Box<dyn Fn() -> bool + Send>,
     /// Called with true after a load, and with false before a reload.
     pub(super) loaded: Box<dyn Fn(bool) + Send>,
@@ -120,7 +123,8 @@ impl Actor {
         }
     }
 
-    /// Takes over the partition, then serves until `stop` or until the outcome of an append is unknown.
+    /// Takes over the partition, then serves until `stop` or until the outcome of an append is
+    /// unknown.
     async fn serve(
         &mut self,
         shard: &mut Shard,
@@ -191,7 +195,8 @@ impl Actor {
                         jobs.into_iter().map(|job| (job.0)(&mut draft)).collect();
                     let records = draft.into_all_records();
                     if !records.is_empty() {
-                        // Never cancel this append: a stop waits for it, at most for its time limit.
+                        // Never cancel this append: a stop waits for it, at most for its time
+                        // limit.
                         self.log.append(shard, records).await.inspect_err(|error| {
                             warn!(
                                 partition = self.index, error = %chain(error),

@@ -1,5 +1,5 @@
-//! Reads which ACLs, quotas and configs of groups the other mirrors of a destination want. Must not choose changes:
-//! `domain::claims` does.
+//! Reads which ACLs, quotas and configs of groups the other mirrors of a destination want. Must not
+//! choose changes: `domain::claims` does.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ impl ReadModel {
         let ours = self.mirror(mirror).unwrap_or_default();
         let mut claims = AclClaims::default();
         for (other, theirs) in self.mirrors().iter().filter(|(other, _)| *other != mirror) {
-            // A pair keeps the ACLs of its two clusters equal, including the ACLs that an earlier mirror between these clusters has copied.
+            // A pair keeps the ACLs of its two clusters equal, including the ACLs that an earlier
+            // mirror between these clusters has copied.
             let is_replaced_by_pair =
                 ours.pair.is_some() && theirs.source_cluster_id == ours.source_cluster_id;
             if !self.are_all_stopped(other) {

@@ -1,5 +1,5 @@
-//! Reads the notes about the [compaction](truemirror_domain::records::compaction) of a topic from the state topics of both clusters.
-//! Must not interpret their offsets.
+//! Reads the notes about the [compaction](truemirror_domain::records::compaction) of a topic from
+//! the state topics of both clusters. Must not interpret their offsets.
 
 use std::sync::Arc;
 
@@ -9,7 +9,8 @@ use truemirror_domain::types::TopicId;
 
 use super::{Earlier, ReadModel};
 
-/// The notes that `mirror` goes by for the topics with these ids. `here` is the state topic of its destination, `there` that of its source.
+/// The notes that `mirror` goes by for the topics with these ids. `here` is the state topic of its
+/// destination, `there` that of its source.
 pub fn compaction_notes(
     mirror: &Arc<str>,
     here: &ReadModel,

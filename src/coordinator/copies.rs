@@ -1,4 +1,5 @@
-//! Reads in a state topic how copies differ from their originals: by a prefix, or by a late start. Must not write.
+//! Reads in a state topic how copies differ from their originals: by a prefix, or by a late start.
+//! Must not write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use truemirror_kafka::cluster::{Cluster, Metadata};
 use crate::ReadModel;
 
 impl ReadModel {
-    /// Lets the logs of `source` start where their copies start. This is the state topic of `destination`.
+    /// Lets the logs of `source` start where their copies start. This is the state topic of
+    /// `destination`.
     #[doc(hidden)]
     pub fn show_late_starts(&self, source: &Cluster, destination: &Cluster) {
         let (model, leaders) = (self.clone(), [source, destination].map(Cluster::watch));
@@ -35,7 +37,8 @@ impl ReadModel {
             .is_some_and(|note| late_start::is_about(&note, ids))
     }
 
-    /// For the state topic of a source with a prefix: its mirrors from `destination`. Their copies must not go back there.
+    /// For the state topic of a source with a prefix: its mirrors from `destination`. Their copies
+    /// must not go back there.
     fn opposite_mirrors(&self, destination: &Cluster) -> Vec<Arc<str>> {
         let Some(id) = destination.cluster_id().filter(|_| !self.prefix.is_empty()) else {
             return Vec::new();
@@ -47,8 +50,8 @@ impl ReadModel {
             .collect()
     }
 
-    /// True if this topic of a source with a prefix has its original at `destination`. The name decides, not the topic id: a mirror
-    /// creates a copy before it can record the id.
+    /// True if this topic of a source with a prefix has its original at `destination`. The name
+    /// decides, not the topic id: a mirror creates a copy before it can record the id.
     pub(crate) fn is_copy_from(&self, destination: &Cluster, topic: &Arc<str>) -> bool {
         self.opposite_mirrors(destination)
             .iter()
@@ -73,7 +76,8 @@ impl ReadModel {
             .collect()
     }
 
-    /// Why the mirror cannot go on with this prefix: it has copied a topic of `source` under another name.
+    /// Why the mirror cannot go on with this prefix: it has copied a topic of `source` under
+    /// another name.
     #[doc(hidden)]
     pub fn other_prefix(
         &self,

@@ -1,5 +1,5 @@
-//! The calls that run a decision on the draft of a mirror's state partition, and return after its records are written. Must not
-//! decide anything: `Draft` does.
+//! The calls that run a decision on the draft of a mirror's state partition, and return after its
+//! records are written. Must not decide anything: `Draft` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use truemirror_domain::types::TopicId;
 
 use super::handle::{Handle, Unavailable};
 
-/// Makes an async method of [`Handle`] of each function. It fails unless this process coordinates the mirror.
+/// Makes an async method of [`Handle`] of each function. It fails unless this process coordinates
+/// the mirror.
 macro_rules! decisions {
     ($(
         $(#[$doc:meta])*
@@ -49,7 +50,8 @@ decisions! {
         draft.forget_acls(mirror, rules)
     }
 
-    /// Records the ACLs that deny Write to topics as ours, and returns the topics with a record. See `Draft::own_denials`.
+    /// Records the ACLs that deny Write to topics as ours, and returns the topics with a record.
+    /// See `Draft::own_denials`.
     fn own_denials(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> BTreeSet<Arc<str>> {
         draft.own_denials(mirror, topics)
     }
@@ -74,22 +76,24 @@ decisions! {
         draft.forget_topic(mirror, &topic)
     }
 
-    /// Records the values that `stop` sets back for held configs, each topic independently. True if the topic is held now. See
-    /// `Draft::renew_restored`.
+    /// Records the values that `stop` sets back for held configs, each topic independently. True if
+    /// the topic is held now. See `Draft::renew_restored`.
     fn renew_restored(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, Vec<Wanted>)>) -> Vec<bool> {
         let each = topics.into_iter();
         each.map(|(topic, restored)| draft.renew_restored(mirror, &topic, restored))
             .collect()
     }
 
-    /// The topics that are mirrored and held now. The response gives the right to change their configs.
+    /// The topics that are mirrored and held now. The response gives the right to change their
+    /// configs.
     fn held_topics(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> BTreeSet<Arc<str>> {
         let held = topics.into_iter();
         held.filter(|topic| draft.topic(mirror, topic).is_some_and(TopicValue::is_held))
             .collect()
     }
 
-    /// The record of a topic that this process coordinates. The response gives the right to decide by it.
+    /// The record of a topic that this process coordinates. The response gives the right to decide
+    /// by it.
     fn topic_here(draft, mirror: Arc<str>, topic: Arc<str>) -> Option<TopicValue> {
         draft.topic(mirror, &topic).cloned()
     }
@@ -105,7 +109,8 @@ decisions! {
         draft.close_rescue(mirror, &topic)
     }
 
-    /// Records the source cluster id at the first contact, or the id that an operator confirmed, and the fingerprint of the configuration.
+    /// Records the source cluster id at the first contact, or the id that an operator confirmed,
+    /// and the fingerprint of the configuration.
     fn remember_mirror(draft, mirror: Arc<str>, source_cluster_id: Arc<str>, confirmed: bool, fingerprint: i64) -> () {
         draft.remember_mirror(mirror, &source_cluster_id, confirmed, fingerprint)
     }
@@ -152,8 +157,8 @@ decisions! {
         }
     }
 
-    /// Takes topics with their ids at the destination and their own values. Returns the topics whose configs may change now, with these
-    /// values and the values to restore.
+    /// Takes topics with their ids at the destination and their own values. Returns the topics
+    /// whose configs may change now, with these values and the values to restore.
     #[doc(hidden)]
     fn record_fill_configs(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, TopicId, Values)>) -> Vec<(Arc<str>, Values, Vec<Wanted>)> {
         let recorded = topics.into_iter().filter_map(|(topic, topic_id, own)| {
@@ -171,7 +176,8 @@ decisions! {
         }
     }
 
-    /// Records watches, each with its topic and the state epoch that it is based on. See `Draft::record_watch`.
+    /// Records watches, each with its topic and the state epoch that it is based on. See
+    /// `Draft::record_watch`.
     #[doc(hidden)]
     fn record_watches(draft, mirror: &Arc<str>, watches: Vec<(Arc<str>, i32, SourceWatch)>) -> Vec<bool> {
         let each = watches.into_iter();
@@ -201,7 +207,8 @@ decisions! {
         draft.note(&note.of(mirror, &topic)).cloned()
     }
 
-    /// Records the start of the copy with these `ids`, unless it has one. Replaces the note of an earlier copy. True if the note is new.
+    /// Records the start of the copy with these `ids`, unless it has one. Replaces the note of an
+    /// earlier copy. True if the note is new.
     #[doc(hidden)]
     fn note_late_start(draft, mirror: &Arc<str>, topic: Arc<str>, ids: [TopicId; 2], offsets: Ends) -> bool {
         let key = Note::LateStart.of(mirror, &topic);
@@ -250,8 +257,8 @@ decisions! {
         draft.advance_switch(mirror, from, value)
     }
 
-    /// The records of a mirror that this process coordinates, and of its topics, at one moment. The response gives the right to decide by
-    /// them.
+    /// The records of a mirror that this process coordinates, and of its topics, at one moment. The
+    /// response gives the right to decide by them.
     #[doc(hidden)]
     fn records_here(draft, mirror: &Arc<str>) -> (Option<MirrorValue>, BTreeMap<Arc<str>, TopicValue>) {
         (draft.mirror(mirror).cloned(), draft.all_topics(mirror))

@@ -1,4 +1,5 @@
-//! Reads the [history](truemirror_domain::failback::history) of a topic from the state topics of both clusters. Must not compare logs.
+//! Reads the [history](truemirror_domain::failback::history) of a topic from the state topics of
+//! both clusters. Must not compare logs.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -46,7 +47,8 @@ impl Earlier<'_> {
         (0..partitions).map(shared).collect()
     }
 
-    /// Brings `known` up to date with the state topic of the destination. Keeps a round of the other direction.
+    /// Brings `known` up to date with the state topic of the destination. Keeps a round of the
+    /// other direction.
     pub fn renewed(
         &self,
         partition: &TopicPartition,
@@ -108,7 +110,8 @@ impl Earlier<'_> {
 }
 
 impl Found {
-    /// Adds the rounds in one state topic that copied the first of `ids` to the second. `author` gets `None` for a deleted mirror.
+    /// Adds the rounds in one state topic that copied the first of `ids` to the second. `author`
+    /// gets `None` for a deleted mirror.
     fn add(
         &mut self,
         (model, mirrors): (&ReadModel, impl Iterator<Item = Arc<str>>),
@@ -131,7 +134,8 @@ impl Found {
             let has_copied = known
                 .as_ref()
                 .is_some_and(|one| one.source_topic_id == ids.0);
-            // A stopped copy of a third topic also counts: it can be the end of a chain that began at the other one.
+            // A stopped copy of a third topic also counts: it can be the end of a chain that began
+            // at the other one.
             let is_stopped = known.is_some_and(|one| one.desired == DesiredState::Stopped);
             if (has_copied || is_stopped) && author != Author::Itself {
                 related = Some(author);
@@ -143,7 +147,8 @@ impl Found {
                     Some(History::of_last_mirror(ids, last))
                 });
                 if let Some(history) = history {
-                    // The mirror's own stopped copy of an earlier source topic has its producer ids, but is no copy of this source.
+                    // The mirror's own stopped copy of an earlier source topic has its producer
+                    // ids, but is no copy of this source.
                     let (from, to) = history.ids();
                     if author == Author::Itself
                         && history.log_end.is_some()
@@ -237,7 +242,8 @@ mod tests {
         }
     }
 
-    /// For the mirror `forth` and two partitions: the end of the equal records, and the author of the newest round.
+    /// For the mirror `forth` and two partitions: the end of the equal records, and the author of
+    /// the newest round.
     fn found(at_a: &States, at_b: &States, source: TopicId) -> Vec<(i64, Option<Author>)> {
         let earlier = Earlier {
             mirror: &"forth".into(),

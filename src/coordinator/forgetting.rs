@@ -1,4 +1,5 @@
-//! Removes the records of deleted mirrors and of ended topics from the state partitions of this process. Must not mark them.
+//! Removes the records of deleted mirrors and of ended topics from the state partitions of this
+//! process. Must not mark them.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -14,7 +15,8 @@ use truemirror_domain::state_topic::route;
 use super::Coordinators;
 use super::actor::Decision;
 
-/// The delay between the mark and the removal. All processes must see the mark, or they would write the states again.
+/// The delay between the mark and the removal. All processes must see the mark, or they would write
+/// the states again.
 pub(super) const FORGET_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

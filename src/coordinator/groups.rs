@@ -9,7 +9,8 @@ use truemirror_domain::types::TopicId;
 
 use super::model::ReadModel;
 
-/// The stopped topics of a mirror whose groups wait for their last offsets, each with the partitions that are not recorded as STOPPED.
+/// The stopped topics of a mirror whose groups wait for their last offsets, each with the
+/// partitions that are not recorded as STOPPED.
 #[derive(Debug)]
 pub struct LastRounds {
     open: BTreeMap<Arc<str>, BTreeSet<i32>>,
@@ -26,8 +27,8 @@ impl LastRounds {
         }
     }
 
-    /// True if a partition in this state is shown as STOPPING. Consumers start when a whole topic is STOPPED, so a topic never looks
-    /// like that before their offsets are there.
+    /// True if a partition in this state is shown as STOPPING. Consumers start when a whole topic
+    /// is STOPPED, so a topic never looks like that before their offsets are there.
     pub fn delays(&self, topic: &str, partition: i32, state: PartitionState) -> bool {
         let is_last = |open: &BTreeSet<i32>| open.is_empty() || open.contains(&partition);
         state == PartitionState::Stopped && self.open.get(topic).is_some_and(is_last)
@@ -63,7 +64,8 @@ impl ReadModel {
         }
     }
 
-    /// True if a mirror has copied into the topic with this id. Groups have moved to this cluster then, or can have.
+    /// True if a mirror has copied into the topic with this id. Groups have moved to this cluster
+    /// then, or can have.
     #[doc(hidden)]
     pub fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
         let records = self

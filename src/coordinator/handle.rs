@@ -1,5 +1,5 @@
-//! Reads and changes states of mirrors, in this process or at the process that coordinates them. Must not decide anything: the actor of
-//! the state partition does.
+//! Reads and changes states of mirrors, in this process or at the process that coordinates them.
+//! Must not decide anything: the actor of the state partition does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -42,7 +42,8 @@ pub enum Unavailable {
     /// The queue of the state partition is full.
     #[error("too many requests wait for this state")]
     Busy,
-    /// The writer and the coordinator are in different generations of the group, so the partition may have another owner.
+    /// The writer and the coordinator are in different generations of the group, so the partition
+    /// may have another owner.
     #[error("the writer is in another generation of the group than the coordinator")]
     OtherGeneration,
 }
@@ -95,7 +96,8 @@ impl Handle {
         &self.model
     }
 
-    /// Waits until the model has the records that all coordinators have written by now. False if that is not certain within `limit`.
+    /// Waits until the model has the records that all coordinators have written by now. False if
+    /// that is not certain within `limit`.
     #[doc(hidden)]
     pub async fn read_to_end(&self, limit: Duration) -> bool {
         match &self.place {
@@ -129,7 +131,8 @@ impl Handle {
             .count()
     }
 
-    /// Runs `act` in the actor of a state partition of this process. `shard_index` gets the number of state partitions.
+    /// Runs `act` in the actor of a state partition of this process. `shard_index` gets the number
+    /// of state partitions.
     pub(super) async fn submit<T: Send + 'static>(
         &self,
         shard_index: impl FnOnce(i32) -> i32 + Send,
@@ -160,7 +163,8 @@ impl Handle {
         receiver.await.map_err(|_| Unavailable::Loading)
     }
 
-    /// Runs `act` in the actor that has the record of the mirror, and returns when its records are in the log.
+    /// Runs `act` in the actor that has the record of the mirror, and returns when its records are
+    /// in the log.
     pub(super) async fn decide<T: Send + 'static>(
         &self,
         mirror: &Arc<str>,
@@ -196,8 +200,8 @@ impl Handle {
         count > 0 && shard_indexes.contains(&route::of_mirror(mirror, count))
     }
 
-    /// Runs `here` if this process coordinates the mirror, else `elsewhere`, which waits for the coordinator. Cancels `elsewhere` if this
-    /// process becomes the coordinator.
+    /// Runs `here` if this process coordinates the mirror, else `elsewhere`, which waits for the
+    /// coordinator. Cancels `elsewhere` if this process becomes the coordinator.
     pub async fn here_or_elsewhere<T>(
         &self,
         mirror: &str,
@@ -214,7 +218,8 @@ impl Handle {
         here.await
     }
 
-    /// Forwards a request to the coordinator of the mirror. `None` if no other process is known to be the coordinator.
+    /// Forwards a request to the coordinator of the mirror. `None` if no other process is known to
+    /// be the coordinator.
     pub async fn forward<R: Request>(
         &self,
         mirror: &str,
@@ -232,7 +237,8 @@ impl Handle {
         }))
     }
 
-    /// Changes the desired state of topics, each independently. True if the state is new. See [`Draft::change_topic`].
+    /// Changes the desired state of topics, each independently. True if the state is new. See
+    /// [`Draft::change_topic`].
     pub async fn change_topics(
         &self,
         mirror: Arc<str>,
@@ -245,8 +251,9 @@ impl Handle {
             .await
     }
 
-    /// Like [`Handle::change_topics`], for `topics` that the caller has selected from the read model. The model lags behind the log, so
-    /// this changes nothing and fails as loading if the log has a stopped topic that `is_missed`.
+    /// Like [`Handle::change_topics`], for `topics` that the caller has selected from the read
+    /// model. The model lags behind the log, so this changes nothing and fails as loading if the
+    /// log has a stopped topic that `is_missed`.
     #[doc(hidden)]
     pub async fn change_all_topics(
         &self,
@@ -292,7 +299,8 @@ impl Handle {
         outcome
     }
 
-    /// Records the id of a destination topic, with or without the mark that truemirror recreates it. See [`Draft::mark_topic`].
+    /// Records the id of a destination topic, with or without the mark that truemirror recreates
+    /// it. See [`Draft::mark_topic`].
     pub async fn mark_topic(
         &self,
         mirror: Arc<str>,

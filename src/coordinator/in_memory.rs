@@ -1,4 +1,5 @@
-//! A state topic of one partition in memory, for tests without brokers. Every process can send requests and reads all records.
+//! A state topic of one partition in memory, for tests without brokers. Every process can send
+//! requests and reads all records.
 
 #![allow(clippy::unwrap_used, reason = "only tests call this code")]
 
@@ -33,8 +34,8 @@ struct Inner {
 pub struct InMemory(Arc<Mutex<Inner>>);
 
 impl InMemory {
-    /// The handle of one more process. `fate` says of each request how long it takes, whether it is carried
-    /// out, and whether that is answered.
+    /// The handle of one more process. `fate` says of each request how long it takes, whether it is
+    /// carried out, and whether that is answered.
     pub fn handle(
         &self,
         metrics: Metrics,

@@ -1,5 +1,5 @@
-//! The states of mirrors: coordinates them in the state topic. Must not know the data path, the listener or the sync jobs; they use
-//! [`Handle`].
+//! The states of mirrors: coordinates them in the state topic. Must not know the data path, the
+//! listener or the sync jobs; they use [`Handle`].
 //!
 //! ```text
 //! owner of a partition ──Handle──► actor of its state partition ──append──► state topic
@@ -10,18 +10,24 @@
 //!
 //! # When the state topic is deleted
 //!
-//! The log is the truth, and memory is a cache of it. If the log is gone, the memory of the running processes replaces it.
+//! The log is the truth, and memory is a cache of it. If the log is gone, the memory of the running
+//! processes replaces it.
 //!
-//! - Each process detects the deletion itself: two metadata responses in a row lack the topic or have another id. The process logs an
-//!   ERROR, ends its coordinators (callers retry), and creates the topic again, unless another process was faster. Copying goes on,
-//!   because it depends on the destination logs and not on the states.
-//! - The read model keeps the states of the lost log. It drops them, per state partition, when a coordinator has taken over the new log.
-//! - The coordinator of a state partition reads the new log and appends the missing states from its read model. It keeps their state
-//!   epochs, so that epochs never fall. Its coordinator record comes last. A log without this record may be incomplete, and the next
-//!   coordinator completes it. A log with this record is the truth again. Compare-and-append decides between two coordinators.
-//! - No state is lost if the coordinator of each state partition had read all of it. A process that starts while the topic is gone
-//!   has no memory, and the state partitions that it takes over first start empty. Then topics and partitions begin again from
-//!   their logs, operators must repeat their commands, and the mirror records the source cluster id again.
+//! - Each process detects the deletion itself: two metadata responses in a row lack the topic or
+//!   have another id. The process logs an ERROR, ends its coordinators (callers retry), and creates
+//!   the topic again, unless another process was faster. Copying goes on, because it depends on the
+//!   destination logs and not on the states.
+//! - The read model keeps the states of the lost log. It drops them, per state partition, when a
+//!   coordinator has taken over the new log.
+//! - The coordinator of a state partition reads the new log and appends the missing states from its
+//!   read model. It keeps their state epochs, so that epochs never fall. Its coordinator record
+//!   comes last. A log without this record may be incomplete, and the next coordinator completes
+//!   it. A log with this record is the truth again. Compare-and-append decides between two
+//!   coordinators.
+//! - No state is lost if the coordinator of each state partition had read all of it. A process that
+//!   starts while the topic is gone has no memory, and the state partitions that it takes over
+//!   first start empty. Then topics and partitions begin again from their logs, operators must
+//!   repeat their commands, and the mirror records the source cluster id again.
 
 mod actor;
 mod claims;
@@ -145,8 +151,8 @@ pub struct CoordinatorParts {
     pub topic: StateTopic,
     /// Assigns state partitions to this process.
     pub group: GroupHandle,
-    /// One token per mirror. The state topic is created after all are cancelled, because a mirror from a cluster to itself must not
-    /// create it.
+    /// One token per mirror. The state topic is created after all are cancelled, because a mirror
+    /// from a cluster to itself must not create it.
     pub created_after: Vec<CancellationToken>,
     /// The member id of this process.
     pub sidecar: Arc<str>,
@@ -218,8 +224,8 @@ impl Coordinators {
         (coordinators, handle)
     }
 
-    /// Runs until `stop`: prepares the state topic, follows it, and coordinates the assigned state partitions. Starts over if the topic
-    /// is deleted.
+    /// Runs until `stop`: prepares the state topic, follows it, and coordinates the assigned state
+    /// partitions. Starts over if the topic is deleted.
     #[truemirror_host::boxed]
     pub async fn run(self, stop: CancellationToken) {
         let mut ids = TopicIds::default();
@@ -281,7 +287,8 @@ impl Coordinators {
                 () = &mut lost => break Ended::TopicLost,
                 never = &mut reported => match never {},
                 Ok(()) = membership.changed() => {}
-                // If this process still has the state partition, the next round starts another actor.
+                // If this process still has the state partition, the next round starts another
+                // actor.
                 Some(Ok(index)) = actors.join_next() => {
                     running.remove(&index);
                 }
@@ -329,7 +336,8 @@ impl Coordinators {
         }
     }
 
-    /// Logs one line when all state partitions of this process are loaded. A line for each partition would hide errors at the start.
+    /// Logs one line when all state partitions of this process are loaded. A line for each
+    /// partition would hide errors at the start.
     async fn log_loaded(&self) -> Infallible {
         let mut membership = self.parts.group.membership();
         let mut loaded = self.loaded.subscribe();
@@ -358,8 +366,9 @@ impl Coordinators {
         self.parts.group.given_up(now.round, silent);
     }
 
-    /// Starts actors for new state partitions and stops actors of revoked partitions. Restarts all actors after a gap in the membership,
-    /// because another process may have coordinated their partitions.
+    /// Starts actors for new state partitions and stops actors of revoked partitions. Restarts all
+    /// actors after a gap in the membership, because another process may have coordinated their
+    /// partitions.
     fn reconcile_actors(
         &self,
         id: TopicId,
@@ -478,7 +487,8 @@ impl Coordinators {
     }
 }
 
-/// Runs an actor. After a panic it logs an ERROR, marks the state partition as not loaded, and delays the next actor.
+/// Runs an actor. After a panic it logs an ERROR, marks the state partition as not loaded, and
+/// delays the next actor.
 async fn until_ended(
     index: i32,
     work: impl Future<Output = ()>,

@@ -1,4 +1,5 @@
-//! The facts for the plan of a pair that come from the clusters, not from their state topics. Must not judge them.
+//! The facts for the plan of a pair that come from the clusters, not from their state topics. Must
+//! not judge them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,7 +40,8 @@ impl Listing {
         self.0.get(name).copied().unwrap_or(Log::Absent)
     }
 
-    /// Finds out which of these topics ever had a record. A topic whose leader does not answer stays unknown.
+    /// Finds out which of these topics ever had a record. A topic whose leader does not answer
+    /// stays unknown.
     pub(super) async fn read_ends(
         &mut self,
         cluster: &Cluster,
@@ -84,7 +86,8 @@ impl Listings {
         }
     }
 
-    /// The same listings for the other mirror. Only the processes of that mirror look for released copies.
+    /// The same listings for the other mirror. Only the processes of that mirror look for released
+    /// copies.
     pub fn reversed(&self) -> Self {
         Self {
             source: self.destination.clone(),
@@ -95,7 +98,8 @@ impl Listings {
     }
 }
 
-/// Whether the copies with these records still have their held configs. Leaves out a topic that the destination does not describe.
+/// Whether the copies with these records still have their held configs. Leaves out a topic that the
+/// destination does not describe.
 pub(super) async fn read_held_configs(
     destination: &Cluster,
     metadata: &Metadata,

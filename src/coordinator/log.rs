@@ -21,13 +21,15 @@ use truemirror_wire::note_record;
 use truemirror_wire::records::Record;
 use truemirror_wire::state_record::StateRecordError;
 
-/// Bytes of one read while a partition loads (KIP-1279: `mirror.coordinator.load.buffer.size`). A larger batch still fits.
+/// Bytes of one read while a partition loads (KIP-1279: `mirror.coordinator.load.buffer.size`). A
+/// larger batch still fits.
 const LOAD_BYTES: i32 = 5 * 1024 * 1024;
 
 /// Maximum bytes of keys and values in one batch, far below the default of `max.message.bytes`.
 const BATCH_BYTES: usize = 512 * 1024;
 
-/// Time limit of an append. After it the outcome is unknown (KIP-1279: `mirror.coordinator.write.timeout.ms`).
+/// Time limit of an append. After it the outcome is unknown (KIP-1279:
+/// `mirror.coordinator.write.timeout.ms`).
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The owner name in producer ids of state partitions.
@@ -97,7 +99,8 @@ pub(super) struct StateLog {
 }
 
 impl StateLog {
-    /// The log of a partition of the topic with this id. A later topic of the same name is another log.
+    /// The log of a partition of the topic with this id. A later topic of the same name is another
+    /// log.
     pub(super) fn new(
         cluster: Cluster,
         partition: TopicPartition,
@@ -146,7 +149,8 @@ impl StateLog {
         }
     }
 
-    /// Reads from the position up to `end`. Compaction or trimming removed the records below the log start.
+    /// Reads from the position up to `end`. Compaction or trimming removed the records below the
+    /// log start.
     async fn read(&mut self, shard: &mut Shard, end: i64) -> Result<(), LogError> {
         if self.position == 0 {
             let start = log_start(&self.cluster, &self.partition, Lane::State).await;
@@ -196,8 +200,8 @@ impl StateLog {
         warn!(partition = %self.partition, offset, %error, "ignoring an unknown record in the state topic");
     }
 
-    /// Checks that the topic still has the same id. Brokers before Kafka 4.0 accept batches by topic name only, so an append could go to
-    /// a new topic of the same name.
+    /// Checks that the topic still has the same id. Brokers before Kafka 4.0 accept batches by
+    /// topic name only, so an append could go to a new topic of the same name.
     pub(super) async fn confirm_topic(&self) -> Result<(), LogError> {
         let name = &self.partition.topic;
         let refresh = self.cluster.refresh(Topics::Named(vec![Arc::clone(name)]));
@@ -213,8 +217,8 @@ impl StateLog {
         })
     }
 
-    /// Appends records in as few batches as possible, and applies them to `shard` when all in-sync replicas have them. Do not cancel this
-    /// future: afterwards only [`StateLog::load`] works.
+    /// Appends records in as few batches as possible, and applies them to `shard` when all in-sync
+    /// replicas have them. Do not cancel this future: afterwards only [`StateLog::load`] works.
     pub(super) async fn append(
         &mut self,
         shard: &mut Shard,
@@ -276,7 +280,8 @@ pub(super) async fn log_start(
     ends.of(partition).await.ok().map(|[start]| start)
 }
 
-/// The state records of a batch with their offsets. Passes records that this version cannot read to `unknown`.
+/// The state records of a batch with their offsets. Passes records that this version cannot read to
+/// `unknown`.
 pub(super) fn decoded(
     records: impl IntoIterator<Item = Record>,
     mut unknown: impl FnMut(i64, StateRecordError),

@@ -1,4 +1,5 @@
-//! Converts reads and writes of states to the messages ReadMirrorStates and WriteMirrorStates, and back. Must not send them.
+//! Converts reads and writes of states to the messages ReadMirrorStates and WriteMirrorStates, and
+//! back. Must not send them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

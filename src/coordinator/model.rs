@@ -1,5 +1,6 @@
-//! The read model: the content of the state topic in the memory of this process. It can lag, so decisions must not depend on it: the
-//! coordinators decide. After a deletion of the state topic the read model is the only copy (see the page of this module).
+//! The read model: the content of the state topic in the memory of this process. It can lag, so
+//! decisions must not depend on it: the coordinators decide. After a deletion of the state topic
+//! the read model is the only copy (see the page of this module).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -35,7 +36,8 @@ type Pick<V, T> = fn(&V) -> Option<T>;
 #[derive(Debug, Default)]
 struct Followed {
     shard: Shard,
-    /// The states of an earlier, deleted topic, until a coordinator has taken over the log of the new topic.
+    /// The states of an earlier, deleted topic, until a coordinator has taken over the log of the
+    /// new topic.
     remembered: Option<Shard>,
     /// Mirrors that were deleted after this process had read the partition.
     deleted: BTreeSet<Arc<str>>,
@@ -118,7 +120,8 @@ impl ReadModel {
         }
     }
 
-    /// The first offset of a copy with a late start, by the note of any mirror; else 0. `ids` has the original first.
+    /// The first offset of a copy with a late start, by the note of any mirror; else 0. `ids` has
+    /// the original first.
     #[doc(hidden)]
     pub fn first_offset(&self, name: &TopicPartition, ids: [TopicId; 2]) -> i64 {
         let shards = self.read();
@@ -139,8 +142,8 @@ impl ReadModel {
         self.read().iter().flat_map(in_shard).collect()
     }
 
-    /// Starts to read a topic with this many partitions. Shows the states of an earlier topic, partition by partition, until a coordinator
-    /// has taken over the new log.
+    /// Starts to read a topic with this many partitions. Shows the states of an earlier topic,
+    /// partition by partition, until a coordinator has taken over the new log.
     pub(super) fn begin(&self, partitions: i32) {
         let mut shards = self.write();
         for followed in shards.iter_mut() {
@@ -149,7 +152,8 @@ impl ReadModel {
         shards.resize_with(usize::try_from(partitions).unwrap_or(0), Followed::default);
     }
 
-    /// The states of an earlier topic that are missing in the log of this partition. See [`Shard::restored_from`].
+    /// The states of an earlier topic that are missing in the log of this partition. See
+    /// [`Shard::restored_from`].
     pub(super) fn restored(&self, partition: i32, log: &Shard) -> Vec<StateRecord> {
         let shards = self.read();
         let shard_index = usize::try_from(partition).ok();
@@ -175,7 +179,8 @@ impl ReadModel {
         notes.chain(commands).collect()
     }
 
-    /// Reads the state partition of a mirror. The reading runs under the read lock, so it must not read the model.
+    /// Reads the state partition of a mirror. The reading runs under the read lock, so it must not
+    /// read the model.
     pub(super) fn at_home<T>(&self, mirror: &str, read: impl FnOnce(&Shard) -> T) -> Option<T> {
         let shards = self.read();
         let index = route::of_mirror(mirror, shards.len().try_into().ok()?);
@@ -197,7 +202,8 @@ impl ReadModel {
             .collect()
     }
 
-    /// The number of offsets that the source had when the copy of a stopped topic began, and that the copy never got.
+    /// The number of offsets that the source had when the copy of a stopped topic began, and that
+    /// the copy never got.
     #[doc(hidden)]
     pub fn never_copied(&self, mirror: &Arc<str>, topic: &Arc<str>) -> i64 {
         let first_ends = self
@@ -211,7 +217,8 @@ impl ReadModel {
         missing.fold(0, i64::saturating_add)
     }
 
-    /// Applies the records of one partition. `end` is the next offset, and `caught_up` is true at the high watermark.
+    /// Applies the records of one partition. `end` is the next offset, and `caught_up` is true at
+    /// the high watermark.
     pub(super) fn take(
         &self,
         partition: i32,
@@ -373,7 +380,8 @@ impl ReadModel {
         }
     }
 
-    /// True if an operator deleted the mirror while this process ran, and no process has started it again.
+    /// True if an operator deleted the mirror while this process ran, and no process has started it
+    /// again.
     pub fn is_deleted(&self, mirror: &str) -> bool {
         let shards = self.read();
         shards
@@ -410,7 +418,8 @@ impl ReadModel {
             .collect()
     }
 
-    /// The state partitions that fit. The test runs under the read lock, so it must not read the model.
+    /// The state partitions that fit. The test runs under the read lock, so it must not read the
+    /// model.
     pub(super) fn shards_where(&self, fits: impl Fn(&Shard) -> bool) -> BTreeSet<i32> {
         let shards = self.read();
         (0..)
@@ -438,7 +447,8 @@ impl ReadModel {
         self.pick_topics(of, |topic| Some(topic.clone()))
     }
 
-    /// A part of each topic record that has it. A copy of all records is too slow for a job that runs after each change.
+    /// A part of each topic record that has it. A copy of all records is too slow for a job that
+    /// runs after each change.
     #[doc(hidden)]
     pub fn pick_topics<T>(
         &self,
@@ -469,8 +479,9 @@ impl ReadModel {
         stopped.next() == Some(true) && stopped.all(|is_stopped| is_stopped)
     }
 
-    /// True if the mirror does not begin with this new topic: `stop --all` has stopped its topics, and the pattern of such a topic selects
-    /// the new topic too. A topic with a pattern of its own is the next part of a migration.
+    /// True if the mirror does not begin with this new topic: `stop --all` has stopped its topics,
+    /// and the pattern of such a topic selects the new topic too. A topic with a pattern of its own
+    /// is the next part of a migration.
     #[doc(hidden)]
     pub fn holds_back(
         &self,
@@ -489,7 +500,8 @@ impl ReadModel {
             && failed_over.any(|(name, _)| selects_together(name, topic))
     }
 
-    /// Another mirror that has the topic. Of two mirrors, the first one gets the topic; if both began together, the first name.
+    /// Another mirror that has the topic. Of two mirrors, the first one gets the topic; if both
+    /// began together, the first name.
     pub fn rival(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
         let ours = self.topic(mirror, topic).is_some();
         let others = self.mirrors().into_keys();
@@ -503,7 +515,8 @@ impl ReadModel {
             })
     }
 
-    /// Another mirror that has stopped the topic, unless this mirror has begun with it. Such a topic belongs to its clients.
+    /// Another mirror that has stopped the topic, unless this mirror has begun with it. Such a
+    /// topic belongs to its clients.
     pub fn stopped_by(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
         if self.topic(mirror, topic).is_some() {
             return None;
@@ -514,8 +527,9 @@ impl ReadModel {
         })
     }
 
-    /// The mirror that stopped an existing topic, if `mirror` must leave the topic to its owner. With `"recreate"` and `"truncate"` this also
-    /// holds after the other mirror was deleted: the topic could lose its records.
+    /// The mirror that stopped an existing topic, if `mirror` must leave the topic to its owner.
+    /// With `"recreate"` and `"truncate"` this also holds after the other mirror was deleted: the
+    /// topic could lose its records.
     pub fn owned_since(
         &self,
         mirror: &Arc<str>,
@@ -532,7 +546,8 @@ impl ReadModel {
         })
     }
 
-    /// A deleted mirror that had stopped the topic with this id, unless this mirror has begun with the topic. `None` matches any id.
+    /// A deleted mirror that had stopped the topic with this id, unless this mirror has begun with
+    /// the topic. `None` matches any id.
     pub fn left_by(
         &self,
         mirror: &Arc<str>,
@@ -583,7 +598,8 @@ impl ReadModel {
             .collect()
     }
 
-    /// The topics of a mirror that need the configs of a fill stage, or must get their usual configs back. A stop does the latter itself.
+    /// The topics of a mirror that need the configs of a fill stage, or must get their usual
+    /// configs back. A stop does the latter itself.
     #[doc(hidden)]
     pub fn filled_topics(
         &self,
@@ -641,8 +657,9 @@ impl ReadModel {
     }
 }
 
-/// Tells whether a mirror is being deleted. A process that ran the mirror before its deletion does not start it again, whatever the
-/// configuration says. A process that started during the deletion starts the mirror after it.
+/// Tells whether a mirror is being deleted. A process that ran the mirror before its deletion does
+/// not start it again, whatever the configuration says. A process that started during the deletion
+/// starts the mirror after it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Deletion {
     seen: bool,
@@ -840,7 +857,8 @@ mod tests {
         model.begin(1);
         model.take(0, vec![(0, state(7)), (1, coordinator(Some("a")))], 2, true);
         assert_eq!(model.restored(0, &Shard::default()), []);
-        // The topic is gone twice, the second time before anybody has taken over the one in between.
+        // The topic is gone twice, the second time before anybody has taken over the one in
+        // between.
         for _ in 0..2 {
             model.begin(1);
             model.take(0, vec![(0, state(1))], 1, true);

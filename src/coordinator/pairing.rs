@@ -1,4 +1,5 @@
-//! Takes snapshots of both sites for a mirror that has a pair, and has the planner decide by them. Must not write: `turns` does.
+//! Takes snapshots of both sites for a mirror that has a pair, and has the planner decide by them.
+//! Must not write: `turns` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,14 +49,16 @@ pub struct Pairing {
     first_active: Direction,
     /// The listings of the last round of this process.
     listings: Mutex<Arc<Listings>>,
-    /// The copies that this process has seen with their held configs. It sets them again if they change, so they cannot be released.
+    /// The copies that this process has seen with their held configs. It sets them again if they
+    /// change, so they cannot be released.
     held: Mutex<BTreeSet<Arc<str>>>,
     /// One take at a time, so that the mirror does not withdraw the claim of a running command.
     pub(super) takes: Semaphore,
 }
 
 impl Pairing {
-    /// `None` if the mirror has no pair. `here` is the state topic of the destination, and `upstream` that of the source.
+    /// `None` if the mirror has no pair. `here` is the state topic of the destination, and
+    /// `upstream` that of the source.
     pub fn of(
         config: &FullConfig,
         mirror: &Mirror,
@@ -125,7 +128,8 @@ impl Pairing {
         Listings::of(source, destination, &self.selector)
     }
 
-    /// Reads the facts that a plan needs beside the state topics. `None` stands for a cluster that does not answer.
+    /// Reads the facts that a plan needs beside the state topics. `None` stands for a cluster that
+    /// does not answer.
     #[truemirror_host::boxed]
     pub async fn list(
         &self,
@@ -156,7 +160,8 @@ impl Pairing {
         listings
     }
 
-    /// Reads the configs of the copies that this process has not seen with their held configs yet. Returns the released copies.
+    /// Reads the configs of the copies that this process has not seen with their held configs yet.
+    /// Returns the released copies.
     async fn find_released(&self, destination: &Metadata) -> BTreeSet<Arc<str>> {
         let mirror = &self.names.mirror;
         let mut unseen = BTreeMap::new();
@@ -190,7 +195,8 @@ impl Pairing {
         self.held().insert(topic);
     }
 
-    /// True until this process has seen that nobody has released the copy by hand. To set its configs before would hide a release.
+    /// True until this process has seen that nobody has released the copy by hand. To set its
+    /// configs before would hide a release.
     pub fn may_be_released(&self, topic: &Arc<str>) -> bool {
         !self.held().contains(topic) && self.here.held_copy(&self.names.mirror, topic).is_some()
     }
@@ -217,8 +223,8 @@ impl Pairing {
         plan(&self.snapshot_with(listings, []))
     }
 
-    /// A command that sends clients to the destination. With a listing of the `destination` it can also name topics that no mirror has
-    /// copied there.
+    /// A command that sends clients to the destination. With a listing of the `destination` it can
+    /// also name topics that no mirror has copied there.
     pub fn command(&self, cause: Cause, destination: Option<&Metadata>) -> Command {
         let listings = self.list_names(None, destination);
         Command {
@@ -326,7 +332,8 @@ impl Pairing {
             .collect()
     }
 
-    /// The facts by which a pair copies ACLs. The active side also decides while the other mirror cannot run.
+    /// The facts by which a pair copies ACLs. The active side also decides while the other mirror
+    /// cannot run.
     pub fn acls(&self) -> Option<PairedAcls> {
         let mut theirs = match self.link() {
             Link::Mutual => self.upstream.model()?.copied_acls(&self.names.pair),
@@ -368,7 +375,8 @@ impl Pairing {
         Some(topics.into_iter().filter(exists).collect())
     }
 
-    /// Those of `topics` that the pair neither has nor claims now; `None` if its state topic cannot be read.
+    /// Those of `topics` that the pair neither has nor claims now; `None` if its state topic cannot
+    /// be read.
     pub async fn free_topics(&self, mut topics: Vec<Arc<str>>) -> Option<Vec<Arc<str>>> {
         let is_read = self.read_to_end().await;
         let plan = plan(&self.snapshot_with(&self.last_listings(), &topics));
@@ -380,7 +388,8 @@ impl Pairing {
         is_read.then_some(topics)
     }
 
-    /// Finds out if the source has no state topic. A `listing` also leaves out a topic that truemirror may not see.
+    /// Finds out if the source has no state topic. A `listing` also leaves out a topic that
+    /// truemirror may not see.
     pub async fn look(&self, listing: &Metadata) {
         let is_absent = match listing.topics.contains_key(&self.names.state_topic) {
             true => Some(false),
@@ -399,7 +408,8 @@ impl Pairing {
         Some(topic.is_none_or(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
     }
 
-    /// Waits until [`Self::plan`] has all that the source's state topic has now. False if that is not certain in time.
+    /// Waits until [`Self::plan`] has all that the source's state topic has now. False if that is
+    /// not certain in time.
     #[truemirror_host::boxed]
     pub async fn read_to_end(&self) -> bool {
         if self.upstream.model().is_none() {
@@ -420,7 +430,8 @@ struct Records<'m> {
 
 impl<'m> Records<'m> {
     fn of(model: &'m ReadModel, mirror: &'m Arc<str>) -> Self {
-        // The record of a command is written before the stop of its topic. In this order, no stop is read without its command.
+        // The record of a command is written before the stop of its topic. In this order, no stop
+        // is read without its command.
         let topics = model.topics(mirror);
         Self {
             model,

@@ -1,5 +1,5 @@
-//! Reads and writes the states of partitions, with one request for each coordinator. Must not decide anything: the actor of the state
-//! partition does.
+//! Reads and writes the states of partitions, with one request for each coordinator. Must not
+//! decide anything: the actor of the state partition does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use super::handle::{Handle, PEER_TIMEOUT, ReadResponse, Unavailable, WriteRespon
 use super::messages::{read_request, read_results, write_request, write_results, writer};
 
 impl Handle {
-    /// Calls `act` for each partition at the coordinator of its state, with one request per coordinator. The responses keep the order.
+    /// Calls `act` for each partition at the coordinator of its state, with one request per
+    /// coordinator. The responses keep the order.
     async fn each<A: Send + 'static, T: Clone + Send + 'static>(
         &self,
         requested: Vec<(MirrorPartition, A)>,
@@ -55,7 +56,8 @@ impl Handle {
         in_order(total, join_all(requests).await.into_iter().flatten())
     }
 
-    /// Writes states of partitions that this process coordinates, each independently, and returns their state epochs.
+    /// Writes states of partitions that this process coordinates, each independently, and returns
+    /// their state epochs.
     pub async fn write_here(
         &self,
         writes: Vec<(MirrorPartition, PartitionWrite)>,
@@ -63,8 +65,9 @@ impl Handle {
         self.write_here_as(None, writes).await
     }
 
-    /// The same for an owner that had the partitions in this `generation` of the group. A partition gets another owner only in a later
-    /// generation, so no write of a former owner follows a write of the next one.
+    /// The same for an owner that had the partitions in this `generation` of the group. A partition
+    /// gets another owner only in a later generation, so no write of a former owner follows a write
+    /// of the next one.
     #[doc(hidden)]
     pub async fn write_here_as(
         &self,
@@ -133,7 +136,8 @@ impl Handle {
             .await
     }
 
-    /// Passes the items of this process to `here`, and sends one request to each other coordinator. The results keep the order.
+    /// Passes the items of this process to `here`, and sends one request to each other coordinator.
+    /// The results keep the order.
     async fn dispatch<A: Send, T: Clone + Send, R: Request, F>(
         &self,
         items: Vec<A>,
@@ -234,7 +238,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_write_that_arrives_in_a_later_generation_of_the_group_is_refused() {
-        // The writer's generation, whether the group moves on while the write waits, and whether it is written.
+        // The writer's generation, whether the group moves on while the write waits, and whether it
+        // is written.
         for (generation, moves_on, is_written) in [
             (Some(0), false, true),
             (Some(0), true, false),

@@ -1,4 +1,5 @@
-//! Gathers the facts by which a mirror selects its topics. Must not judge them: `domain::topics::selection` does.
+//! Gathers the facts by which a mirror selects its topics. Must not judge them:
+//! `domain::topics::selection` does.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ pub struct TopicSelector {
     origins: Option<Origins>,
 }
 
-/// The source's state topic names its copies, and the ids of the clusters that have their originals.
+/// The source's state topic names its copies, and the ids of the clusters that have their
+/// originals.
 #[derive(Clone, Debug)]
 struct Origins {
     source_states: Upstream,
@@ -24,7 +26,8 @@ struct Origins {
 }
 
 impl TopicSelector {
-    /// A selector that knows only the configuration. With a prefix, the origin of each topic is unknown to it.
+    /// A selector that knows only the configuration. With a prefix, the origin of each topic is
+    /// unknown to it.
     pub fn new(mirror: &str, filter: &NameFilter) -> Self {
         Self {
             mirror: mirror.into(),
@@ -51,7 +54,8 @@ impl TopicSelector {
         &self.filter
     }
 
-    /// Call this after a listing of `source`. A mirror records a copy before it creates it, so the state topic then has each listed copy.
+    /// Call this after a listing of `source`. A mirror records a copy before it creates it, so the
+    /// state topic then has each listed copy.
     pub async fn catch_up(&self, source: &Cluster) {
         if let Some(origins) = &self.origins
             && !self.filter.prefix().is_empty()

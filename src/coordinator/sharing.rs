@@ -1,5 +1,5 @@
-//! Lists the work of all processes: every mirrored partition and every state partition, with its leader. Must not assign it: the leader
-//! of the group does, with `domain::assign`.
+//! Lists the work of all processes: every mirrored partition and every state partition, with its
+//! leader. Must not assign it: the leader of the group does, with `domain::assign`.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -21,8 +21,8 @@ use truemirror_kafka::membership::{GroupHandle, Wanted};
 
 use super::{ReadModel, StateTopic};
 
-/// The limits of the wait for further changes: new topics and leader elections come in bursts. Between them, the wait is ten times as long
-/// as the listing of the work.
+/// The limits of the wait for further changes: new topics and leader elections come in bursts.
+/// Between them, the wait is ten times as long as the listing of the work.
 const SHORTEST_BURST: Duration = Duration::from_millis(10);
 const LONGEST_BURST: Duration = Duration::from_millis(300);
 

@@ -18,7 +18,8 @@ impl ReadModel {
 }
 
 impl Handle {
-    /// Names a member of the group whose version does not end its appends at a stop without a control record.
+    /// Names a member of the group whose version does not end its appends at a stop without a
+    /// control record.
     #[doc(hidden)]
     pub fn late_appender(&self) -> Option<String> {
         let membership = self.membership.borrow();
@@ -32,7 +33,8 @@ impl Handle {
         ))
     }
 
-    /// See `Draft::stop_switch`. Also false after `until`: a process that was frozen must compare the logs again.
+    /// See `Draft::stop_switch`. Also false after `until`: a process that was frozen must compare
+    /// the logs again.
     #[doc(hidden)]
     pub async fn stop_switch(
         &self,

@@ -48,8 +48,8 @@ type FetchDone = (BrokerId, Reader, Result<FetchOutcome, FetchError>);
 #[derive(Default)]
 struct Reader {
     fetcher: Fetcher,
-    /// False before the first response without an error. Until then a fetch does not wait for records, because an empty log counts as read
-    /// only with this response.
+    /// False before the first response without an error. Until then a fetch does not wait for
+    /// records, because an empty log counts as read only with this response.
     waits: bool,
     /// Failed fetches in a row.
     failures: u32,
@@ -66,7 +66,8 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// Runs until `stop`. After a panic it logs an ERROR and continues from the position of the model.
+    /// Runs until `stop`. After a panic it logs an ERROR and continues from the position of the
+    /// model.
     pub(super) async fn run(self, stop: CancellationToken) {
         while AssertUnwindSafe(self.follow(&stop))
             .catch_unwind()
@@ -212,7 +213,8 @@ impl Tail {
         match fetched.error_code {
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => {
-                // The log was trimmed, or cut by an election. Read it again: state epochs show which records are new.
+                // The log was trimmed, or cut by an election. Read it again: state epochs show
+                // which records are new.
                 *position = fetched.log_start_offset;
                 return;
             }

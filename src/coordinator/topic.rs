@@ -14,7 +14,8 @@ use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::RequestError;
 use truemirror_wire::error_code::ErrorCode;
 
-/// Pause before the second check of a missing topic. A broker that has just started knows all topics by then.
+/// Pause before the second check of a missing topic. A broker that has just started knows all
+/// topics by then.
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The settings of the state topic.
@@ -49,7 +50,8 @@ impl TopicIds {
         }
     }
 
-    /// True if this metadata proves that the current topic is gone. Other errors and partitions without a leader prove nothing.
+    /// True if this metadata proves that the current topic is gone. Other errors and partitions
+    /// without a leader prove nothing.
     fn lost_by(&self, found: &TopicMetadata) -> bool {
         let another = |current: TopicId| {
             let real = !current.is_zero() && !found.topic_id.is_zero();
@@ -63,8 +65,8 @@ impl TopicIds {
     }
 }
 
-/// Returns when the topic is certainly gone: two metadata responses in a row, with a pause between them, must show it. So a starting
-/// broker, an election or an unreachable cluster does not count.
+/// Returns when the topic is certainly gone: two metadata responses in a row, with a pause between
+/// them, must show it. So a starting broker, an election or an unreachable cluster does not count.
 pub(super) async fn until_lost(cluster: &Cluster, name: &Arc<str>, ids: &TopicIds) {
     let is_lost = |found: Option<&TopicMetadata>| found.is_some_and(|topic| ids.lost_by(topic));
     let mut leaders = cluster.watch();
@@ -143,8 +145,8 @@ impl StateTopicError {
     }
 }
 
-/// Creates the state topic, or checks an existing topic and returns its id. `None` right after the creation, because not all brokers know
-/// the topic yet.
+/// Creates the state topic, or checks an existing topic and returns its id. `None` right after the
+/// creation, because not all brokers know the topic yet.
 ///
 /// # Errors
 /// See [`StateTopicError`].
@@ -175,7 +177,8 @@ pub(super) async fn prepare(
             });
         }
         let described = describe_configs(&connection, &[Arc::clone(&topic.name)], timeout).await?;
-        // Without the right to read configs, accept the topic: its name and number of partitions are right.
+        // Without the right to read configs, accept the topic: its name and number of partitions
+        // are right.
         let configs = described.into_iter().find_map(|(_, configs)| configs.ok());
         let value = |key: &str| configs.as_ref()?.get(key)?.value.clone();
         if let Some((key, wanted, found)) = unfit_configs(value).into_iter().next() {

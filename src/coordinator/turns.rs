@@ -1,5 +1,5 @@
-//! Writes the acts of a pair's plan to the state topic: takes turns, stores the commands of the other site, and records a release by hand.
-//! Must not decide: `domain::failback::planner` does.
+//! Writes the acts of a pair's plan to the state topic: takes turns, stores the commands of the
+//! other site, and records a release by hand. Must not decide: `domain::failback::planner` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -68,8 +68,9 @@ impl Handle {
         .await
     }
 
-    /// Claims topics, reads the state topic of the pair, and starts each topic that is still due. Returns the topics that the mirror has
-    /// started. A claim that stays after an error is settled by the next call for its topic.
+    /// Claims topics, reads the state topic of the pair, and starts each topic that is still due.
+    /// Returns the topics that the mirror has started. A claim that stays after an error is settled
+    /// by the next call for its topic.
     #[doc(hidden)]
     pub async fn take_turns(
         &self,
@@ -133,7 +134,8 @@ impl Handle {
         is_read.then_some(started).ok_or(TurnError::Unread)
     }
 
-    /// The plan by the current records of both sites, for a fence, a cut or a deletion. Only the mirror's coordinator gets it.
+    /// The plan by the current records of both sites, for a fence, a cut or a deletion. Only the
+    /// mirror's coordinator gets it.
     #[doc(hidden)]
     pub async fn current_plan(&self, pairing: &Pairing) -> Result<Plan, TurnError> {
         if !pairing.read_to_end().await {
@@ -148,8 +150,8 @@ impl Handle {
         Ok(plan(&renewing.await?))
     }
 
-    /// Stores those updates of the `earlier` plan that a new reading of the pair's state topic confirms. So each stored fact about the pair
-    /// was read after the record that it changes.
+    /// Stores those updates of the `earlier` plan that a new reading of the pair's state topic
+    /// confirms. So each stored fact about the pair was read after the record that it changes.
     #[doc(hidden)]
     pub async fn store_commands(&self, pairing: &Pairing, earlier: &Plan) -> Result<(), TurnError> {
         if !pairing.read_to_end().await {

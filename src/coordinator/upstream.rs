@@ -1,4 +1,5 @@
-//! Reads in the source's state topic whether a source topic is a copy, and which of its configs are truemirror's own. Must not read the configs themselves.
+//! Reads in the source's state topic whether a source topic is a copy, and which of its configs are
+//! truemirror's own. Must not read the configs themselves.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -19,7 +20,8 @@ use super::earlier::Earlier;
 /// How long a reader of configs waits for the newest records of the source's state topic.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pause between two looks at the position of the reader. A batch without state records wakes nobody.
+/// The pause between two looks at the position of the reader. A batch without state records wakes
+/// nobody.
 const READ_PAUSE: Duration = Duration::from_millis(10);
 
 /// The state topic of a mirror's source, once the source is known to have one. Clones share it.
@@ -42,8 +44,9 @@ impl Upstream {
         self.0.get().map(|topic| &topic.model)
     }
 
-    /// Waits until the model has the records that the state topic has now, at most for `CATCH_UP_TIMEOUT`. A source that dies meanwhile
-    /// ends the wait too, so the caller must reach the source again before it records a config.
+    /// Waits until the model has the records that the state topic has now, at most for
+    /// `CATCH_UP_TIMEOUT`. A source that dies meanwhile ends the wait too, so the caller must reach
+    /// the source again before it records a config.
     #[truemirror_host::boxed]
     pub async fn catch_up(&self, source: &Cluster) {
         if self.model().is_some_and(ReadModel::is_loaded) {
@@ -51,7 +54,8 @@ impl Upstream {
         }
     }
 
-    /// Waits until the model has the records that the state topic has now. False if that is not certain within `limit`.
+    /// Waits until the model has the records that the state topic has now. False if that is not
+    /// certain within `limit`.
     pub(super) async fn read_to_end(&self, source: &Cluster, limit: Duration) -> bool {
         let Some(SourceStateTopic { name, model }) = self.0.get() else {
             return false;
@@ -59,8 +63,9 @@ impl Upstream {
         read_to_end(source, name, model, limit).await
     }
 
-    /// By partition: what later mirrors do with a topic that `mirror` has stopped. `here` is the state topic of its destination, the
-    /// cluster with `cluster_id`. `ids` are those of its source topic and its destination topic.
+    /// By partition: what later mirrors do with a topic that `mirror` has stopped. `here` is the
+    /// state topic of its destination, the cluster with `cluster_id`. `ids` are those of its source
+    /// topic and its destination topic.
     pub fn successors(
         &self,
         (mirror, here, cluster_id): (&Arc<str>, &ReadModel, Option<&Arc<str>>),
@@ -92,7 +97,8 @@ impl Upstream {
         each.collect()
     }
 
-    /// On the way back of a late start: the offset below which only the destination has records; else 0. `ids` has the source first.
+    /// On the way back of a late start: the offset below which only the destination has records;
+    /// else 0. `ids` has the source first.
     pub fn only_original_below(
         &self,
         name: &TopicPartition,
@@ -137,10 +143,12 @@ impl Upstream {
         self.model().map(|model| *model.watch().borrow())
     }
 
-    /// The owner's values of the configs that a mirror into the source holds for this topic; empty if no mirror holds it.
+    /// The owner's values of the configs that a mirror into the source holds for this topic; empty
+    /// if no mirror holds it.
     ///
-    /// A mirror records these values before it holds a topic, and removes them after it has restored the topic. So call this before
-    /// reading the topic's configs, and again after that and [`Self::catch_up`]. Use both results.
+    /// A mirror records these values before it holds a topic, and removes them after it has
+    /// restored the topic. So call this before reading the topic's configs, and again after that
+    /// and [`Self::catch_up`]. Use both results.
     pub fn restored(&self, topic: &Arc<str>, topic_id: TopicId) -> Vec<Wanted> {
         let Some(model) = self.model() else {
             return Vec::new();
@@ -157,7 +165,8 @@ impl Upstream {
     }
 }
 
-/// Waits until `model` has the records that the state topic `name` of `cluster` has now. False if that is not certain within `limit`.
+/// Waits until `model` has the records that the state topic `name` of `cluster` has now. False if
+/// that is not certain within `limit`.
 pub(super) async fn read_to_end(
     cluster: &Cluster,
     name: &str,

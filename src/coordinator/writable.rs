@@ -1,4 +1,5 @@
-//! Finds out whether the state topic takes writes. A copy needs no write for days, and a stop needs writes at once. Must not write.
+//! Finds out whether the state topic takes writes. A copy needs no write for days, and a stop needs
+//! writes at once. Must not write.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -62,7 +63,8 @@ impl Unwritable {
             })
     }
 
-    /// Reads the metadata, the rights and the configs of the topic. The error is a message: the destination has not responded.
+    /// Reads the metadata, the rights and the configs of the topic. The error is a message: the
+    /// destination has not responded.
     pub async fn find(
         cluster: &Cluster,
         name: &Arc<str>,
@@ -77,7 +79,8 @@ impl Unwritable {
             .await
             .map_err(|error| chain(&error).to_string())?;
         let names = from_ref(name);
-        // Brokers do not report their version. Kafka 3.7 has brought this rule, and version 16 of Fetch.
+        // Brokers do not report their version. Kafka 3.7 has brought this rule, and version 16 of
+        // Fetch.
         let caps_minimum = connection.offers::<FetchRequest>(16);
         let read = tokio::try_join!(
             allowed(&connection, names, timeout),

@@ -1,4 +1,5 @@
-//! Reads and writes the records of write fences, which are in the state topics of both clusters. Must not read or change ACLs.
+//! Reads and writes the records of write fences, which are in the state topics of both clusters.
+//! Must not read or change ACLs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ impl ReadModel {
             .collect()
     }
 
-    /// The ACLs at a source that belong to write fences. `self` is the destination's state topic, and `there` is the source's.
+    /// The ACLs at a source that belong to write fences. `self` is the destination's state topic,
+    /// and `there` is the source's.
     #[doc(hidden)]
     pub fn fence_rules(&self, there: Option<&Self>) -> BTreeSet<AclRule> {
         let mut rules = BTreeSet::new();
@@ -42,8 +44,8 @@ impl ReadModel {
 }
 
 impl Earlier<'_> {
-    /// The id of the write fence that a switch in the other direction has left at the destination, unless the mirror with this `record`
-    /// has taken it over.
+    /// The id of the write fence that a switch in the other direction has left at the destination,
+    /// unless the mirror with this `record` has taken it over.
     #[doc(hidden)]
     pub fn fence_to_take(&self, topic: &Arc<str>, record: &TopicValue) -> Option<i64> {
         let (there, destination) = self.there?;

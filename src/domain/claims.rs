@@ -1,5 +1,6 @@
-//! ACLs, quotas and configs of groups have no prefix, so several mirrors of one destination can want the same one. Each mirror records
-//! what it wants: its claims. These functions fit the changes of one mirror to the claims of the others. Must not read the state topic.
+//! ACLs, quotas and configs of groups have no prefix, so several mirrors of one destination can
+//! want the same one. Each mirror records what it wants: its claims. These functions fit the
+//! changes of one mirror to the claims of the others. Must not read the state topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +24,8 @@ impl AclClaims {
         self.following.contains(rule) || self.failed_over.contains(rule)
     }
 
-    /// Adjusts the records of the `existing` ACLs, which the mirror wants and the destination has already.
+    /// Adjusts the records of the `existing` ACLs, which the mirror wants and the destination has
+    /// already.
     pub fn join<'r>(
         &self,
         existing: impl IntoIterator<Item = &'r AclRule>,
@@ -32,7 +34,8 @@ impl AclClaims {
     ) {
         for rule in existing {
             if self.failed_over.contains(rule) {
-                // The ACL must also outlast the deletion of that mirror and its records. No mirror removes an ACL without a record.
+                // The ACL must also outlast the deletion of that mirror and its records. No mirror
+                // removes an ACL without a record.
                 if owned.contains(rule) {
                     changes.forget.insert(rule.clone());
                 }
@@ -56,7 +59,8 @@ impl GroupConfigClaims {
         self.all.get(group).is_some_and(|keys| keys.contains(key))
     }
 
-    /// False for a change that another mirror would undo. `here` has the configs of the group at the destination.
+    /// False for a change that another mirror would undo. `here` has the configs of the group at
+    /// the destination.
     pub fn allows(&self, group: &str, change: &Wanted, here: &Values) -> bool {
         let (key, value) = change;
         if value.is_none() {
@@ -71,7 +75,8 @@ impl GroupConfigClaims {
     }
 }
 
-/// Quotas as notes. The name of a note has the entity and the key, and its only number has the bits of the value.
+/// Quotas as notes. The name of a note has the entity and the key, and its only number has the bits
+/// of the value.
 pub type QuotaNotes = BTreeMap<Arc<str>, Ends>;
 
 fn note_name(entity: &QuotaEntity, key: &str) -> Arc<str> {
@@ -90,8 +95,8 @@ pub fn quota_notes(source: &Quotas) -> QuotaNotes {
     notes
 }
 
-/// Raises each quota of the `source` to the highest value that one of the `others` claims. So all mirrors set the same value, and no
-/// client gets less than at its own cluster.
+/// Raises each quota of the `source` to the highest value that one of the `others` claims. So all
+/// mirrors set the same value, and no client gets less than at its own cluster.
 pub fn with_highest_quotas(mut source: Quotas, others: &[QuotaNotes]) -> Quotas {
     for (entity, values) in &mut source {
         for (key, value) in values {

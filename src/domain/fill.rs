@@ -1,4 +1,5 @@
-//! Chooses how offsets without records get into a copy, and estimates the time and the disk space of each way. Must not fill offsets.
+//! Chooses how offsets without records get into a copy, and estimates the time and the disk space
+//! of each way. Must not fill offsets.
 //!
 //! | stretch | [`Method::Takeover`] | [`Method::Append`] | [`Method::ControlRecords`] |
 //! |---|---|---|---|
@@ -6,15 +7,18 @@
 //! | gap | jump | empty records while no group reads, else control records | control records |
 //! | holes | left in the log | in bulk in the first copy of a compacted topic, else control records | control records |
 //!
-//! A stretch that is quick to append is appended under every method, except a gap in front of a backlog.
+//! A stretch that is quick to append is appended under every method, except a gap in front of a
+//! backlog.
 
 use std::time::Duration;
 
-/// The append machine gets at most this many offsets of a hole at once. Then the way is chosen again.
+/// The append machine gets at most this many offsets of a hole at once. Then the way is chosen
+/// again.
 pub const CONTROL_STEP: i64 = 250_000;
 
-/// So many records behind a gap can reach into a further segment. Control records have the time of the copy and stay in the first segment,
-/// so a broker would find no offset for the times of the further segments.
+/// So many records behind a gap can reach into a further segment. Control records have the time of
+/// the copy and stay in the first segment, so a broker would find no offset for the times of the
+/// further segments.
 const BACKLOG: i64 = 1_000;
 
 /// The default of `mirror.fill.threshold`.
@@ -111,7 +115,8 @@ impl FillStage {
         }
     }
 
-    /// The stage of a later version reads as `Cleaning`, which ends only when no replica has a filler.
+    /// The stage of a later version reads as `Cleaning`, which ends only when no replica has a
+    /// filler.
     #[doc(hidden)]
     pub const fn from_number(number: i8) -> Self {
         match number {
@@ -245,8 +250,9 @@ pub fn choose(stretch: Stretch, means: Means) -> Way {
     }
 }
 
-/// True if plain appends would take the whole topic longer than the threshold. A partition with a tenth of the threshold or less is never
-/// slow, so that a short backlog of a wide topic starts no takeover.
+/// True if plain appends would take the whole topic longer than the threshold. A partition with a
+/// tenth of the threshold or less is never slow, so that a short backlog of a wide topic starts no
+/// takeover.
 pub fn is_slow(stretch: Stretch, means: Means) -> bool {
     let time = cost(stretch, plain_way(stretch.kind)).time;
     time.saturating_mul(means.partitions.max(1)) > means.threshold && time > means.threshold / 10
@@ -295,12 +301,14 @@ pub fn cost(stretch: Stretch, way: Way) -> Cost {
     }
 }
 
-/// The progress of work on the offsets from `first` up to `end`, with the time that the rest takes at the speed so far.
+/// The progress of work on the offsets from `first` up to `end`, with the time that the rest takes
+/// at the speed so far.
 pub fn progress(what: &str, first: i64, reached: i64, end: i64, spent: Duration) -> String {
     let done = count(reached.saturating_sub(first));
     let (left, last) = (count(end.saturating_sub(reached)), end.saturating_sub(1));
     let text = format!("{what}, {first} to {last}: {left} left");
-    // The first few offsets tell no speed: a record in front of the first hole passes at once, and the rest would seem to take years.
+    // The first few offsets tell no speed: a record in front of the first hole passes at once, and
+    // the rest would seem to take years.
     if done <= left / 1_000 {
         return text;
     }

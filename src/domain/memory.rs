@@ -1,4 +1,5 @@
-//! The memory that is needed beside the bytes of records. Must not count what is in use: `mirror/memory.rs` does.
+//! The memory that is needed beside the bytes of records. Must not count what is in use:
+//! `mirror/memory.rs` does.
 
 /// The program, its threads and its connections.
 const PROCESS_BYTES: usize = 64 << 20;
@@ -6,8 +7,9 @@ const PROCESS_BYTES: usize = 64 << 20;
 /// The state, the metadata, the metrics and the status of a partition.
 const PARTITION_BYTES: usize = 12 << 10;
 
-/// The memory to give to the container of a process, for `limits.memory` and the partitions of all mirrors. The limit counts twice: the
-/// allocator keeps freed responses for a moment, and a batch that is encoded again is decompressed beside the limit.
+/// The memory to give to the container of a process, for `limits.memory` and the partitions of all
+/// mirrors. The limit counts twice: the allocator keeps freed responses for a moment, and a batch
+/// that is encoded again is decompressed beside the limit.
 pub fn container_bytes(limit_bytes: usize, partitions: usize) -> usize {
     PROCESS_BYTES
         .saturating_add(limit_bytes.saturating_mul(2))

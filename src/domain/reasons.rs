@@ -1,7 +1,8 @@
-//! The stable codes of reasons. Code decides by them, and `docs/reference/reasons.md` has a heading with the remedy of each. Must not word a reason.
+//! The stable codes of reasons. Code decides by them, and `docs/reference/reasons.md` has a heading
+//! with the remedy of each. Must not word a reason.
 //!
-//! Released records, calls and types have room for a text only. So a reason begins with its code, as in `[gap] the source removed ...`, and
-//! processes of older versions pass it on unchanged.
+//! Released records, calls and types have room for a text only. So a reason begins with its code,
+//! as in `[gap] the source removed ...`, and processes of older versions pass it on unchanged.
 
 use std::fmt::Display;
 
@@ -21,7 +22,8 @@ macro_rules! codes {
                 }
             }
 
-            /// The code of a text that version 0.2.0 or earlier has written. The first row that fits applies.
+            /// The code of a text that version 0.2.0 or earlier has written. The first row that
+            /// fits applies.
             fn of_released(text: &str) -> Option<Self> {
                 $(if [$($words),*].iter().any(|words: &&str| text.contains(words)) {
                     return Some(Self::$variant);
@@ -128,7 +130,8 @@ const REPAIRS: [Code; 4] = [
 /// A reason, taken apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reason<'r> {
-    /// The first and the last code in front of the text. A later version can have codes that this version does not know.
+    /// The first and the last code in front of the text. A later version can have codes that this
+    /// version does not know.
     names: Option<(&'r str, &'r str)>,
     pub text: &'r str,
 }
@@ -161,7 +164,8 @@ impl<'r> Reason<'r> {
         names.map_or_else(|| text.to_owned(), |(_, cause)| format!("[{cause}] {text}"))
     }
 
-    /// True if the remedy can be a new destination topic. `recover` must then compare both logs, or their beginning would count as a gap.
+    /// True if the remedy can be a new destination topic. `recover` must then compare both logs, or
+    /// their beginning would count as a gap.
     pub fn may_need_new_copy(self) -> bool {
         use Code::*;
         let codes = [

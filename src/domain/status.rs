@@ -132,8 +132,8 @@ pub struct MirrorStatus {
     pub jobs: Vec<JobStatus>,
     /// One entry per mirrored partition, ordered by topic and partition.
     pub partitions: Vec<PartitionStatus>,
-    /// Records that consumer groups would have read again after a failover just before the last sync of their offsets, if this process
-    /// syncs them.
+    /// Records that consumer groups would have read again after a failover just before the last
+    /// sync of their offsets, if this process syncs them.
     pub group_repeats: Option<i64>,
     /// The estimated seconds of a stop of all topics while the source is silent.
     pub stop_estimate_seconds: Option<f64>,
@@ -259,7 +259,8 @@ pub struct PartitionStatus {
     pub destination_high_watermark: Option<i64>,
     /// Offsets between the destination's high watermark and the source's last stable offset.
     pub lag_records: Option<i64>,
-    /// Offsets between the source's last stable offset and its high watermark, which wait for open transactions.
+    /// Offsets between the source's last stable offset and its high watermark, which wait for open
+    /// transactions.
     pub undecided_records: Option<i64>,
     /// An open transaction that has blocked the partition for some time.
     pub open_transaction: Option<OpenTransaction>,
@@ -285,7 +286,8 @@ pub struct VerifiedStatus {
 /// After this silence, the source may have more records than truemirror knows.
 const SILENT_SECONDS: f64 = 3.0;
 
-/// Adds mirror and topic to the command in a reason, so that operators can paste it. Does not change a complete command.
+/// Adds mirror and topic to the command in a reason, so that operators can paste it. Does not
+/// change a complete command.
 pub fn with_command(reason: &str, mirror: &str, topic: &str) -> String {
     const COMMAND: &str = "truemirror recover";
     if reason.contains("truemirror recover --") {
@@ -298,7 +300,8 @@ pub fn with_command(reason: &str, mirror: &str, topic: &str) -> String {
 }
 
 impl PartitionStatus {
-    /// The lag in records, if known. While the source is silent, a lag of 0 counts as unknown, and a larger lag is a minimum.
+    /// The lag in records, if known. While the source is silent, a lag of 0 counts as unknown, and
+    /// a larger lag is a minimum.
     pub fn known_lag(&self) -> Option<i64> {
         let is_silent = self
             .lag_seconds

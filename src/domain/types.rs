@@ -1,7 +1,7 @@
 //! Basic types of Kafka. Must not have decisions.
 //!
-//! Offsets are plain `i64`. Their names tell the cluster and the bound: `_end` is the next offset (exclusive), `_start` and `_offset` are
-//! inclusive.
+//! Offsets are plain `i64`. Their names tell the cluster and the bound: `_end` is the next offset
+//! (exclusive), `_start` and `_offset` are inclusive.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -66,7 +66,8 @@ impl fmt::Display for ProducerEpoch {
 pub struct Sequence(pub i32);
 
 impl Sequence {
-    /// The sequence that a log without holes gives to the record at `offset`, if sequences began with offsets.
+    /// The sequence that a log without holes gives to the record at `offset`, if sequences began
+    /// with offsets.
     pub fn of_offset(offset: i64) -> Self {
         Self(i32::try_from(offset.rem_euclid(i64::from(i32::MAX) + 1)).unwrap_or(0))
     }
@@ -74,7 +75,8 @@ impl Sequence {
     /// The sequence `count` records further on.
     pub fn plus(self, count: u32) -> Self {
         let sum = (i64::from(self.0) + i64::from(count)) % (i64::from(i32::MAX) + 1);
-        // The remainder of a division by 2^31 fits an i32; a negative base sequence is never advanced.
+        // The remainder of a division by 2^31 fits an i32; a negative base sequence is never
+        // advanced.
         Self(i32::try_from(sum).unwrap_or(0))
     }
 }
@@ -182,14 +184,16 @@ pub enum Codec {
     Zstd,
 }
 
-/// The 61-byte header of a record batch of format 2 (`DefaultRecordBatch`), without its length and CRC.
+/// The 61-byte header of a record batch of format 2 (`DefaultRecordBatch`), without its length and
+/// CRC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     /// Offset of the batch's first record.
     pub base_offset: i64,
     /// Leader epoch under which the batch was appended to its log.
     pub partition_leader_epoch: LeaderEpoch,
-    /// Raw attributes: codec (bits 0-2), timestamp type (3), transactional (4), control (5), delete horizon (6).
+    /// Raw attributes: codec (bits 0-2), timestamp type (3), transactional (4), control (5), delete
+    /// horizon (6).
     pub attributes: i16,
     /// Distance of the last offset of the batch from the first; compaction keeps it.
     pub last_offset_delta: i32,
@@ -237,7 +241,8 @@ impl BatchHeader {
         self.attributes & bit != 0
     }
 
-    /// True if each offset has a data record with its own time. Only such records can move into another batch.
+    /// True if each offset has a data record with its own time. Only such records can move into
+    /// another batch.
     #[doc(hidden)]
     pub fn is_joinable(&self) -> bool {
         i64::from(self.record_count) == i64::from(self.last_offset_delta) + 1

@@ -1,5 +1,6 @@
-//! Forecasts the losses of a failover if the source died now. Any process can do so for a whole mirror. Must not change
-//! anything, nor decide which records count as lost: `domain::failover::forecast` does.
+//! Forecasts the losses of a failover if the source died now. Any process can do so for a whole
+//! mirror. Must not change anything, nor decide which records count as lost:
+//! `domain::failover::forecast` does.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -72,7 +73,8 @@ struct Behind {
 }
 
 impl Forecaster {
-    /// `groups` selects the consumer groups whose offsets are copied. `long_poll` is `mirror.fetch.max_wait`.
+    /// `groups` selects the consumer groups whose offsets are copied. `long_poll` is
+    /// `mirror.fetch.max_wait`.
     pub fn new(context: MirrorContext, groups: Option<NameFilter>, long_poll: Duration) -> Self {
         let lister = Lister {
             selector: TopicSelector::new(&context.mirror, &NameFilter::default()),
@@ -122,7 +124,8 @@ impl Forecaster {
         forecast
     }
 
-    /// All topics of the source and of the destination. The last refresh may lack the newest topics and partitions.
+    /// All topics of the source and of the destination. The last refresh may lack the newest topics
+    /// and partitions.
     async fn list(&self) -> Result<(Arc<Metadata>, Arc<Metadata>), String> {
         let context = &self.lister.context;
         if !context.states.model().is_loaded() {
@@ -246,7 +249,8 @@ impl Forecaster {
             destination_start: *copy.start(),
             end_offset: behind.range.start,
         };
-        // MIRRORING proves nothing: the owner may be dead, or may not have noticed a changed source yet.
+        // MIRRORING proves nothing: the owner may be dead, or may not have noticed a changed source
+        // yet.
         if Instant::now() >= until {
             return overlap.unknown();
         }

@@ -1,5 +1,5 @@
-//! The work around a failover and the way back: forecasts, the switch, its write fence, leader epochs and the watch for forgotten
-//! producers. Must not stop a partition: its owner does.
+//! The work around a failover and the way back: forecasts, the switch, its write fence, leader
+//! epochs and the watch for forgotten producers. Must not stop a partition: its owner does.
 
 pub mod epochs;
 pub mod forecast;

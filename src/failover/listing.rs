@@ -1,4 +1,5 @@
-//! Lists the topics of a mirror at its source now, for a stop or a forecast. Must not prepare a topic: `sync::topics` does.
+//! Lists the topics of a mirror at its source now, for a stop or a forecast. Must not prepare a
+//! topic: `sync::topics` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Finds out which records a mirror would remove at the destination after `start`, `resume` or `recover`. Must not change a cluster, nor
-//! compare logs itself: `truemirror_removal` does.
+//! Finds out which records a mirror would remove at the destination after `start`, `resume` or
+//! `recover`. Must not change a cluster, nor compare logs itself: `truemirror_removal` does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,8 @@ pub struct Previews {
     pub takeover: Option<Takeover>,
 }
 
-/// Both clusters for one query. Their connections are its own, because the mirror's forget the topics that it does not copy.
+/// Both clusters for one query. Their connections are its own, because the mirror's forget the
+/// topics that it does not copy.
 struct Clusters {
     source: (Cluster, Arc<Metadata>),
     destination: (Cluster, Arc<Metadata>),

@@ -1,5 +1,6 @@
-//! Counts the records of the source below the end of a copy that the copy does not have. Equal log ends prove nothing: a source can lose
-//! its tail and take other records at the same offsets. Must not count the records behind the copy.
+//! Counts the records of the source below the end of a copy that the copy does not have. Equal log
+//! ends prove nothing: a source can lose its tail and take other records at the same offsets. Must
+//! not count the records behind the copy.
 
 use std::ops::Range;
 
@@ -11,7 +12,8 @@ use truemirror_verify::zip::ZipReader;
 /// The most offsets that are compared. Earlier records are counted by their offsets.
 const COMPARED_OFFSETS: i64 = 100_000;
 
-/// The last record is searched in so many offsets, in turn. A log can end with markers and aborted records.
+/// The last record is searched in so many offsets, in turn. A log can end with markers and aborted
+/// records.
 const WINDOWS: [i64; 3] = [4, 1_000, COMPARED_OFFSETS];
 
 /// Both logs of a partition, up to an offset that both have reached.
@@ -39,7 +41,8 @@ impl Overlap {
         Count::up_to(offsets.max(0))
     }
 
-    /// Counts the unmatched records. Unless the partition `is_failed`, an equal last record proves that there are none.
+    /// Counts the unmatched records. Unless the partition `is_failed`, an equal last record proves
+    /// that there are none.
     pub(crate) async fn unmatched(&self, is_failed: bool) -> Result<Count, Unread> {
         if !is_failed && self.ends_alike().await? {
             return Ok(Count::exactly(0));

@@ -1,8 +1,9 @@
-//! The write fence of a switch: an ACL that denies Write on the source topics to all users except super users. Must not touch an ACL that
-//! the mirror did not create, or that another mirror has taken over (`sync/topics/hand_over.rs`).
+//! The write fence of a switch: an ACL that denies Write on the source topics to all users except
+//! super users. Must not touch an ACL that the mirror did not create, or that another mirror has
+//! taken over (`sync/topics/hand_over.rs`).
 //!
-//! The record of a topic has the fence before the ACL exists, and until after its removal. A job on the mirror's coordinator removes a
-//! fence that no switch needs, and names a fence that stays.
+//! The record of a topic has the fence before the ACL exists, and until after its removal. A job on
+//! the mirror's coordinator removes a fence that no switch needs, and names a fence that stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -95,7 +96,8 @@ struct Warned {
 pub struct WriteFence {
     context: MirrorContext,
     upstream: Upstream,
-    /// Held while fences are set or removed: the job must not drop the record of an ACL that is about to be created.
+    /// Held while fences are set or removed: the job must not drop the record of an ACL that is
+    /// about to be created.
     turn: Arc<Mutex<()>>,
 }
 
@@ -109,7 +111,8 @@ impl WriteFence {
         }
     }
 
-    /// Checks that truemirror can fence these topics, and can still read them afterwards. Changes nothing.
+    /// Checks that truemirror can fence these topics, and can still read them afterwards. Changes
+    /// nothing.
     pub(crate) async fn check(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
         let (denials, tools) = (self.denials(), self.context.source.tools());
         if tools.has_iam() {
@@ -144,7 +147,8 @@ impl WriteFence {
         self.check_earlier_stops(topics).await
     }
 
-    /// Refuses a topic whose ACL for all users a mirror into the source is about to remove. That ACL would pass for a fence.
+    /// Refuses a topic whose ACL for all users a mirror into the source is about to remove. That
+    /// ACL would pass for a fence.
     async fn check_earlier_stops(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
         if self.stopping(topics).is_empty() {
             return Ok(());
@@ -170,8 +174,9 @@ impl WriteFence {
         theirs.into_iter().map(|(topic, _)| topic).collect()
     }
 
-    /// Records a fence for each topic, creates its ACL, and returns when every broker of the source applies it. An equal ACL of an
-    /// administrator serves as the fence, and stays theirs. May be repeated.
+    /// Records a fence for each topic, creates its ACL, and returns when every broker of the source
+    /// applies it. An equal ACL of an administrator serves as the fence, and stays theirs. May be
+    /// repeated.
     pub async fn set(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
         let _turn = self.turn.lock().await;
         let denials = self.denials();
@@ -202,7 +207,8 @@ impl WriteFence {
         Ok(())
     }
 
-    /// Removes the mirror's ACLs of these topics, and then their records. May be repeated. After an error the job retries.
+    /// Removes the mirror's ACLs of these topics, and then their records. May be repeated. After an
+    /// error the job retries.
     pub(crate) async fn lift(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
         let _turn = self.turn.lock().await;
         self.remove(topics).await
@@ -241,7 +247,8 @@ impl WriteFence {
         self.record(&recorded, &FenceChange::Forget).await.map(drop)
     }
 
-    /// The fences outside of a running switch in words, with the command that removes them. Any process can show this.
+    /// The fences outside of a running switch in words, with the command that removes them. Any
+    /// process can show this.
     pub fn notice(&self) -> Option<String> {
         let fences = self.in_model();
         let notices = [FenceState::Abandoned, FenceState::Standing].map(|state| {
@@ -360,7 +367,8 @@ impl WriteFence {
         self.fences(model.mirror(mirror), model.topics(mirror))
     }
 
-    /// The fences now. Only the mirror's coordinator gets a response, so the response is also the right to act.
+    /// The fences now. Only the mirror's coordinator gets a response, so the response is also the
+    /// right to act.
     async fn current(&self) -> Result<Fences, WriteFenceError> {
         let (mirror, topics) = self
             .context

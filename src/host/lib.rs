@@ -1,4 +1,5 @@
-//! The ports, clocks, random numbers, workers and standard streams of the machine. A simulation replaces them for its thread. Must not know their users.
+//! The ports, clocks, random numbers, workers and standard streams of the machine. A simulation
+//! replaces them for its thread. Must not know their users.
 
 pub mod random;
 #[cfg(any(test, feature = "testing"))]
@@ -13,8 +14,9 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 
-/// Makes an `async fn` return a boxed future. Each crate that awaits a plain `async fn` compiles its whole body again, so large functions
-/// that other crates call have this attribute. It costs an allocation for each call.
+/// Makes an `async fn` return a boxed future. Each crate that awaits a plain `async fn` compiles
+/// its whole body again, so large functions that other crates call have this attribute. It costs an
+/// allocation for each call.
 pub use async_recursion::async_recursion as boxed;
 
 /// A connection, with or without TLS.
@@ -52,7 +54,8 @@ impl Listener {
         match self {
             Self::Tcp(listener) => {
                 let (stream, peer) = listener.accept().await?;
-                // Responses are whole frames, so waiting for more bytes gains nothing. If the peer is gone, the first read says so.
+                // Responses are whole frames, so waiting for more bytes gains nothing. If the peer
+                // is gone, the first read says so.
                 stream.set_nodelay(true).ok();
                 Ok((Box::new(stream), peer))
             }

@@ -1,4 +1,5 @@
-//! A machine in memory for one thread: pipes instead of sockets, tokio's clock instead of the system's, and captured output.
+//! A machine in memory for one thread: pipes instead of sockets, tokio's clock instead of the
+//! system's, and captured output.
 
 #![allow(clippy::unwrap_used, reason = "only simulations call this code")]
 

@@ -1,5 +1,5 @@
-//! The threads for work that takes a core for long, so that no task waits for it. All mirrors of the process share them. Must not know the
-//! jobs.
+//! The threads for work that takes a core for long, so that no task waits for it. All mirrors of
+//! the process share them. Must not know the jobs.
 
 use std::num::NonZero;
 use std::sync::LazyLock;
@@ -18,14 +18,16 @@ pub enum Pool {
     Backlog,
 }
 
-/// The number of workers in a pool: the cores that the process may use. A seed must give the same simulation on every machine.
+/// The number of workers in a pool: the cores that the process may use. A seed must give the same
+/// simulation on every machine.
 pub fn count() -> usize {
     static CORES: LazyLock<usize> =
         LazyLock::new(|| std::thread::available_parallelism().map_or(1, NonZero::get));
     if is_simulated() { 2 } else { *CORES }
 }
 
-/// Runs `job` on the next free worker. Returns its result and its CPU time, or `None` if it panicked. A job that has begun runs to its end.
+/// Runs `job` on the next free worker. Returns its result and its CPU time, or `None` if it
+/// panicked. A job that has begun runs to its end.
 pub async fn run<T: Send + 'static>(
     pool: Pool,
     job: impl FnOnce() -> T + Send + 'static,

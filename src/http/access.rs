@@ -1,4 +1,5 @@
-//! Protects the HTTP endpoint with TLS and a bearer token. Must not know the paths. Must never show a token.
+//! Protects the HTTP endpoint with TLS and a bearer token. Must not know the paths. Must never show
+//! a token.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,7 +29,8 @@ impl BearerToken {
     /// Reads the token. Blocks for as long as the file system does.
     ///
     /// # Errors
-    /// If there is no token, or if no header can carry it. A later error of the file is tolerated: the former token stays in use.
+    /// If there is no token, or if no header can carry it. A later error of the file is tolerated:
+    /// the former token stays in use.
     pub fn new(source: &SecretSource) -> Result<Self, FileError> {
         let files = source.file().map(Path::to_owned).into_iter().collect();
         let source = source.clone();
@@ -54,7 +56,8 @@ impl BearerToken {
     }
 }
 
-/// The credentials of an Authorization header of the scheme Bearer, whose name may be written in any case (RFC 9110, 11.1).
+/// The credentials of an Authorization header of the scheme Bearer, whose name may be written in
+/// any case (RFC 9110, 11.1).
 fn bearer(header: &[u8]) -> Option<&[u8]> {
     let (scheme, rest) = header.split_at_checked(b"Bearer ".len())?;
     scheme
@@ -62,8 +65,9 @@ fn bearer(header: &[u8]) -> Option<&[u8]> {
         .then(|| rest.trim_ascii())
 }
 
-/// A digest that recognizes a token in constant time: the time must not show how much of a wrong token was right. The library
-/// compares only MACs in constant time, so this is a MAC with a random key.
+/// A digest that recognizes a token in constant time: the time must not show how much of a wrong
+/// token was right. The library compares only MACs in constant time, so this is a MAC with a random
+/// key.
 struct Fingerprint {
     key: hmac::Key,
     mac: hmac::Tag,

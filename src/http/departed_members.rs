@@ -24,7 +24,8 @@ pub(super) struct MissingJson {
 }
 
 impl DepartedMembers {
-    /// Records the current members. A new name replaces a missing one: a container can return under another name.
+    /// Records the current members. A new name replaces a missing one: a container can return under
+    /// another name.
     pub(super) fn update(&mut self, members: BTreeSet<String>, now: Instant) {
         // This process is outside the group itself.
         if members.is_empty() {

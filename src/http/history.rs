@@ -1,4 +1,5 @@
-//! Lag and throughput of the last hours, for the charts of the page. Must not keep more than a fixed number of samples.
+//! Lag and throughput of the last hours, for the charts of the page. Must not keep more than a
+//! fixed number of samples.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -41,7 +42,8 @@ struct Sample {
 /// The lag of all partitions of a mirror that are not STOPPED.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Lag {
-    /// The sum of the known lags. `None` if no partition counts, or if the sum is 0 and a lag is unknown.
+    /// The sum of the known lags. `None` if no partition counts, or if the sum is 0 and a lag is
+    /// unknown.
     records: Option<i64>,
     /// True if the lag of a partition is unknown: the sum is the least that it can be.
     is_minimum: bool,

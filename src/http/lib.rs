@@ -1,4 +1,5 @@
-//! The HTTP endpoint for people and Prometheus. Must not change anything, and only `/api/v1/readiness` may wait for a Kafka cluster.
+//! The HTTP endpoint for people and Prometheus. Must not change anything, and only
+//! `/api/v1/readiness` may wait for a Kafka cluster.
 
 mod access;
 mod departed_members;
@@ -42,7 +43,8 @@ pub use self::access::{Access, BearerToken};
 use self::history::History;
 pub use self::peers::PeerResponse;
 
-/// Returns the current state of the process. Called off the async threads; should take milliseconds at most.
+/// Returns the current state of the process. Called off the async threads; should take milliseconds
+/// at most.
 pub type StatusSource = Arc<dyn Fn() -> Status + Send + Sync>;
 
 /// Requests the figures of the other processes. Must end within seconds.
@@ -51,7 +53,8 @@ pub type PeersSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<PeerResponse>> + S
 /// Returns whether the process can do its work. Must be quick.
 pub type ReadinessSource = Arc<dyn Fn() -> Readiness + Send + Sync>;
 
-/// Brings gauges that grow with time (lag, last contact) up to date before a scrape. Called off the async threads.
+/// Brings gauges that grow with time (lag, last contact) up to date before a scrape. Called off the
+/// async threads.
 pub type MetricsRefresh = Arc<dyn Fn() + Send + Sync>;
 
 /// Whether the process can do its own work. An unreachable source does not matter here.
@@ -95,7 +98,8 @@ impl fmt::Debug for Sources {
     }
 }
 
-/// Serves the clients that `access` lets in on `listener`, until `stop`. Responses in progress then get a moment to finish.
+/// Serves the clients that `access` lets in on `listener`, until `stop`. Responses in progress then
+/// get a moment to finish.
 ///
 /// # Cancel safety
 /// Dropping the future closes the listener and all connections at once.
@@ -184,14 +188,16 @@ pub async fn serve(
     }
 }
 
-/// Most connections at the same time. Each costs memory, and more are only needed by clients that never close theirs. One address gets at
-/// most half of them, so that monitoring still finds a slot. At either limit a new connection replaces the oldest idle connection.
+/// Most connections at the same time. Each costs memory, and more are only needed by clients that
+/// never close theirs. One address gets at most half of them, so that monitoring still finds a
+/// slot. At either limit a new connection replaces the oldest idle connection.
 const MAX_CONNECTIONS: usize = 64;
 /// Time limit for everything before the first byte of a request.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the head of a request, and for the silence between two requests.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// After this time a connection is shut down, so that a client that never reads cannot keep its slot.
+/// After this time a connection is shut down, so that a client that never reads cannot keep its
+/// slot.
 const MAX_AGE: Duration = Duration::from_secs(300);
 const DRAIN: Duration = Duration::from_secs(2);
 const VERDICTS_AGE: Duration = Duration::from_secs(1);
@@ -217,7 +223,8 @@ struct Endpoint {
     verdicts: Mutex<Option<(Instant, Bytes)>>,
     history: Arc<History>,
     token: Option<BearerToken>,
-    /// Gathering 100,000 series takes megabytes. Only one request does it at a time, and later ones wait.
+    /// Gathering 100,000 series takes megabytes. Only one request does it at a time, and later ones
+    /// wait.
     one_at_a_time: Arc<Mutex<()>>,
 }
 
@@ -291,7 +298,8 @@ impl Endpoint {
         headers: &HeaderMap,
     ) -> Response<Full<Bytes>> {
         let is_page = path == "/" && page::is_wanted(headers);
-        // Kubernetes and health checks have no token. The page holds no data, and asks its reader for the token.
+        // Kubernetes and health checks have no token. The page holds no data, and asks its reader
+        // for the token.
         let open = is_page || matches!(path, "/livez" | "/readyz");
         if let Some(token) = &self.token
             && !open
@@ -370,7 +378,8 @@ impl Endpoint {
         }
     }
 
-    /// Responds with JSON. Compresses it for clients that accept gzip, as browsers do: 5,000 partitions are megabytes.
+    /// Responds with JSON. Compresses it for clients that accept gzip, as browsers do: 5,000
+    /// partitions are megabytes.
     async fn json<F>(&self, headers: &HeaderMap, work: F) -> Response<Full<Bytes>>
     where
         F: FnOnce() -> Result<Vec<u8>, serde_json::Error> + Send + 'static,
@@ -396,7 +405,8 @@ impl Endpoint {
     where
         F: FnOnce() -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
     {
-        // The guard stays until the work is done. If a client hangs up, a second gathering must not start beside the first.
+        // The guard stays until the work is done. If a client hangs up, a second gathering must not
+        // start beside the first.
         let guard = Arc::clone(&self.one_at_a_time).lock_owned().await;
         let done = tokio::task::spawn_blocking(move || {
             let result = work();
@@ -434,7 +444,8 @@ fn takes_gzip(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Refuses a request without the token. The response is the same for every path, so it does not show which paths exist.
+/// Refuses a request without the token. The response is the same for every path, so it does not
+/// show which paths exist.
 fn unauthorized() -> Response<Full<Bytes>> {
     let message =
         "needs the header Authorization: Bearer TOKEN, with the token of http.token_file\n";

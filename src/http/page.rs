@@ -1,4 +1,5 @@
-//! The status page: one document with its style and script inside. Must hold no data, and nothing else may run in it.
+//! The status page: one document with its style and script inside. Must hold no data, and nothing
+//! else may run in it.
 
 use std::sync::LazyLock;
 

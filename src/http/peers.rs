@@ -1,4 +1,5 @@
-//! The JSON of `/api/v1/peers`: the figures of the other processes, with the field names of the status. Must not send requests.
+//! The JSON of `/api/v1/peers`: the figures of the other processes, with the field names of the
+//! status. Must not send requests.
 
 use std::sync::Arc;
 use std::time::Duration;

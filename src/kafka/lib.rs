@@ -1,4 +1,5 @@
-//! The client for Kafka brokers: connections, logins, leaders and requests. Must not decide anything about mirroring.
+//! The client for Kafka brokers: connections, logins, leaders and requests. Must not decide
+//! anything about mirroring.
 
 pub mod admin;
 pub mod cluster;

@@ -11,7 +11,8 @@ const SHOWN_CHARS: usize = 40;
 /// Bytes that are shown of a key or value that is not text.
 const SHOWN_BYTES: usize = 8;
 
-/// The setting `log.hide_records`. The whole process has one switch, because many reasons and log lines describe records.
+/// The setting `log.hide_records`. The whole process has one switch, because many reasons and log
+/// lines describe records.
 static HIDE_RECORDS: AtomicBool = AtomicBool::new(false);
 
 /// Hides keys and values in all later texts of [`describe`], or shows them again.
@@ -44,8 +45,8 @@ fn hidden(bytes: Option<&Bytes>) -> String {
     )
 }
 
-/// Shows printable text in quotes, and the first bytes of anything else. Adds the length and the CRC-32C, except to a text that is
-/// shown whole.
+/// Shows printable text in quotes, and the first bytes of anything else. Adds the length and the
+/// CRC-32C, except to a text that is shown whole.
 fn content(bytes: Option<&Bytes>) -> String {
     let Some(bytes) = bytes else {
         return "null".to_owned();
@@ -78,7 +79,8 @@ pub(crate) fn printable(message: &str, most_chars: usize) -> String {
         .collect()
 }
 
-/// True if a consumer cannot tell the records apart: equal offset, timestamp, key, value, and headers in their order.
+/// True if a consumer cannot tell the records apart: equal offset, timestamp, key, value, and
+/// headers in their order.
 pub fn same(a: &Record, b: &Record) -> bool {
     a == b
 }

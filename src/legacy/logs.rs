@@ -70,7 +70,8 @@ impl Cursor {
     }
 }
 
-/// Reads the last 100 offsets of `range`, or the last 1,000 if those records have fewer than `enough_bytes`, but at most about 1 MiB.
+/// Reads the last 100 offsets of `range`, or the last 1,000 if those records have fewer than
+/// `enough_bytes`, but at most about 1 MiB.
 pub async fn tail(
     cluster: &Cluster,
     partition: &TopicPartition,
@@ -85,7 +86,8 @@ pub async fn tail(
     truemirror_kafka::records::tail::tail(&log, range, enough_bytes, options.read_committed).await
 }
 
-/// The first difference between two lists of visible records in log order, as positions in both lists.
+/// The first difference between two lists of visible records in log order, as positions in both
+/// lists.
 pub fn first_difference<R>(
     source: &[R],
     destination: &[R],

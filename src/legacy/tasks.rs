@@ -18,8 +18,8 @@ use truemirror_sync::groups::{self, SwitchRounds};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::topics::{self, TopicsError, TopicsOptions};
 
-/// Runs the daemon until SIGTERM or SIGINT. Reloads the mirrors of `path` on SIGHUP and after a change of the file. Keys for which
-/// [`Config`] has no field come from this file.
+/// Runs the daemon until SIGTERM or SIGINT. Reloads the mirrors of `path` on SIGHUP and after a
+/// change of the file. Keys for which [`Config`] has no field come from this file.
 pub async fn run_daemon(config: Config, path: &Path) -> Result<(), AppError> {
     let in_file = path
         .is_file()
@@ -45,8 +45,8 @@ pub async fn run_mirror(parts: MirrorParts) {
     truemirror_mirror::run(parts, Default::default(), Upstream::default()).await;
 }
 
-/// Prepares the topics of one mirror until the mirror stops. Publishes every change through `sets`. Holds the configs of each topic that
-/// comes through `hold_wanted`.
+/// Prepares the topics of one mirror until the mirror stops. Publishes every change through `sets`.
+/// Holds the configs of each topic that comes through `hold_wanted`.
 pub async fn run_topics(
     context: MirrorContext,
     options: TopicsOptions,

@@ -1,7 +1,9 @@
-//! All metrics of the process in one struct. Must not decide anything, nor be a global: parts that count get it as an argument.
+//! All metrics of the process in one struct. Must not decide anything, nor be a global: parts that
+//! count get it as an argument.
 //!
-//! Names have the prefix `truemirror_`, base units, and `_total` for counters. A partition looks up its handles once
-//! ([`Metrics::partition`]), and removes its series when it leaves ([`Metrics::remove_partition`]).
+//! Names have the prefix `truemirror_`, base units, and `_total` for counters. A partition looks up
+//! its handles once ([`Metrics::partition`]), and removes its series when it leaves
+//! ([`Metrics::remove_partition`]).
 
 mod partition;
 mod table;

@@ -1,7 +1,8 @@
 //! The series that every partition has. Must not keep series of a partition that has left.
 //!
-//! The crate prometheus keeps name, help and labels with each series, and copies the labels at each scrape. With thousands of partitions
-//! this would be most of the memory of the process. Here a partition has its labels once.
+//! The crate prometheus keeps name, help and labels with each series, and copies the labels at each
+//! scrape. With thousands of partitions this would be most of the memory of the process. Here a
+//! partition has its labels once.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write};
@@ -13,7 +14,8 @@ use truemirror_domain::types::TopicPartition;
 
 use super::{Metrics, OF_PARTITIONS};
 
-/// The name and the help of a metric, and its value for a partition. A name that ends with `_total` is a counter.
+/// The name and the help of a metric, and its value for a partition. A name that ends with `_total`
+/// is a counter.
 pub(super) type Row = (
     &'static str,
     &'static str,

@@ -9,7 +9,8 @@ pub(crate) enum Admission {
     NoMemory,
 }
 
-/// `running` counts the jobs of the same kind. A job needs no room if it `is_first`: no other work would free memory for it.
+/// `running` counts the jobs of the same kind. A job needs no room if it `is_first`: no other work
+/// would free memory for it.
 pub(crate) fn admit(running: usize, is_first: bool, has_room: bool) -> Admission {
     match (running < workers::count(), is_first || has_room) {
         (false, _) => Admission::NoWorker,

@@ -1,4 +1,5 @@
-//! Requests from `sync` that it holds the configs of a topic, once for each topic. Must not change configs.
+//! Requests from `sync` that it holds the configs of a topic, once for each topic. Must not change
+//! configs.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ impl ConfigHolds {
         self.requested.remove(topic);
     }
 
-    /// Forgets the requests that `sync` has handled, and the requests of stopped topics: `sync` drops them when it restores a topic.
+    /// Forgets the requests that `sync` has handled, and the requests of stopped topics: `sync`
+    /// drops them when it restores a topic.
     pub(crate) fn update(&mut self, topics: &TopicSet) {
         let gate = |topic: &str| topics.topics.get(topic).map(|entry| &entry.gate);
         self.requested.retain(|topic| {

@@ -1,4 +1,5 @@
-//! The configuration and the connections of a mirror, and the facts that all of its parts read. Must not know the parts.
+//! The configuration and the connections of a mirror, and the facts that all of its parts read.
+//! Must not know the parts.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -26,7 +27,8 @@ use super::share_groups::SharedTopics;
 pub struct MirrorParts {
     /// The mirror's table in the configuration.
     pub config: config::Mirror,
-    /// The maximum size of the records that the mirror holds. It shrinks when there are more mirrors.
+    /// The maximum size of the records that the mirror holds. It shrinks when there are more
+    /// mirrors.
     pub memory_bytes: Arc<AtomicUsize>,
     /// How copies are compared with the source.
     pub verify: config::Verify,
@@ -52,8 +54,8 @@ pub struct MirrorParts {
     pub states: Handle,
     /// Tells which partitions this process owns.
     pub group: GroupHandle,
-    /// How long a stop waits if the destination refuses the fence. After this time, a former owner that has missed the stop no longer
-    /// appends.
+    /// How long a stop waits if the destination refuses the fence. After this time, a former owner
+    /// that has missed the stop no longer appends.
     pub unfenced_wait: Duration,
     /// Leads partitions of the destination as a broker; `None` without `[destination.takeover]`.
     pub takeover: Option<Takeover>,

@@ -1,4 +1,5 @@
-//! The outputs of a mirror's parts: requests, timers, and steps for other parts. Must not carry them out: `mod.rs` does.
+//! The outputs of a mirror's parts: requests, timers, and steps for other parts. Must not carry
+//! them out: `mod.rs` does.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -80,8 +81,9 @@ pub(crate) enum Timer {
 
 /// The requests in flight, and a future that never ends.
 ///
-/// A `FuturesUnordered` wakes its own task when it has polled all of its futures, and tokio then wakes another thread. This would happen
-/// at each request that goes alone, such as those of a small transaction. The extra future is polled only once, which prevents it.
+/// A `FuturesUnordered` wakes its own task when it has polled all of its futures, and tokio then
+/// wakes another thread. This would happen at each request that goes alone, such as those of a
+/// small transaction. The extra future is polled only once, which prevents it.
 struct Requests(FuturesUnordered<BoxFuture<'static, Response>>);
 
 impl Default for Requests {

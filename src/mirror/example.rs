@@ -43,7 +43,8 @@ pub const DESTINATION_TOPIC_ID: TopicId = TopicId([2; 16]);
 /// The other ends of a mirror's channels. They must live as long as the mirror.
 pub type Channels = (watch::Sender<Arc<TopicSet>>, mpsc::Receiver<Arc<str>>);
 
-/// A mirror's parts. Its topic `t` is held. Copies are not compared: tests that are not about it have no responses.
+/// A mirror's parts. Its topic `t` is held. Copies are not compared: tests that are not about it
+/// have no responses.
 pub fn parts(
     (source, destination): (Cluster, Cluster),
     partitions: i32,

@@ -1,7 +1,9 @@
-//! Fills a large gap like a prefix while no group reads the topic: with empty records, which a trim removes. Must not append or trim.
+//! Fills a large gap like a prefix while no group reads the topic: with empty records, which a trim
+//! removes. Must not append or trim.
 //!
-//! The stage [`FillStage::Prefix`] is recorded before the first empty record. The partition then compares both logs again, and fills the
-//! prefix that it finds, as any later owner would. The stage is removed after the trim, before the first record or STOPPED.
+//! The stage [`FillStage::Prefix`] is recorded before the first empty record. The partition then
+//! compares both logs again, and fills the prefix that it finds, as any later owner would. The
+//! stage is removed after the trim, before the first record or STOPPED.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -58,7 +60,8 @@ impl Gaps {
             });
             let was_read = partition.gap().reader().is_some_and(is_reading);
             if was_read && reader == Some(Reader::Nobody) && is_mirroring(partition) {
-                // The partitions of a broker share one request for control records, so the rest of a step can take minutes.
+                // The partitions of a broker share one request for control records, so the rest of
+                // a step can take minutes.
                 partition.drive(effects, |machine| {
                     machine.end_fill();
                     append::Effect::None
@@ -118,7 +121,8 @@ pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effec
             return true;
         }
     }
-    // The trim of the records in front of the gap shows that the destination will let us remove the empty records.
+    // The trim of the records in front of the gap shows that the destination will let us remove the
+    // empty records.
     let (state, recorded) = (partition.state(), PartitionState::Mirroring);
     let is_trimmed = state.wanted_start(partition.logs(), recorded).is_none();
     match state.trim() {
@@ -183,8 +187,8 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
     }
 }
 
-/// The offset of the first batch of another producer, or the end of the range. Clients may have failed over while no process ran, and
-/// the trim must not remove their records.
+/// The offset of the first batch of another producer, or the end of the range. Clients may have
+/// failed over while no process ran, and the trim must not remove their records.
 async fn own_end(
     cluster: &Cluster,
     partition: &TopicPartition,

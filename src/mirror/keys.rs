@@ -5,7 +5,8 @@ use truemirror_domain::types::BrokerId;
 /// The key of a partition in the mirror's table. A key is never used again.
 pub(crate) type PartitionKey = u64;
 
-/// Goes with a request about a partition. The response is dropped if the partition has another append machine by then.
+/// Goes with a request about a partition. The response is dropped if the partition has another
+/// append machine by then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Tag {
     pub(crate) key: PartitionKey,
@@ -13,7 +14,8 @@ pub(crate) struct Tag {
     pub(crate) generation: u64,
 }
 
-/// The key of a fetcher. A fetcher serves one destination broker, so that the frames that it holds are charged to this broker alone.
+/// The key of a fetcher. A fetcher serves one destination broker, so that the frames that it holds
+/// are charged to this broker alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FetcherKey {
     /// The source broker that leads the partitions.
@@ -40,7 +42,8 @@ pub(crate) struct LaneKey {
 }
 
 impl LaneKey {
-    /// The lane for the batches of prefixes and bulk fills. They take a broker long, and the records of other topics must not wait for them.
+    /// The lane for the batches of prefixes and bulk fills. They take a broker long, and the
+    /// records of other topics must not wait for them.
     pub(crate) const fn for_fills(broker: BrokerId) -> Self {
         Self { broker, number: 3 }
     }

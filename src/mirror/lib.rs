@@ -1,17 +1,18 @@
-//! The data path of one mirror: fetch from the source, append to the destination. It carries out the decisions of `domain`. Must not know
-//! HTTP or the command line.
+//! The data path of one mirror: fetch from the source, append to the destination. It carries out
+//! the decisions of `domain`. Must not know HTTP or the command line.
 //!
 //! ```text
 //! source leader --Fetch--> fetcher --batches--> plan --> queue --> append machine --> lane --Produce--> destination leader
 //! ```
 //!
-//! One task for each mirror owns all of its partitions. It never waits for a single broker: each request is a future, and its response is
-//! an event of the task. So a slow broker delays only its own partitions, and no partition needs a lock. The tasks of the connections move
-//! the bytes. For each batch, this task reads a header, computes two checksums and moves a few pointers. Workers
+//! One task for each mirror owns all of its partitions. It never waits for a single broker: each
+//! request is a future, and its response is an event of the task. So a slow broker delays only its
+//! own partitions, and no partition needs a lock. The tasks of the connections move the bytes. For
+//! each batch, this task reads a header, computes two checksums and moves a few pointers. Workers
 //! (`host::workers`) decompress and compress.
 //!
-//! Each part owns its state, gets the partitions as an argument, and adds its requests, timers and steps to `Effects`. No part calls
-//! another part: this file routes.
+//! Each part owns its state, gets the partitions as an argument, and adds its requests, timers and
+//! steps to `Effects`. No part calls another part: this file routes.
 
 mod admission;
 mod append;
@@ -75,11 +76,12 @@ use self::status::{Limits, OpenTransactions, Reporter};
 use self::stop::Stops;
 use self::takeovers::Takeovers;
 
-/// When the mirror ends, it awaits the responses in flight for this time. If a response is missing, the next start reads the destination's
-/// log.
+/// When the mirror ends, it awaits the responses in flight for this time. If a response is missing,
+/// the next start reads the destination's log.
 const END_GRACE: Duration = Duration::from_millis(2_500);
 
-/// The same for a takeover. The clients of its partitions would otherwise wait until the session of this broker ends.
+/// The same for a takeover. The clients of its partitions would otherwise wait until the session of
+/// this broker ends.
 pub const TAKEOVER_GRACE: Duration = Duration::from_secs(10);
 
 /// Runs the data path of one mirror until it is stopped. Then it awaits the responses in flight.
@@ -162,7 +164,8 @@ impl Mirror {
         loop {
             self.work();
             if self.cx.is_ending {
-                // The partitions of a takeover withdraw, so that their brokers get them back at once.
+                // The partitions of a takeover withdraw, so that their brokers get them back at
+                // once.
                 self.advance_takeovers();
                 let waited = ended_at.get_or_insert_with(Instant::now).elapsed();
                 let grace = if self.takeovers.leads() {
@@ -188,7 +191,8 @@ impl Mirror {
                 () = &mut stopped, if !self.cx.is_ending => self.cx.is_ending = true,
                 Some(response) = self.effects.next_response() => {
                     self.handle(response);
-                    // More responses may be there already. One round of sending then serves them all.
+                    // More responses may be there already. One round of sending then serves them
+                    // all.
                     while let Some(Some(response)) = self.effects.next_response().now_or_never() {
                         self.handle(response);
                     }
@@ -197,7 +201,8 @@ impl Mirror {
                     Ok(()) => {
                         let begun = Instant::now();
                         self.assign();
-                        // An assignment reads all partitions. Topics that come in a burst share an assignment.
+                        // An assignment reads all partitions. Topics that come in a burst share an
+                        // assignment.
                         topics_at = Instant::now() + begun.elapsed() * 10;
                         self.effects.wake_at(topics_at, Timer::Topics);
                     }
@@ -674,7 +679,8 @@ impl Mirror {
             match partition.state() {
                 // The queue to `sync` was full, or the topic came late.
                 State::Aligning { .. } => effects.step(partition.key(), Step::Copy),
-                // A machine gives up a response that never comes, and then may compare its log for as long as the source is away.
+                // A machine gives up a response that never comes, and then may compare its log for
+                // as long as the source is away.
                 state if state.goes_on() => effects.step(partition.key(), Step::Advance),
                 _ => {}
             }

@@ -1,5 +1,6 @@
-//! The memory for records between fetch and acknowledged append. Each destination broker has a share, so that a slow broker does not take
-//! the memory of the others. Must not interpret the bytes.
+//! The memory for records between fetch and acknowledged append. Each destination broker has a
+//! share, so that a slow broker does not take the memory of the others. Must not interpret the
+//! bytes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,7 +14,8 @@ use truemirror_domain::types::BrokerId;
 pub(crate) struct Memory {
     total_bytes: Arc<AtomicUsize>,
     pools: FxHashMap<BrokerId, Arc<AtomicUsize>>,
-    /// Reserved bytes, and bytes for brokers that lead no partition any more. They take up memory until the last of them is freed.
+    /// Reserved bytes, and bytes for brokers that lead no partition any more. They take up memory
+    /// until the last of them is freed.
     left: Vec<Arc<AtomicUsize>>,
     serial: u64,
     /// The memory for which the job of a worker waits.
@@ -97,7 +99,8 @@ impl Memory {
         self.share_bytes().saturating_sub(held)
     }
 
-    /// The part of a share for the responses of all long polls. An idle long poll holds its memory all the time.
+    /// The part of a share for the responses of all long polls. An idle long poll holds its memory
+    /// all the time.
     pub(crate) fn poll_bytes(&self) -> usize {
         self.share_bytes() / 16
     }
@@ -112,7 +115,8 @@ impl Memory {
         self.free_bytes(broker) >= bytes.saturating_add(self.poll_bytes())
     }
 
-    /// True if the response for a backlog also leaves room for long polls, and for a job that waits.
+    /// True if the response for a backlog also leaves room for long polls, and for a job that
+    /// waits.
     pub(crate) fn has_room_for_backlog(&self, broker: BrokerId, bytes: usize) -> bool {
         let wanted = self.wanted.filter(|(at, _)| *at == broker);
         let job_bytes = wanted.map_or(0, |(_, bytes)| bytes.min(self.share_bytes() / 2));
@@ -120,14 +124,17 @@ impl Memory {
         self.has_room_for_poll(broker, bytes.saturating_add(others_bytes))
     }
 
-    /// Keeps backlogs from taking the memory that the next job of a worker needs. They would leave room for a single job only.
+    /// Keeps backlogs from taking the memory that the next job of a worker needs. They would leave
+    /// room for a single job only.
     pub(crate) fn keep_for_job(&mut self, wanted: Option<(BrokerId, usize)>) {
         self.wanted = wanted;
     }
 
-    /// Counts `bytes` against `broker`'s share, even beyond its size, because the bytes have already arrived.
+    /// Counts `bytes` against `broker`'s share, even beyond its size, because the bytes have
+    /// already arrived.
     pub(crate) fn hold(&mut self, broker: BrokerId, bytes: usize) -> Held {
-        // A response or a job can end after its broker has lost its last partition. The broker gets no share again.
+        // A response or a job can end after its broker has lost its last partition. The broker gets
+        // no share again.
         let Some(pool) = self.pools.get(&broker).map(Arc::clone) else {
             return self.reserve(bytes);
         };
@@ -141,7 +148,8 @@ impl Memory {
         }
     }
 
-    /// Takes `bytes` out of all shares. They are free to use once the memory [is within its limit](Self::is_within_limit).
+    /// Takes `bytes` out of all shares. They are free to use once the memory [is within its
+    /// limit](Self::is_within_limit).
     pub(crate) fn reserve(&mut self, bytes: usize) -> Held {
         let pool = Arc::new(AtomicUsize::new(bytes));
         self.left.retain(|pool| pool.load(Ordering::Relaxed) > 0);

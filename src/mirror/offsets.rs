@@ -1,5 +1,5 @@
-//! Requests for the starts and ends of logs. Each function sends one request for all partitions of a broker. Must not interpret the
-//! offsets.
+//! Requests for the starts and ends of logs. Each function sends one request for all partitions of
+//! a broker. Must not interpret the offsets.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use truemirror_kafka::network::errors::is_connection_refused;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::{EndsError, Found, LogEnds};
 
-/// A broker that does not respond to such a small request in this time gets it again over a new connection.
+/// A broker that does not respond to such a small request in this time gets it again over a new
+/// connection.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the source did not say where a log ends.
@@ -80,7 +81,8 @@ pub(crate) async fn read_source_ends<K>(
     timeout: Duration,
 ) -> Vec<(K, Result<SourceEnds, NoEnds>)> {
     let partitions = in_any_epoch(&wanted);
-    // The order matters: if no transaction is open, the last stable offset is then not below the high watermark.
+    // The order matters: if no transaction is open, the last stable offset is then not below the
+    // high watermark.
     let kinds = [OffsetKind::HighWatermark, OffsetKind::LastStable];
     let read = LogEnds::new(cluster, Lane::Control, timeout, kinds).at(broker, &partitions);
     let found = tokio::time::timeout(timeout, read).await;

@@ -1,5 +1,5 @@
-//! The right to write a state, to append, and to send a write that no broker can refuse as outdated: fillers, or the removal of records.
-//! Must not send it.
+//! The right to write a state, to append, and to send a write that no broker can refuse as
+//! outdated: fillers, or the removal of records. Must not send it.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -9,8 +9,9 @@ use truemirror_domain::partition::LEASE_GRACE;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::membership::{GroupHandle, Membership, boot_time};
 
-/// The time in the group for which a mirror's knowledge of its partitions holds. It ends when the process may have missed a generation,
-/// because another process may have owned the partitions then.
+/// The time in the group for which a mirror's knowledge of its partitions holds. It ends when the
+/// process may have missed a generation, because another process may have owned the partitions
+/// then.
 #[derive(Clone, Debug)]
 pub(crate) struct Ownership {
     group: GroupHandle,
@@ -20,7 +21,8 @@ pub(crate) struct Ownership {
     frozen_after: Option<Duration>,
 }
 
-/// The batches that a process may send. A stop leaves no control record that would refuse the batches of a former owner.
+/// The batches that a process may send. A stop leaves no control record that would refuse the
+/// batches of a former owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AppendRight {
     /// The process has the lease.
@@ -86,7 +88,8 @@ impl Ownership {
         self.group.may_decide(partition) && self.group.membership().borrow().gaps == self.gaps
     }
 
-    /// Takes a new membership. True if it follows a gap: then the caller must forget what it knows of its partitions.
+    /// Takes a new membership. True if it follows a gap: then the caller must forget what it knows
+    /// of its partitions.
     pub(crate) fn renew(&mut self, membership: &Membership) -> bool {
         std::mem::replace(&mut self.gaps, membership.gaps) != membership.gaps
     }
@@ -105,7 +108,8 @@ impl Permits {
     }
 }
 
-/// A write can wait for its connection for longer than the process owns the partition. So it checks its permit after this wait.
+/// A write can wait for its connection for longer than the process owns the partition. So it checks
+/// its permit after this wait.
 #[derive(Clone, Debug)]
 pub(crate) struct Permit {
     ownership: Ownership,

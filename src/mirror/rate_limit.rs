@@ -1,4 +1,5 @@
-//! Holds back the requests of a mirror that has moved more bytes than `max_bytes_per_second` allows. Must not decide how long.
+//! Holds back the requests of a mirror that has moved more bytes than `max_bytes_per_second`
+//! allows. Must not decide how long.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,7 +14,8 @@ use super::effects::{Effects, Timer};
 /// For this long after a pause, a lag is explained by the limit.
 const EXPLAINS_FOR: Duration = Duration::from_secs(5);
 
-/// The bytes that a mirror has moved. The feeds of a takeover run in another task, and count against the same limit.
+/// The bytes that a mirror has moved. The feeds of a takeover run in another task, and count
+/// against the same limit.
 #[derive(Clone, Debug)]
 pub(crate) struct SharedPace {
     pace: Arc<Mutex<Pace>>,

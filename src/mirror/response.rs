@@ -119,7 +119,8 @@ pub(crate) enum PartitionResponse {
 #[derive(Debug)]
 pub(crate) struct TakeoverOutcome {
     pub(crate) result: Result<(), TakeoverError>,
-    /// For each chunk, the sum of all batches up to its end. The followers may lack the last chunks.
+    /// For each chunk, the sum of all batches up to its end. The followers may lack the last
+    /// chunks.
     pub(crate) served: Vec<Served>,
     /// Why the source could not be read to its end.
     pub(crate) source_error: Option<String>,

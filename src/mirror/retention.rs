@@ -1,5 +1,6 @@
-//! The start of a copy: fills the prefix or the gap in front of the source's log, deletes the records that the source has deleted, and
-//! finds records and deletions that are missing. Must not append.
+//! The start of a copy: fills the prefix or the gap in front of the source's log, deletes the
+//! records that the source has deleted, and finds records and deletions that are missing. Must not
+//! append.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -31,7 +32,8 @@ const TRIM_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
-    /// Topics whose first records the destination refuses to delete. The refusal is logged once for each topic.
+    /// Topics whose first records the destination refuses to delete. The refusal is logged once for
+    /// each topic.
     denied: HashSet<Arc<str>>,
 }
 
@@ -217,7 +219,8 @@ impl Retention {
                     until: Instant::now() + TRIM_PAUSE,
                 })
             }
-            // The next tick tries again. By then the leader may have moved, or the high watermark may have risen.
+            // The next tick tries again. By then the leader may have moved, or the high watermark
+            // may have risen.
             Err(_) => Event::Trim(Trim::Idle),
         };
         partition.on(event, cx, effects);
@@ -225,7 +228,8 @@ impl Retention {
     }
 }
 
-/// Reads the bounds of the destination's logs. Retention or another program may have removed or added records there.
+/// Reads the bounds of the destination's logs. Retention or another program may have removed or
+/// added records there.
 pub(crate) fn read_bounds(partitions: &Partitions, cx: &Context, effects: &mut Effects) {
     let mut wanted: FxHashMap<BrokerId, Vec<_>> = FxHashMap::default();
     for partition in partitions.iter().filter(|one| one.is_copied()) {
@@ -248,7 +252,8 @@ pub(crate) fn read_bounds(partitions: &Partitions, cx: &Context, effects: &mut E
     }
 }
 
-/// Takes the bounds of the destination's log. If its start is above the last known start of the source, reads the source's start again.
+/// Takes the bounds of the destination's log. If its start is above the last known start of the
+/// source, reads the source's start again.
 pub(crate) fn bounds_read(
     partition: &mut Partition,
     [start, end]: [i64; 2],
@@ -271,7 +276,8 @@ pub(crate) fn bounds_read(
     }
 }
 
-/// If the source still has copied records below the destination's `start`, another program has removed them from the copy.
+/// If the source still has copied records below the destination's `start`, another program has
+/// removed them from the copy.
 pub(crate) fn compare_starts(
     partition: &mut Partition,
     start: i64,
@@ -283,10 +289,12 @@ pub(crate) fn compare_starts(
     if !partition.is_copied() || source_start.is_none() || !cx.ownership.holds(partition.name()) {
         return;
     }
-    // Only a fetch may raise the start beyond the copy's: the destination's records are deleted up to it.
+    // Only a fetch may raise the start beyond the copy's: the destination's records are deleted up
+    // to it.
     let logs = partition.logs_mut();
     logs.source_start = logs.source_start.max(source_start.min(Some(start)));
-    // The destination's own retention works until the configs are held, which is after the comparison of both logs.
+    // The destination's own retention works until the configs are held, which is after the
+    // comparison of both logs.
     if let Err(missing) = logs.found_start(start)
         && start > partition.shared(cx).removable_below()
     {

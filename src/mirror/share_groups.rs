@@ -1,5 +1,5 @@
-//! Finds the topics that share groups read. A broker locks a whole batch for one worker, so the lock of a joined batch would expire before
-//! its records are done. Must not join batches.
+//! Finds the topics that share groups read. A broker locks a whole batch for one worker, so the
+//! lock of a joined batch would expire before its records are done. Must not join batches.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Reads the desired and the recorded states of the partitions from the state topic. Must not act on them.
+//! Reads the desired and the recorded states of the partitions from the state topic. Must not act
+//! on them.
 
 use std::time::Duration;
 
@@ -28,7 +29,8 @@ impl StateReader {
         self.has_timer
     }
 
-    /// The state topic has changed. With very many partitions a read takes long, and the pause leaves time for other work.
+    /// The state topic has changed. With very many partitions a read takes long, and the pause
+    /// leaves time for other work.
     pub(crate) fn schedule(&mut self, effects: &mut Effects) {
         self.has_timer = true;
         effects.wake_in(PAUSE.max(self.took * 10), Timer::ReadStates);

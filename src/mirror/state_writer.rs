@@ -1,4 +1,5 @@
-//! Sends the queued states of partitions to their coordinator, and repeats failed writes. Must not decide a state.
+//! Sends the queued states of partitions to their coordinator, and repeats failed writes. Must not
+//! decide a state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -45,7 +46,8 @@ impl StateWriter {
         if self.due.is_empty() || !cx.parts.group.lease().may_decide() {
             return;
         }
-        // Read before the ownership is checked, so that the coordinator refuses the writes if the partitions move after the check.
+        // Read before the ownership is checked, so that the coordinator refuses the writes if the
+        // partitions move after the check.
         let generation = cx.parts.group.membership().borrow().generation;
         let (mut sent, mut writes) = (Vec::new(), Vec::new());
         self.due.retain(|key| {

@@ -101,7 +101,8 @@ impl<'c> Seen<'c> {
             .unwrap_or_default()
     }
 
-    /// False if the cluster refuses a resource without ACLs. Brokers show that the key is set, but can hide its value.
+    /// False if the cluster refuses a resource without ACLs. Brokers show that the key is set, but
+    /// can hide its value.
     pub(crate) async fn may_allow_everyone(&self, patience: Duration) -> bool {
         let reading = async {
             let broker = *self.listing.as_ref()?.brokers.keys().next()?;

@@ -1,4 +1,5 @@
-//! The finding about a conflict: the last command of each site, and the records that only each cluster has.
+//! The finding about a conflict: the last command of each site, and the records that only each
+//! cluster has.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -70,7 +71,8 @@ impl Direction<'_> {
         }
     }
 
-    /// The offsets of one cluster behind the last offsets that both are known to share. Control records count too.
+    /// The offsets of one cluster behind the last offsets that both are known to share. Control
+    /// records count too.
     fn own_offsets(&self, site: &Seen<'_>, ends: &BTreeMap<Arc<str>, Ends>) -> Option<i64> {
         let destination_id = self.destination.cluster.cluster_id();
         let earlier = Earlier {

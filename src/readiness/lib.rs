@@ -1,8 +1,9 @@
-//! The one verdict on whether applications could move to the copy: obstacles and tasks, each with its remedy. `switch`, `stop`, `check`,
-//! `status`, the page and a metric show it. Must not change anything.
+//! The one verdict on whether applications could move to the copy: obstacles and tasks, each with
+//! its remedy. `switch`, `stop`, `check`, `status`, the page and a metric show it. Must not change
+//! anything.
 //!
-//! The verdict follows from both clusters and their state topics alone. So each process of either site, and a command without any
-//! process, gives the same verdict.
+//! The verdict follows from both clusters and their state topics alone. So each process of either
+//! site, and a command without any process, gives the same verdict.
 
 mod clusters;
 mod conflict;
@@ -110,7 +111,8 @@ impl Inspector {
         }
     }
 
-    /// The verdict on the mirror, and then that on its pair. Each step waits for a cluster for at most `patience`.
+    /// The verdict on the mirror, and then that on its pair. Each step waits for a cluster for at
+    /// most `patience`.
     #[truemirror_host::boxed]
     pub async fn inspect(&self, depth: Depth, patience: Duration) -> Vec<Verdict> {
         let ([source, destination], [from, to]) = (&self.clusters, &self.names);

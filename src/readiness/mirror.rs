@@ -1,4 +1,5 @@
-//! Puts the verdict on one mirror together, with the findings about its clusters, its pair and its lag.
+//! Puts the verdict on one mirror together, with the findings about its clusters, its pair and its
+//! lag.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -198,7 +199,8 @@ impl Direction<'_> {
         findings
     }
 
-    /// Sets the lag, and finds the copies that have foreign records, or lack records from before their start.
+    /// Sets the lag, and finds the copies that have foreign records, or lack records from before
+    /// their start.
     async fn of_lag(
         &self,
         used: &BTreeSet<Arc<str>>,

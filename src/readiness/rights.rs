@@ -1,5 +1,5 @@
-//! The findings about applications that could not work at the destination: their ACLs and SCRAM users. Must not compare ACLs:
-//! `domain::failover::rights` does.
+//! The findings about applications that could not work at the destination: their ACLs and SCRAM
+//! users. Must not compare ACLs: `domain::failover::rights` does.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -97,7 +97,8 @@ impl Direction<'_> {
             self.source.cluster.tools().own_principal(),
             here.clients(there.as_ref(), topics),
         );
-        // Brokers can map the name of truemirror. Only truemirror is granted the state topic by name.
+        // Brokers can map the name of truemirror. Only truemirror is granted the state topic by
+        // name.
         let mirrors: BTreeSet<_> = acls
             .iter()
             .filter(|rule| *rule.resource_name == *self.inspector.state_topic)
@@ -165,8 +166,8 @@ impl Direction<'_> {
         findings
     }
 
-    /// A write fence whose record was lost with its cluster outlives its topic, and denies writes to the next topic of this name. A topic with
-    /// records can be closed on purpose.
+    /// A write fence whose record was lost with its cluster outlives its topic, and denies writes
+    /// to the next topic of this name. A topic with records can be closed on purpose.
     async fn of_old_fences(
         &self,
         topics: &BTreeSet<Arc<str>>,
@@ -277,7 +278,8 @@ impl Direction<'_> {
     }
 }
 
-/// True if the user has SCRAM credentials at the source, and none of these mechanisms at the destination.
+/// True if the user has SCRAM credentials at the source, and none of these mechanisms at the
+/// destination.
 fn lacks_login(source: &Access, destination: &Access, user: &str) -> bool {
     let Some((here, there)) = source
         .users

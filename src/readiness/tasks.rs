@@ -1,4 +1,5 @@
-//! The findings that last until an operator has dealt with them: lost, late and rescued records, and fences that are gone.
+//! The findings that last until an operator has dealt with them: lost, late and rescued records,
+//! and fences that are gone.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;

@@ -1,4 +1,5 @@
-//! Accounts for each topic of the source that the mirror selects or has. Topics with the same cause share a finding.
+//! Accounts for each topic of the source that the mirror selects or has. Topics with the same cause
+//! share a finding.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -134,7 +135,8 @@ impl Direction<'_> {
             }
         }
 
-        // The remedy deletes the copy, and its site may have failed over since this view of its records.
+        // The remedy deletes the copy, and its site may have failed over since this view of its
+        // records.
         let is_read = without_original.is_empty() || self.read_records_to_end().await;
         for name in &without_original {
             let now = self.states.topic(self.mirror, name);
@@ -167,7 +169,8 @@ impl Direction<'_> {
         (findings.collect(), used)
     }
 
-    /// False if the records of this mirror are at the other site, and cannot be read to their end now.
+    /// False if the records of this mirror are at the other site, and cannot be read to their end
+    /// now.
     async fn read_records_to_end(&self) -> bool {
         match &self.inspector.pairing {
             Some(pairing) if !self.is_local => pairing.read_to_end().await,
@@ -199,7 +202,8 @@ impl Direction<'_> {
         records.into_keys().collect()
     }
 
-    /// The cause, and its words for the first partition that has it. `record` is absent unless the mirror has the topic.
+    /// The cause, and its words for the first partition that has it. `record` is absent unless the
+    /// mirror has the topic.
     fn cause(
         &self,
         name: &Arc<str>,

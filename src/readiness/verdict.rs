@@ -1,4 +1,5 @@
-//! The verdict on a mirror, as plain values. Their JSON is the output of `status --json` and of `/api/v1/readiness`.
+//! The verdict on a mirror, as plain values. Their JSON is the output of `status --json` and of
+//! `/api/v1/readiness`.
 
 use serde::{Deserialize, Serialize};
 use truemirror_domain::reasons::Code;
@@ -142,11 +143,13 @@ impl Verdict {
 #[serde(default)]
 pub struct Report {
     pub mirrors: Vec<Verdict>,
-    /// The process has a broken path, or no contact to its group. Another process may serve commands better.
+    /// The process has a broken path, or no contact to its group. Another process may serve
+    /// commands better.
     pub is_impaired: bool,
     /// The process has not read the state topic to its end, so it may describe old states or none.
     pub is_loading: bool,
-    /// The mirrors that the process coordinates. It serves their commands without a path to another process.
+    /// The mirrors that the process coordinates. It serves their commands without a path to another
+    /// process.
     pub coordinates: Vec<String>,
     /// The listeners of the other processes.
     pub peers: Vec<String>,

@@ -6,7 +6,8 @@ use truemirror_verify::Surplus;
 
 use super::subject::{Subject, Unknown};
 
-/// Bytes of a topic that are read to count its records. Behind them, every offset counts as a record.
+/// Bytes of a topic that are read to count its records. Behind them, every offset counts as a
+/// record.
 const COUNTED_BYTES: usize = 4 << 20;
 
 /// The size of a removal.
@@ -21,7 +22,8 @@ pub struct Amount {
 }
 
 impl Subject<'_> {
-    /// Counts the records of these `cuts`, or of the whole topic if there are none. `own` has the offsets at which a rescue begins.
+    /// Counts the records of these `cuts`, or of the whole topic if there are none. `own` has the
+    /// offsets at which a rescue begins.
     pub(super) async fn amount(
         &self,
         cuts: &[(i32, Surplus)],

@@ -1,4 +1,5 @@
-//! Compares both logs of a topic's partitions now. Must not compare in another way than the owner of a partition does.
+//! Compares both logs of a topic's partitions now. Must not compare in another way than the owner
+//! of a partition does.
 
 use futures::{StreamExt, stream};
 use truemirror_domain::failback::history::behind_stop;
@@ -81,7 +82,8 @@ impl Subject<'_> {
         Ok(found)
     }
 
-    /// By partition: the first offset at which the destination can have a record that the source never had.
+    /// By partition: the first offset at which the destination can have a record that the source
+    /// never had.
     pub async fn own_offsets(&self) -> Result<Vec<(i32, i64)>, Unknown> {
         let mut found = Vec::new();
         for index in self.common_partitions() {

@@ -1,4 +1,5 @@
-//! Finds out whether a new copy needs control records, and whether truemirror may write them. Must not write a control record to a log.
+//! Finds out whether a new copy needs control records, and whether truemirror may write them. Must
+//! not write a control record to a log.
 
 use std::sync::Arc;
 
@@ -27,8 +28,9 @@ pub(super) async fn may_write_control_records(subject: &Subject<'_>) -> Result<b
     }) {
         return Ok(true);
     }
-    // Brokers list rights only to users with Describe, and differ in the right that they require. They check it before they look for the
-    // partition, so a marker for a partition that cannot exist gets the response.
+    // Brokers list rights only to users with Describe, and differ in the right that they require.
+    // They check it before they look for the partition, so a marker for a partition that cannot
+    // exist gets the response.
     let marker = WritableTxnMarker {
         producer_id: ProducerId(0),
         producer_epoch: ProducerEpoch(0),
@@ -51,8 +53,9 @@ pub(super) async fn may_write_control_records(subject: &Subject<'_>) -> Result<b
     Ok(results.all(|result| result.error_code != ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
 }
 
-/// True if the source has an offset without a record, or will have one by compaction. `to_copy` has partitions, their first offset to copy,
-/// and their ends at the source. Reads these records up to the first such offset.
+/// True if the source has an offset without a record, or will have one by compaction. `to_copy` has
+/// partitions, their first offset to copy, and their ends at the source. Reads these records up to
+/// the first such offset.
 pub(super) async fn needs_control_records(
     subject: &Subject<'_>,
     source_configs: &Values,

@@ -1,4 +1,5 @@
-//! Finds out whether the steps after a deletion or a cut are allowed. Must not take a step: it reads rights and sends validations.
+//! Finds out whether the steps after a deletion or a cut are allowed. Must not take a step: it
+//! reads rights and sends validations.
 
 use std::slice::from_ref;
 use std::sync::Arc;
@@ -35,7 +36,8 @@ pub enum Extent<'a> {
     Ends(&'a [(i32, Surplus)]),
 }
 
-/// True if truemirror has the right to create the topic. Brokers check it before they look whether the topic exists.
+/// True if truemirror has the right to create the topic. Brokers check it before they look whether
+/// the topic exists.
 pub async fn may_create(
     controller: &Connection,
     topic: &Arc<str>,
@@ -54,7 +56,8 @@ pub async fn may_create(
 }
 
 impl Subject<'_> {
-    /// The steps that would fail once these records are gone; empty if the topic can be mirrored afterwards.
+    /// The steps that would fail once these records are gone; empty if the topic can be mirrored
+    /// afterwards.
     pub async fn obstacles(&self, extent: Extent<'_>) -> Result<Vec<Obstacle>, Unknown> {
         let name = self.name;
         let topic = || Resource::Topic(name.to_string());
@@ -161,7 +164,8 @@ impl Subject<'_> {
         }
     }
 
-    /// Why the topic could not be created again with its configs. Brokers validate configs, replicas and policies only for a free name.
+    /// Why the topic could not be created again with its configs. Brokers validate configs,
+    /// replicas and policies only for a free name.
     async fn creation_obstacle(
         &self,
         source: &Configs,

@@ -1,5 +1,6 @@
-//! Finds out whether a destination topic differs from its source, which records `on_divergence` removes then, and whether every later step
-//! is allowed. `plan`, `check`, dry runs and the mirror's coordinator all use this module, so they agree. Must not change a cluster.
+//! Finds out whether a destination topic differs from its source, which records `on_divergence`
+//! removes then, and whether every later step is allowed. `plan`, `check`, dry runs and the
+//! mirror's coordinator all use this module, so they agree. Must not change a cluster.
 
 mod amount;
 mod comparison;
@@ -44,7 +45,8 @@ pub struct Removal {
 }
 
 impl Subject<'_> {
-    /// Compares the partitions that are not being copied, and counts the records that the policy would remove.
+    /// Compares the partitions that are not being copied, and counts the records that the policy
+    /// would remove.
     #[truemirror_host::boxed]
     pub async fn preview(&self, takeover: Option<&Takeover>) -> Result<Preview, Unknown> {
         let is_copied = |index: &i32| {

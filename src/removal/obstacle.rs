@@ -1,4 +1,5 @@
-//! Why truemirror may not delete or cut a log now, as a message for operators. Must not send a request.
+//! Why truemirror may not delete or cut a log now, as a message for operators. Must not send a
+//! request.
 
 use truemirror_domain::error_chain::chain;
 use truemirror_kafka::admin::{AdminError, passes};
@@ -19,7 +20,8 @@ pub enum Obstacle {
         /// The step, as the end of "truemirror needs it to".
         purpose: &'static str,
     },
-    /// The destination refuses the step for another reason. truemirror goes on by itself when this changes.
+    /// The destination refuses the step for another reason. truemirror goes on by itself when this
+    /// changes.
     Refused(String),
     /// An operator must change the configuration.
     Fatal(String),
@@ -35,7 +37,8 @@ pub enum Resource {
 }
 
 impl Obstacle {
-    /// Without this right the coordinators show no transaction, which would look like none being open.
+    /// Without this right the coordinators show no transaction, which would look like none being
+    /// open.
     pub fn hidden_transactions() -> Self {
         Self::Right {
             side: Side::Destination,
@@ -80,7 +83,8 @@ impl Obstacle {
         }
     }
 
-    /// The obstacle behind a refused validation. `step` is the end of "the destination would refuse to".
+    /// The obstacle behind a refused validation. `step` is the end of "the destination would refuse
+    /// to".
     pub(super) fn of_refusal(error: AdminError, step: &str) -> Result<Self, Unknown> {
         let remedy = match error.code() {
             None | Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED) => return Err(Unknown::of(error)),

@@ -1,4 +1,5 @@
-//! An existing destination topic with its source and the settings of its mirror. Must not compare or change a log.
+//! An existing destination topic with its source and the settings of its mirror. Must not compare
+//! or change a log.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -77,7 +78,8 @@ pub struct Subject<'a> {
     pub compaction: &'a CompactionNotes,
     /// The recorded values that `stop` sets back.
     pub restored_configs: &'a [Wanted],
-    /// The write fence of a switch hides our right to write. The mirror takes the fence over before it removes anything.
+    /// The write fence of a switch hides our right to write. The mirror takes the fence over before
+    /// it removes anything.
     pub has_write_fence: bool,
 }
 

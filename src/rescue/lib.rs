@@ -1,8 +1,9 @@
-//! Copies the records that only the destination has to a rescue topic there, before their log is deleted or cut. Must not delete or cut a log,
-//! and not decide when to do so.
+//! Copies the records that only the destination has to a rescue topic there, before their log is
+//! deleted or cut. Must not delete or cut a log, and not decide when to do so.
 //!
-//! The rescue topic has the same partitions. Its last record says how far a partition was saved, so that another process continues after a
-//! crash. A record is saved once, because the appender knows the end of each rescue partition.
+//! The rescue topic has the same partitions. Its last record says how far a partition was saved, so
+//! that another process continues after a crash. A record is saved once, because the appender knows
+//! the end of each rescue partition.
 
 mod logs;
 mod shifted;
@@ -40,7 +41,8 @@ const PASSES: u32 = 10;
 /// The bytes of one batch of the rescue topic. A larger record has a batch of its own.
 const BATCH_BYTES: usize = 512 * 1024;
 
-/// The most bytes that a record needs besides key, value and its own headers: lengths, deltas and our three headers.
+/// The most bytes that a record needs besides key, value and its own headers: lengths, deltas and
+/// our three headers.
 const RECORD_OVERHEAD: usize = 160;
 
 /// The most bytes for the two lengths of a header.
@@ -117,8 +119,9 @@ pub struct RescueParts {
     pub destination_topic_id: TopicId,
     /// Its number of partitions at the destination.
     pub partitions: i32,
-    /// The name of the rescue topic, by [`rescue_topic`](truemirror_domain::topics::rescue::rescue_topic). After a crash
-    /// it must be the same again.
+    /// The name of the rescue topic, by
+    /// [`rescue_topic`](truemirror_domain::topics::rescue::rescue_topic). After a crash it must be
+    /// the same again.
     pub rescue_topic: Arc<str>,
     /// The number of replicas of the rescue topic; -1 for the broker's default.
     pub replication_factor: i16,
@@ -132,7 +135,8 @@ pub struct RescueParts {
 #[derive(Debug)]
 pub struct Rescue {
     parts: RescueParts,
-    /// Connections of its own: the background refresh of a mirror forgets topics that are not mirrored. `None` if records are only counted.
+    /// Connections of its own: the background refresh of a mirror forgets topics that are not
+    /// mirrored. `None` if records are only counted.
     writing: Option<Cluster>,
     /// The id of the rescue topic, once it exists.
     created: OnceCell<TopicId>,
@@ -162,9 +166,10 @@ impl Rescue {
         }
     }
 
-    /// Saves all partitions, each from its offset in `differs_at`, or from its log start if it has none there. Goes over the ends of
-    /// the logs again until nobody writes any more. Returns the number of saved records. All of them are replicated then. Without such
-    /// records there is no rescue topic.
+    /// Saves all partitions, each from its offset in `differs_at`, or from its log start if it has
+    /// none there. Goes over the ends of the logs again until nobody writes any more. Returns the
+    /// number of saved records. All of them are replicated then. Without such records there is no
+    /// rescue topic.
     ///
     /// # Errors
     /// See [`RescueError`]. The next call continues.
@@ -205,8 +210,9 @@ impl Rescue {
         }
     }
 
-    /// Saves the records of one partition from the offset `from` on, to the end of its log. Leaves out records that the source has.
-    /// Returns the number of saved records. All of them are replicated then.
+    /// Saves the records of one partition from the offset `from` on, to the end of its log. Leaves
+    /// out records that the source has. Returns the number of saved records. All of them are
+    /// replicated then.
     ///
     /// # Errors
     /// See [`RescueError`]. The next call continues.
@@ -227,7 +233,8 @@ impl Rescue {
             [Side::Source, Side::Destination].map(|at| self.parts.log(at, partition));
         let (mut batch, mut bytes, mut found) = (Vec::new(), 0_usize, 0_u64);
         let (mut writer, mut originals) = (None, None::<Originals>);
-        // Consumers have seen no record of an open transaction. Its records are saved, because nobody can commit them later.
+        // Consumers have seen no record of an open transaction. Its records are saved, because
+        // nobody can commit them later.
         let (stable, end) = (ends.destination_stable, ends.destination_end);
         for (range, read_committed) in [(from..stable, true), (from.max(stable)..end, false)] {
             let both = range.start.max(ends.source_start)..range.end.min(ends.source_end);

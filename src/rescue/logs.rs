@@ -1,4 +1,5 @@
-//! Opens both logs of a partition, and reads their ends. Must not write, nor search where they part: `verify::surplus` does.
+//! Opens both logs of a partition, and reads their ends. Must not write, nor search where they
+//! part: `verify::surplus` does.
 
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Lane, Side};

@@ -1,4 +1,5 @@
-//! Finds the copies that landed behind the records of another writer. The source has them at lower offsets, so they need no rescue.
+//! Finds the copies that landed behind the records of another writer. The source has them at lower
+//! offsets, so they need no rescue.
 
 use std::collections::VecDeque;
 

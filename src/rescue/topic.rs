@@ -1,4 +1,5 @@
-//! Creates a rescue topic with the largest batches that the destination allows. Must not write records.
+//! Creates a rescue topic with the largest batches that the destination allows. Must not write
+//! records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,8 @@ use truemirror_kafka::admin::{AdminError, NewTopic, create_topic, describe_confi
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
-/// Nothing is deleted by itself. The appender takes a log append time for the mark of a repeated batch.
+/// Nothing is deleted by itself. The appender takes a log append time for the mark of a repeated
+/// batch.
 const CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     ("message.timestamp.type", "CreateTime"),
@@ -20,8 +22,8 @@ const CONFIGS: [(&str, &str); 4] = [
 /// Every record fits that a broker takes at all (`socket.request.max.bytes`).
 const LARGEST_BATCH: i64 = 100 << 20;
 
-/// Creates the rescue topic `name` for `topic`, or only validates it. If a policy limits `max.message.bytes`, tries
-/// lower values, down to that of `topic` and then the broker's default.
+/// Creates the rescue topic `name` for `topic`, or only validates it. If a policy limits
+/// `max.message.bytes`, tries lower values, down to that of `topic` and then the broker's default.
 pub async fn create_rescue_topic(
     connection: &Connection,
     topic: &Arc<str>,
@@ -61,8 +63,9 @@ pub async fn create_rescue_topic(
     created
 }
 
-/// Values of `max.message.bytes` to try, the largest first; `None` is the broker's default. A saved record is larger than it was in its
-/// topic, whose limit is `own`: it has three more headers, and is not compressed.
+/// Values of `max.message.bytes` to try, the largest first; `None` is the broker's default. A saved
+/// record is larger than it was in its topic, whose limit is `own`: it has three more headers, and
+/// is not compressed.
 fn lower_limits(own: Option<i64>) -> Vec<Option<i64>> {
     let mut limits: Vec<i64> = (0..=6).map(|power| 1 << (20 + power)).collect();
     limits.retain(|limit| own.is_none_or(|own| *limit > own));

@@ -1,4 +1,5 @@
-//! Appends records to one partition of a rescue topic, each of them once. Must not choose the records.
+//! Appends records to one partition of a rescue topic, each of them once. Must not choose the
+//! records.
 
 use std::time::Duration;
 
@@ -69,8 +70,9 @@ impl Writer {
         Ok(self.last.as_ref().and_then(old_offset))
     }
 
-    /// Takes the record that the log has at [`Writer::last_offset`] now. Without the saved record there, the log was cut since. Its offsets
-    /// then have other records, and none of them counts as saved.
+    /// Takes the record that the log has at [`Writer::last_offset`] now. Without the saved record
+    /// there, the log was cut since. Its offsets then have other records, and none of them counts
+    /// as saved.
     pub(super) fn compare_last(&mut self, found: Option<&Record>) {
         let is_there = self.last.as_ref().zip(found).is_some_and(|(last, found)| {
             let found = marked(found, self.partition.partition, last.timestamp);
@@ -85,7 +87,8 @@ impl Writer {
         }
     }
 
-    /// Appends the records that the partition does not have yet. Returns when all in-sync replicas have them.
+    /// Appends the records that the partition does not have yet. Returns when all in-sync replicas
+    /// have them.
     pub(super) async fn write(&mut self, records: Vec<Record>) -> Result<(), RescueError> {
         let written = timeout(TIMEOUT, self.try_to_write(records)).await;
         written.map_err(|_| self.late())?
@@ -182,7 +185,8 @@ fn marked(record: &Record, partition: i32, now_ms: i64) -> Record {
     }
 }
 
-/// The old offset of a record of the rescue topic. A record can have a header of the same name from its producer: the last one is ours.
+/// The old offset of a record of the rescue topic. A record can have a header of the same name from
+/// its producer: the last one is ours.
 fn old_offset(record: &Record) -> Option<i64> {
     let mut headers = record.headers.iter().rev();
     let ours = headers.find(|header| header.key == OFFSET_HEADER)?;

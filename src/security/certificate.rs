@@ -1,5 +1,6 @@
-//! Reads certificates and keys from PEM files, stores and properties files, decrypts keys, and reads the name and the expiry date of a
-//! certificate. Must not decide which certificates are trusted.
+//! Reads certificates and keys from PEM files, stores and properties files, decrypts keys, and
+//! reads the name and the expiry date of a certificate. Must not decide which certificates are
+//! trusted.
 
 use std::io;
 use std::path::Path;
@@ -18,7 +19,8 @@ use super::secret::{Secret, read_secret_at};
 use super::store::{self, Chain};
 use super::watched::FileError;
 
-/// The largest certificate file or store that is read. The authorities that a system trusts take about 200 KiB.
+/// The largest certificate file or store that is read. The authorities that a system trusts take
+/// about 200 KiB.
 const LARGEST_BUNDLE_BYTES: usize = 16 << 20;
 
 /// The name and the expiry date in a certificate.
@@ -46,7 +48,8 @@ impl CertificateFacts {
     }
 }
 
-/// Reads the certificates of a PEM file, of a directory of PEM files, or of a trust store. No certificate is an error.
+/// Reads the certificates of a PEM file, of a directory of PEM files, or of a trust store. No
+/// certificate is an error.
 pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let location = Location::of(path);
     if matches!(location, Location::File(_)) && path.is_dir() {
@@ -77,7 +80,8 @@ pub(super) fn read_chain(identity: &Identity) -> Result<Chain, FileError> {
         .map_err(|cause| content(&location, cause))
 }
 
-/// True for a key store that opens, although [`read_chain`] fails: a JKS store has a password of its own for its only key.
+/// True for a key store that opens, although [`read_chain`] fails: a JKS store has a password of
+/// its own for its only key.
 pub(super) fn has_locked_key(identity: &Identity) -> bool {
     let location = Location::of(&identity.cert_file);
     let password = read_password(&location, location.password()).ok().flatten();
@@ -159,7 +163,8 @@ fn read_content(location: &Location) -> Result<Zeroizing<Vec<u8>>, FileError> {
         refuse_pipe(file).map_err(unreadable)?;
     }
     let bytes = read_limited(file, LARGEST_BUNDLE_BYTES).map_err(unreadable)?;
-    // Without a byte-order mark the bytes stay as they are, because comments in a PEM file may have any encoding.
+    // Without a byte-order mark the bytes stay as they are, because comments in a PEM file may have
+    // any encoding.
     if store::is_store(&bytes) || !matches!(bytes.first(), Some(0xef | 0xfe | 0xff)) {
         return Ok(bytes);
     }
@@ -210,7 +215,8 @@ mod tests {
 
     use super::*;
 
-    /// A key of `tests/data/keys`, all made by openssl of the one in `plain.pem`; the password is `secret`.
+    /// A key of `tests/data/keys`, all made by openssl of the one in `plain.pem`; the password is
+    /// `secret`.
     fn key_file(name: &str) -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../../tests/data/keys")

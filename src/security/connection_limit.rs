@@ -1,5 +1,6 @@
-//! Limits how many connections are open at the same time, in all and from one address. A client that opens too many connections
-//! cannot lock out clients at other addresses, and idle connections lock out nobody. Must not accept or close connections.
+//! Limits how many connections are open at the same time, in all and from one address. A client
+//! that opens too many connections cannot lock out clients at other addresses, and idle connections
+//! lock out nobody. Must not accept or close connections.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -30,7 +31,8 @@ struct Slot {
     evict: oneshot::Sender<ConnectionLimitError>,
 }
 
-/// Yields the limit that was reached, when a new connection has taken the slot. The owner must then close its connection.
+/// Yields the limit that was reached, when a new connection has taken the slot. The owner must then
+/// close its connection.
 type Eviction = oneshot::Receiver<ConnectionLimitError>;
 
 /// Why a connection is refused or evicted.
@@ -101,8 +103,8 @@ impl Taken {
         self.clock
     }
 
-    /// At a limit, evicts the connection that has been idle longest. The address with the most connections loses it, so that one
-    /// client's leak does not cost the others their connections.
+    /// At a limit, evicts the connection that has been idle longest. The address with the most
+    /// connections loses it, so that one client's leak does not cost the others their connections.
     fn make_room(&mut self, address: IpAddr, limit: usize) -> Result<(), ConnectionLimitError> {
         let mut counts = BTreeMap::<IpAddr, usize>::new();
         for slot in self.slots.values() {
@@ -142,7 +144,8 @@ pub struct ConnectionPermit {
 }
 
 impl ConnectionPermit {
-    /// Notes whether the connection has no request in progress. Only an idle connection can be evicted.
+    /// Notes whether the connection has no request in progress. Only an idle connection can be
+    /// evicted.
     #[doc(hidden)]
     pub fn set_idle(&self, is_idle: bool) {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);

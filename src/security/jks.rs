@@ -1,5 +1,5 @@
-//! Reads Java's key store format JKS, as `sun.security.provider.JavaKeyStore` and `KeyProtector` write it. Must not read files, nor
-//! reserve memory for an announced length.
+//! Reads Java's key store format JKS, as `sun.security.provider.JavaKeyStore` and `KeyProtector`
+//! write it. Must not read files, nor reserve memory for an announced length.
 
 use ring::digest::{Context, Digest, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
 use x509_parser::der_parser::parse_der;

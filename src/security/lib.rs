@@ -1,5 +1,6 @@
-//! Reads secrets, certificates and users from files, and reads them again when the files change. Wraps streams in TLS, as client
-//! and as server. Limits the open connections of a port and of each address. Must not know Kafka, log in anywhere or open ports.
+//! Reads secrets, certificates and users from files, and reads them again when the files change.
+//! Wraps streams in TLS, as client and as server. Limits the open connections of a port and of each
+//! address. Must not know Kafka, log in anywhere or open ports.
 
 mod certificate;
 mod connection_limit;

@@ -1,5 +1,5 @@
-//! Reads passwords, keys and tokens from files, properties files and environment variables. A secret is wiped from memory when it is
-//! dropped, and never printed. Must not store secrets.
+//! Reads passwords, keys and tokens from files, properties files and environment variables. A
+//! secret is wiped from memory when it is dropped, and never printed. Must not store secrets.
 
 use std::fmt;
 use std::fs::File;
@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use truemirror_config::{Location, SecretSource, decode};
 use zeroize::Zeroizing;
 
-/// The longest secret that is read. The limit ends the reading of an endless file, such as /dev/zero, that is configured by
-/// mistake.
+/// The longest secret that is read. The limit ends the reading of an endless file, such as
+/// /dev/zero, that is configured by mistake.
 const LONGEST_BYTES: u64 = 64 * 1024;
 
 /// A text that is wiped from memory when it is dropped. Its debug output is three stars.
@@ -64,7 +64,8 @@ pub enum SecretError {
     },
 }
 
-/// Reads the secret at `source`, without the line break at the end of a file. Blocks while the file system does.
+/// Reads the secret at `source`, without the line break at the end of a file. Blocks while the file
+/// system does.
 ///
 /// # Errors
 /// See [`SecretError`].
@@ -113,7 +114,8 @@ pub(super) fn read_secret_at(location: &Location) -> Result<Secret, SecretError>
     }
 }
 
-/// Reads a file that may hold a secret. Stops one byte above the limit, so that the caller can tell that the file is too large.
+/// Reads a file that may hold a secret. Stops one byte above the limit, so that the caller can tell
+/// that the file is too large.
 pub(super) fn read_file(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
     // Reserves all memory first: a buffer that grows would leave a copy of the secret behind.
     let capacity = usize::try_from(LONGEST_BYTES + 1).unwrap_or(0);

@@ -1,5 +1,5 @@
-//! Takes trusted certificates, or a key with its chain, out of a JKS or PKCS12 store. Must not read files. An error continues a
-//! sentence that begins with the name of the file.
+//! Takes trusted certificates, or a key with its chain, out of a JKS or PKCS12 store. Must not read
+//! files. An error continues a sentence that begins with the name of the file.
 
 use p12_keystore::error::Error as Pkcs12Error;
 use p12_keystore::{CertificateBag, Pkcs12Archive, PrivateKeyBag};
@@ -33,8 +33,8 @@ pub(super) fn is_store(bytes: &[u8]) -> bool {
     store_kind(bytes).is_some() || bytes.starts_with(JCEKS_MAGIC)
 }
 
-/// The kind of store that begins with these bytes; nine are enough. The name of a file says little: keytool writes PKCS12 into
-/// `truststore.jks`.
+/// The kind of store that begins with these bytes; nine are enough. The name of a file says little:
+/// keytool writes PKCS12 into `truststore.jks`.
 pub fn store_kind(bytes: &[u8]) -> Option<Store> {
     if bytes.starts_with(jks::MAGIC) {
         return Some(Store::Jks);
@@ -48,7 +48,8 @@ pub fn store_kind(bytes: &[u8]) -> Option<Store> {
     content?.starts_with(&[2, 1, 3]).then_some(Store::Pkcs12)
 }
 
-/// The certificates that Java trusts: the entries without a key, and the certificate of each key without its issuers.
+/// The certificates that Java trusts: the entries without a key, and the certificate of each key
+/// without its issuers.
 pub(super) fn trusted(
     bytes: &[u8],
     password: Option<&str>,
@@ -165,8 +166,8 @@ fn chain_of(key: &PrivateKeyBag, bags: &[CertificateBag]) -> Vec<CertificateDer<
     chain
 }
 
-/// An EC key in the form SEC1, with the public key of its certificate: Java leaves the public key out, and ring needs it. `None` for
-/// other keys.
+/// An EC key in the form SEC1, with the public key of its certificate: Java leaves the public key
+/// out, and ring needs it. `None` for other keys.
 fn with_public_key(pkcs8: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
     let (_, outer) = parse_der(pkcs8).ok()?;
     let (_, inner) = parse_der(outer.as_sequence().ok()?.get(2)?.as_slice().ok()?).ok()?;

@@ -1,4 +1,5 @@
-//! Writes the subject of a certificate as Java does (RFC 2253): a broker makes a client's principal of this text. Must not read files.
+//! Writes the subject of a certificate as Java does (RFC 2253): a broker makes a client's principal
+//! of this text. Must not read files.
 
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, X509Certificate};

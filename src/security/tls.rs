@@ -1,5 +1,5 @@
-//! Wraps any stream in TLS, as client and as server. Reads certificates and keys again when their files change. Must not open
-//! connections or authorize users.
+//! Wraps any stream in TLS, as client and as server. Reads certificates and keys again when their
+//! files change. Must not open connections or authorize users.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,8 @@ use super::trusted::{SelfSigned, Trusted};
 use super::watched::{FileError, Watched};
 use crate::trusted::{Outdated, is_version_1};
 
-/// A callback that receives the name and the expiry date of our own certificate, each time it is read.
+/// A callback that receives the name and the expiry date of our own certificate, each time it is
+/// read.
 pub type CertificateCallback = Arc<dyn Fn(&CertificateFacts) + Send + Sync>;
 
 /// Why there is no TLS connection.
@@ -70,7 +71,8 @@ pub enum TlsError {
 }
 
 impl TlsError {
-    /// `shown` is true if we have a certificate to show. Without one, a refusal may mean that the server requires it.
+    /// `shown` is true if we have a certificate to show. Without one, a refusal may mean that the
+    /// server requires it.
     fn of(error: io::Error, shown: bool) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
             Some(found) => Self::of_rustls(found, shown),
@@ -179,8 +181,8 @@ impl TlsClient {
         }
     }
 
-    /// Makes a TLS stream to `host` over `stream`. The certificate must be for that host, unless the configuration switches this
-    /// check off. Has no deadline of its own.
+    /// Makes a TLS stream to `host` over `stream`. The certificate must be for that host, unless
+    /// the configuration switches this check off. Has no deadline of its own.
     ///
     /// # Errors
     /// See [`TlsError`].
@@ -198,7 +200,8 @@ impl TlsClient {
             .map_err(|error| TlsError::of(error, self.shows_certificate))
     }
 
-    /// The subject of our certificate as a broker names it; `None` if there is no certificate, or it cannot be read.
+    /// The subject of our certificate as a broker names it; `None` if there is no certificate, or
+    /// it cannot be read.
     #[doc(hidden)]
     pub fn subject(&self) -> Option<String> {
         let config = self.config.last().or_else(|| self.config.read().ok())?;
@@ -206,8 +209,8 @@ impl TlsClient {
         subject(identity.cert.first()?)
     }
 
-    /// Explains an error of one of our TLS streams after the handshake; `None` if TLS did not cause it. With TLS 1.3 a server
-    /// refuses our certificate only after the handshake.
+    /// Explains an error of one of our TLS streams after the handshake; `None` if TLS did not cause
+    /// it. With TLS 1.3 a server refuses our certificate only after the handshake.
     pub fn later(&self, error: &io::Error) -> Option<TlsError> {
         let inner = error.get_ref()?.downcast_ref()?;
         Some(TlsError::of_rustls(inner, self.shows_certificate))
@@ -253,7 +256,8 @@ impl TlsServer {
             .map_err(|error| TlsError::of(error, true))
     }
 
-    /// The name and the expiry date in the certificate that the client showed; `None` if it showed none.
+    /// The name and the expiry date in the certificate that the client showed; `None` if it showed
+    /// none.
     pub fn shown<S>(stream: &server::TlsStream<S>) -> Option<CertificateFacts> {
         let (_, connection) = stream.get_ref();
         connection

@@ -1,4 +1,5 @@
-//! Accepts a server's certificate if a trusted authority issued it, or if `ca_file` lists the certificate itself. Must not read files.
+//! Accepts a server's certificate if a trusted authority issued it, or if `ca_file` lists the
+//! certificate itself. Must not read files.
 
 use std::sync::Arc;
 
@@ -15,8 +16,9 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 #[derive(Debug)]
 pub(super) struct Trusted {
     pub(super) authorities: Arc<WebPkiServerVerifier>,
-    /// The certificates of `ca_file`, which a broker may present itself. A self-signed certificate is its own authority. Most of
-    /// them are marked as certificates of an authority, and the usual check refuses such a certificate from a server.
+    /// The certificates of `ca_file`, which a broker may present itself. A self-signed certificate
+    /// is its own authority. Most of them are marked as certificates of an authority, and the usual
+    /// check refuses such a certificate from a server.
     pub(super) listed: Vec<CertificateDer<'static>>,
     /// `verify_hostname = false`
     pub(super) any_host: bool,
@@ -95,8 +97,8 @@ fn check_listed(
     if now > validity.not_after.timestamp() {
         return Err(Verdict::Expired.into());
     }
-    // Without a list of host names, the common name is the host name. Java and OpenSSL do the same, and `keytool -genkeypair` makes
-    // no list.
+    // Without a list of host names, the common name is the host name. Java and OpenSSL do the same,
+    // and `keytool -genkeypair` makes no list.
     if has_only_common_name(&parsed, host) {
         return Ok(());
     }
@@ -135,7 +137,8 @@ impl ServerCertVerifier for Trusted {
                     .map_or(why, |own| Verdict::Other(OtherError(Arc::new(own))))
                     .into())
             }
-            // The host name is checked last, so everything else about the certificate is valid here.
+            // The host name is checked last, so everything else about the certificate is valid
+            // here.
             Err(Error::InvalidCertificate(
                 Verdict::NotValidForName | Verdict::NotValidForNameContext { .. },
             )) if self.any_host => Ok(ServerCertVerified::assertion()),

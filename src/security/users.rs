@@ -1,5 +1,5 @@
-//! Reads the users who may log in at the listener, and their roles, from a TOML file with a table for each user. Must not store
-//! passwords, nor tell a client which users exist.
+//! Reads the users who may log in at the listener, and their roles, from a TOML file with a table
+//! for each user. Must not store passwords, nor tell a client which users exist.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -91,7 +91,8 @@ impl FromIterator<Role> for Roles {
 pub struct User {
     /// The user's roles.
     pub roles: Roles,
-    /// The SCRAM credential of the user's password. A user without a credential logs in with a certificate.
+    /// The SCRAM credential of the user's password. A user without a credential logs in with a
+    /// certificate.
     pub credential: Option<ScramCredential>,
 }
 
@@ -128,7 +129,8 @@ pub enum UsersError {
         /// The reason why the file is invalid.
         what: &'static str,
     },
-    /// The file is not valid TOML, or has an unknown key. The message does not show the line itself, which may hold a credential.
+    /// The file is not valid TOML, or has an unknown key. The message does not show the line
+    /// itself, which may hold a credential.
     #[error("{path}:{line}: {what}")]
     Syntax {
         /// The file.
@@ -222,8 +224,8 @@ impl Users {
         Ok(Self(users))
     }
 
-    /// A credential for a user name that does not exist. No password matches it. It stays the same for each name, also after a
-    /// restart, so that a client cannot find out which users exist.
+    /// A credential for a user name that does not exist. No password matches it. It stays the same
+    /// for each name, also after a restart, so that a client cannot find out which users exist.
     pub fn credential_of_nobody(&self, name: &str) -> ScramCredential {
         let first = self.0.values().find_map(|user| user.credential.as_ref());
         let secret = Zeroizing::new(first.map_or_else(String::new, ToString::to_string));

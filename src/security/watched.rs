@@ -1,5 +1,5 @@
-//! Builds a value from files, and builds it again when the files change. While the new files are broken, the old value stays in
-//! use. Must not interpret the files.
+//! Builds a value from files, and builds it again when the files change. While the new files are
+//! broken, the old value stays in use. Must not interpret the files.
 
 use std::fmt;
 use std::io;
@@ -61,7 +61,8 @@ pub struct Watched<T> {
     what: Arc<str>,
     files: Vec<PathBuf>,
     build: Build<T>,
-    /// The stamps of the files at the last build, and the fault of that build. A caller keeps it locked while it reads the files.
+    /// The stamps of the files at the last build, and the fault of that build. A caller keeps it
+    /// locked while it reads the files.
     read: Mutex<(Option<Stamps>, Option<FileError>)>,
     built: RwLock<Option<Arc<T>>>,
 }
@@ -105,8 +106,8 @@ impl<T: Send + Sync + 'static> Watched<T> {
         Ok(Arc::new(watched))
     }
 
-    /// The value of the files as they are now. If they cannot be used, the last good value. Blocks while the file system does: see
-    /// [`Self::current`].
+    /// The value of the files as they are now. If they cannot be used, the last good value. Blocks
+    /// while the file system does: see [`Self::current`].
     ///
     /// # Errors
     /// The fault of the files, if there is no good value yet.
@@ -114,7 +115,8 @@ impl<T: Send + Sync + 'static> Watched<T> {
         let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         let (known, fault) = &mut *read;
         let stamps: Stamps = self.files.iter().map(stamp).collect();
-        // After a fault, build again even if the files are the same. The cause may be elsewhere, for example too many open files.
+        // After a fault, build again even if the files are the same. The cause may be elsewhere,
+        // for example too many open files.
         if known.as_ref() != Some(&stamps) || fault.is_some() {
             let again = known.is_some();
             match (self.build)() {

@@ -37,7 +37,8 @@ impl Access {
         })
     }
 
-    /// The user with the common name of a certificate. Only a user without a password can connect this way.
+    /// The user with the common name of a certificate. Only a user without a password can connect
+    /// this way.
     pub(super) fn by_certificate(name: &str, users: &Arc<Watched<Users>>) -> Option<Self> {
         Self::of(name, users).filter(|access| !access.has_password())
     }
@@ -58,7 +59,8 @@ impl Access {
         }
     }
 
-    /// The roles that the user has now. `None` if the users file has changed or removed the user since the login.
+    /// The roles that the user has now. `None` if the users file has changed or removed the user
+    /// since the login.
     pub(super) fn roles(&self) -> Option<Roles> {
         match self {
             Self::Anybody => Some(Roles::EVERY),

@@ -1,5 +1,6 @@
-//! Requests of operators that change something: desired states of topics, and FAILED partitions. Must not decide: `domain::shard` does.
-//! If another sidecar coordinates the mirror, the request is forwarded to it.
+//! Requests of operators that change something: desired states of topics, and FAILED partitions.
+//! Must not decide: `domain::shard` does. If another sidecar coordinates the mirror, the request is
+//! forwarded to it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -38,8 +39,8 @@ pub(super) fn topic_result(name: Arc<str>, outcome: Result<(), Failure>) -> Mirr
     }
 }
 
-/// Makes the response of a changing call: an error of the whole call, or one result for each topic. The first error of a topic also stands
-/// at the top, as in KIP-1279's prototype.
+/// Makes the response of a changing call: an error of the whole call, or one result for each topic.
+/// The first error of a topic also stands at the top, as in KIP-1279's prototype.
 pub(super) fn topic_response<A: TopicsResponse>(
     outcome: Result<Vec<MirrorTopicResult>, Failure>,
 ) -> A {
@@ -55,10 +56,12 @@ pub(super) fn topic_response<A: TopicsResponse>(
     }
 }
 
-/// The validation offset of a request that another sidecar has forwarded without a check of its own.
+/// The validation offset of a request that another sidecar has forwarded without a check of its
+/// own.
 const FORWARDED: i64 = i64::MAX;
 
-/// The offset at which the sender has checked the request. An operator names none, and means the topic as it is now.
+/// The offset at which the sender has checked the request. An operator names none, and means the
+/// topic as it is now.
 pub(super) fn seen_offset(request: &impl ForMirror) -> Option<i64> {
     Some(request.validation_offset()).filter(|seen| (0..FORWARDED).contains(seen))
 }
@@ -112,8 +115,9 @@ for_mirror! {
 }
 
 impl MirrorService {
-    /// Forwards the request if another sidecar coordinates the mirror, and returns its response. A request with an offset is not forwarded:
-    /// either it was forwarded before, or its sender has checked it against the state up to this offset.
+    /// Forwards the request if another sidecar coordinates the mirror, and returns its response. A
+    /// request with an offset is not forwarded: either it was forwarded before, or its sender has
+    /// checked it against the state up to this offset.
     pub(super) async fn forward<R: ForMirror>(&self, request: &R) -> Option<R::Response>
     where
         R::Response: MirrorResponse,
@@ -149,7 +153,8 @@ impl MirrorService {
         }
     }
 
-    /// Changes the desired state of these topics of the request's mirror. See `Handle::change_all_topics` for `is_missed`.
+    /// Changes the desired state of these topics of the request's mirror. See
+    /// `Handle::change_all_topics` for `is_missed`.
     async fn change<R: ForMirror>(
         &self,
         request: &R,
@@ -194,7 +199,8 @@ impl MirrorService {
         topic_response(self.change(request, names, |_| false, change).await)
     }
 
-    /// Stopped topics that the mirror selects, but leaves to their clients until a `start`. The mirror has no record of them.
+    /// Stopped topics that the mirror selects, but leaves to their clients until a `start`. The
+    /// mirror has no record of them.
     fn left_to_clients(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
         let model = self.states.model();
         let status = (self.status)();
@@ -208,13 +214,15 @@ impl MirrorService {
         topics
     }
 
-    /// True if another mirror, or a deleted one, has stopped the topic, and this mirror has not begun with it.
+    /// True if another mirror, or a deleted one, has stopped the topic, and this mirror has not
+    /// begun with it.
     pub(super) fn is_given_up(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let model = self.states.model();
         model.stopped_by(mirror, topic).is_some() || model.left_by(mirror, topic, None).is_some()
     }
 
-    /// The new topics among `topics` that the mirror does not begin with, because all of its topics are stopped.
+    /// The new topics among `topics` that the mirror does not begin with, because all of its topics
+    /// are stopped.
     async fn held_back(
         &self,
         mirror: &Arc<str>,
@@ -272,7 +280,8 @@ impl MirrorService {
         if topics.is_empty() && remembered.is_none_or(|mirror| mirror.deleting) {
             return Err(refused(&Refusal::NotBegun));
         }
-        // The mirror may have left a topic to its clients a moment ago. A start that passes it over would leave it stopped unnoticed.
+        // The mirror may have left a topic to its clients a moment ago. A start that passes it over
+        // would leave it stopped unnoticed.
         let selected = topics.clone();
         let is_missed = move |name: &str| !selected.contains(name) && patterns.matches(name);
         let (mut results, mut to_change) = (Vec::new(), Vec::new());
@@ -301,7 +310,8 @@ impl MirrorService {
                     *one = topic_result(Arc::clone(&one.name), Ok(()));
                 }
             }
-            // A stop of this mirror or of another one has left these topics to the clients. From now on they belong to this mirror.
+            // A stop of this mirror or of another one has left these topics to the clients. From
+            // now on they belong to this mirror.
             let starts = |topic: &Arc<str>| {
                 let mut found = changed.iter();
                 found.any(|one| one.name == *topic && one.error_code.is_none())
@@ -335,7 +345,8 @@ impl MirrorService {
             Some(TopicSelection::CopyOfDestination) => Some(format!(
                 "topic {topic} would be a copy of a copy: the source of mirror {mirror} has it from the destination; use the original there"
             )),
-            // A process without the mirror in its file cannot know, and the mirror never begins with a topic that it does not select.
+            // A process without the mirror in its file cannot know, and the mirror never begins
+            // with a topic that it does not select.
             Some(TopicSelection::Selected | TopicSelection::OriginUnknown) | None => None,
         };
         if let Some(message) = obstacle {

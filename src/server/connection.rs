@@ -1,8 +1,9 @@
-//! Serves one connection: works on several requests at a time, sends the responses in the order of the requests, and waits for nothing
-//! without a deadline. Must not know the content of a request.
+//! Serves one connection: works on several requests at a time, sends the responses in the order of
+//! the requests, and waits for nothing without a deadline. Must not know the content of a request.
 //!
-//! One task does all of this. The memory that a peer can use is bounded: requests in flight by number and by bytes, and one frame that is
-//! arriving. At the bound nothing more is read, so the peer has to wait.
+//! One task does all of this. The memory that a peer can use is bounded: requests in flight by
+//! number and by bytes, and one frame that is arriving. At the bound nothing more is read, so the
+//! peer has to wait.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -52,8 +53,8 @@ enum CloseReason {
 type Working = BoxFuture<'static, (ResponseFrame, usize)>;
 
 impl<S: Service> Connection<S> {
-    /// Serves `stream` until the peer leaves, breaks a rule or is silent for too long, or until `stop`. With a `login`, the peer must log
-    /// in first.
+    /// Serves `stream` until the peer leaves, breaks a rule or is silent for too long, or until
+    /// `stop`. With a `login`, the peer must log in first.
     pub(super) async fn serve(
         mut self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send,
@@ -295,8 +296,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
         self.quiet_since = self.out_since;
     }
 
-    /// Closes the connection without losing the last responses. A socket that is closed with unread bytes is reset, and the reset removes
-    /// them.
+    /// Closes the connection without losing the last responses. A socket that is closed with unread
+    /// bytes is reset, and the reset removes them.
     async fn close(self, options: &ListenerOptions) {
         const READ_OVER_BYTES: u64 = 64 * 1024;
         let Self {

@@ -1,4 +1,5 @@
-//! Why the listener closes a connection. Counts every error, and logs repeated ones once. Must not close anything.
+//! Why the listener closes a connection. Counts every error, and logs repeated ones once. Must not
+//! close anything.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -219,7 +220,8 @@ impl ErrorLog {
         );
     }
 
-    /// `None` if this error must not be logged. Otherwise the number of its kind that were not logged since the last time.
+    /// `None` if this error must not be logged. Otherwise the number of its kind that were not
+    /// logged since the last time.
     fn should_log(&self, kind: Kind, now: Instant) -> Option<u64> {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         let fresh = |logged: &Logged| now.duration_since(logged.at) < Self::PAUSE;

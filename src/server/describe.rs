@@ -1,4 +1,5 @@
-//! This process's view of mirrors and partitions, as DescribeClusterMirrors shows it. Must not send requests.
+//! This process's view of mirrors and partitions, as DescribeClusterMirrors shows it. Must not send
+//! requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,7 +94,8 @@ impl MirrorService {
                 .map(|reason| with_command(&reason, &name, &key.topic).into());
             topics.entry(key.topic).or_default().push(partition);
         }
-        // A topic without a recorded partition would be missing, and the stop would look complete. Every topic has partition 0.
+        // A topic without a recorded partition would be missing, and the stop would look complete.
+        // Every topic has partition 0.
         for (topic, record) in &desired {
             let is_fenced =
                 record.desired == DesiredState::Stopped && !record.write_fences.denied.is_empty();
@@ -149,7 +151,8 @@ impl MirrorService {
     }
 }
 
-/// The write fence at a mirror's source, in words. `shown` is absent if the mirror is not configured, and then its source is unknown.
+/// The write fence at a mirror's source, in words. `shown` is absent if the mirror is not
+/// configured, and then its source is unknown.
 pub(super) fn write_fence(
     shown: Option<&MirrorStatus>,
     topics: &BTreeMap<Arc<str>, TopicValue>,

@@ -1,5 +1,5 @@
-//! Turns a request frame into the future of its response frame. Says which calls are offered, in which versions, and how long each may
-//! take. Must not know sockets, or what a call does.
+//! Turns a request frame into the future of its response frame. Says which calls are offered, in
+//! which versions, and how long each may take. Must not know sockets, or what a call does.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -36,7 +36,8 @@ pub(super) struct Dispatch<S> {
 
 macro_rules! calls {
     ($($method:ident $request:ident,)+) => {
-        /// All offered calls, by rising keys. Ordinary clients need other calls, so they see at once that this is no broker.
+        /// All offered calls, by rising keys. Ordinary clients need other calls, so they see at
+        /// once that this is no broker.
         fn offered(login: bool) -> Vec<ApiVersion> {
             let mut offered = vec![ApiVersion::of::<ApiVersionsRequest>(), $( ApiVersion::of::<$request>(), )+];
             if login {
@@ -48,7 +49,8 @@ macro_rules! calls {
         }
 
         impl<S: Service> Dispatch<S> {
-            /// The future of the response to the request in `frame`. The work begins with the first poll.
+            /// The future of the response to the request in `frame`. The work begins with the first
+            /// poll.
             pub(super) fn handle(&self, frame: Bytes) -> Result<BoxFuture<'static, ResponseFrame>, ConnectionError> {
                 let mut r = Reader::new(frame);
                 let header = RequestHeader::decode(&mut r).map_err(ConnectionError::Header)?;
@@ -117,8 +119,9 @@ fn changes(api_key: i16) -> bool {
     .contains(&api_key)
 }
 
-/// Handles ApiVersions. An unknown version of this request gets a response in version 0, with UNSUPPORTED_VERSION and the supported range
-/// (KIP-511, `ApiVersionsRequest.getErrorResponse`); its body is not read.
+/// Handles ApiVersions. An unknown version of this request gets a response in version 0, with
+/// UNSUPPORTED_VERSION and the supported range (KIP-511, `ApiVersionsRequest.getErrorResponse`);
+/// its body is not read.
 pub(super) fn versions(
     metrics: &Metrics,
     peer: SocketAddr,

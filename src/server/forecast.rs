@@ -1,4 +1,5 @@
-//! Reports what a failover would lose if the source died now. Must not send requests: the source of forecasts does.
+//! Reports what a failover would lose if the source died now. Must not send requests: the source of
+//! forecasts does.
 
 use std::fmt;
 use std::sync::Arc;

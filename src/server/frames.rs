@@ -1,4 +1,5 @@
-//! Reads frames from a stream of bytes. Must not decode a frame's content. Must never reserve as much memory as a length field claims.
+//! Reads frames from a stream of bytes. Must not decode a frame's content. Must never reserve as
+//! much memory as a length field claims.
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};

@@ -1,5 +1,5 @@
-//! Handles the mirror calls: passes state changes to the coordinators, and describes the mirrors. Must not know sockets. Must not
-//! decide about a change: `domain::shard` does.
+//! Handles the mirror calls: passes state changes to the coordinators, and describes the mirrors.
+//! Must not know sockets. Must not decide about a change: `domain::shard` does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! The listener for peers and operators: Kafka's protocol with the mirror calls of KIP-1279. Must not implement a call: a
-//! [`Service`] does.
+//! The listener for peers and operators: Kafka's protocol with the mirror calls of KIP-1279. Must
+//! not implement a call: a [`Service`] does.
 //!
-//! The listener is no Kafka broker. Its first response shows an ordinary client that no call it needs is offered. The client's next request
-//! closes the connection.
+//! The listener is no Kafka broker. Its first response shows an ordinary client that no call it
+//! needs is offered. The client's next request closes the connection.
 
 mod access;
 mod changes;
@@ -50,16 +50,18 @@ pub use self::service::Service;
 /// The bounds of the listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerOptions {
-    /// Most connections at the same time; one address gets at most half of them. A further connection replaces the oldest
-    /// idle connection, or is closed at once if none is idle.
+    /// Most connections at the same time; one address gets at most half of them. A further
+    /// connection replaces the oldest idle connection, or is closed at once if none is idle.
     pub connections: usize,
-    /// The largest request frame in bytes. Also the bytes of requests that one connection may have in progress.
+    /// The largest request frame in bytes. Also the bytes of requests that one connection may have
+    /// in progress.
     pub request_max_bytes: usize,
     /// Requests that one connection may have in progress; further ones are not read.
     pub max_in_flight: usize,
     /// From the first byte of a request to its last, and from the connection to the first request.
     pub frame_timeout: Duration,
-    /// From the connection, or from the end of the TLS handshake, to the end of the login; the handshake has as much.
+    /// From the connection, or from the end of the TLS handshake, to the end of the login; the
+    /// handshake has as much.
     pub login_timeout: Duration,
     /// Silence between two requests.
     pub idle_timeout: Duration,
@@ -72,7 +74,8 @@ pub struct ListenerOptions {
 }
 
 impl ListenerOptions {
-    /// Takes the limits from the configuration, and fixed deadlines. The idle timeout is Kafka's `connections.max.idle.ms`.
+    /// Takes the limits from the configuration, and fixed deadlines. The idle timeout is Kafka's
+    /// `connections.max.idle.ms`.
     pub const fn new(limits: &Limits) -> Self {
         Self {
             connections: limits.connections,
@@ -88,7 +91,8 @@ impl ListenerOptions {
     }
 }
 
-/// Serves `service` on `listener` until `stop`, to the clients that `security` lets in. Requests in progress then get a moment to finish.
+/// Serves `service` on `listener` until `stop`, to the clients that `security` lets in. Requests in
+/// progress then get a moment to finish.
 ///
 /// # Cancel safety
 /// Dropping the future closes the listener and all connections at once.
@@ -129,8 +133,8 @@ pub async fn serve_port<S: Service>(
             () = stop.cancelled() => break,
             Some(_) = connections.join_next() => continue,
             () = sleep_until(next_reload) => {
-                // A task of its own reads the file, so that new connections do not wait. Only one such task runs. Errors of the file are
-                // logged there.
+                // A task of its own reads the file, so that new connections do not wait. Only one
+                // such task runs. Errors of the file are logged there.
                 if let Some(users) = security.users.clone()
                     && reloading.as_ref().is_none_or(AbortHandle::is_finished)
                 {
@@ -197,7 +201,8 @@ pub async fn serve_port<S: Service>(
     }
 }
 
-/// Completes the TLS handshake, identifies the user by a certificate if there is one, and serves the connection.
+/// Completes the TLS handshake, identifies the user by a certificate if there is one, and serves
+/// the connection.
 async fn accept_connection<S: Service>(
     mut connection: Connection<S>,
     stream: Box<dyn Stream>,

@@ -1,5 +1,6 @@
-//! The login of a peer: Kafka's SASL calls, step by step, before any other call. Must not read or write. Must not show which users exist:
-//! an unknown user gets the same response as a wrong password.
+//! The login of a peer: Kafka's SASL calls, step by step, before any other call. Must not read or
+//! write. Must not show which users exist: an unknown user gets the same response as a wrong
+//! password.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ use super::access::Access;
 use super::connection_error::ConnectionError;
 use super::dispatch::{body, versions};
 
-/// Most requests of a login: versions, mechanism, a message or two, and room for a client that repeats a request.
+/// Most requests of a login: versions, mechanism, a message or two, and room for a client that
+/// repeats a request.
 const MOST_REQUESTS: u32 = 10;
 
 /// Passwords that are hashed at the same time, each on a thread of its own for some milliseconds.
@@ -129,7 +131,8 @@ impl Login {
             None => State::Mechanism,
         };
         let error_code = match wanted {
-            // After a handshake of version 0, messages would come without Kafka's frames. No client does that any more (KIP-152).
+            // After a handshake of version 0, messages would come without Kafka's frames. No client
+            // does that any more (KIP-152).
             Some(_) if header.version == 0 => ErrorCode::UNSUPPORTED_VERSION,
             Some(_) => ErrorCode::NONE,
             None => ErrorCode::UNSUPPORTED_SASL_MECHANISM,
@@ -204,9 +207,11 @@ impl Login {
         challenge_response(header, challenge).map(Step::Respond)
     }
 
-    /// The credential to check a password against, and whether the user exists. No password fits the credential of an unknown user.
+    /// The credential to check a password against, and whether the user exists. No password fits
+    /// the credential of an unknown user.
     async fn credential(&self, name: &str) -> (ScramCredential, bool) {
-        // If the file cannot be read now, the former users stay. There are some, because the listener does not start without users.
+        // If the file cannot be read now, the former users stay. There are some, because the
+        // listener does not start without users.
         let users = self.users.current().await.unwrap_or_default();
         let known = users
             .get(name)

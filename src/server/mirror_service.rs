@@ -30,23 +30,27 @@ pub trait Sources: Send + Sync {
     /// Says which topics a mirror selects; `None` if this process does not have the mirror.
     fn selector(&self, mirror: &str) -> Option<TopicSelector>;
 
-    /// Lists the source of a mirror, within seconds; `None` if this process does not have the mirror.
+    /// Lists the source of a mirror, within seconds; `None` if this process does not have the
+    /// mirror.
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>>;
 
     /// Copies the configs of these topics a last time, within seconds.
     fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()>;
 
-    /// Removes the write fences that the pair of a mirror may have left on these topics of the destination.
+    /// Removes the write fences that the pair of a mirror may have left on these topics of the
+    /// destination.
     fn lift_left_fences(
         &self,
         mirror: &str,
         topics: Vec<Arc<str>>,
     ) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Forecasts a stop that raises the leader epochs; `None` if this process does not have the mirror.
+    /// Forecasts a stop that raises the leader epochs; `None` if this process does not have the
+    /// mirror.
     fn epochs(&self, mirror: &str) -> Option<BoxFuture<'static, EpochForecast>>;
 
-    /// Completes the result of a switch's dry run, within seconds; `None` if this process does not have the mirror.
+    /// Completes the result of a switch's dry run, within seconds; `None` if this process does not
+    /// have the mirror.
     fn check_switch(
         &self,
         mirror: &str,
@@ -54,7 +58,8 @@ pub trait Sources: Send + Sync {
         result: SwitchResult,
     ) -> Option<BoxFuture<'static, SwitchResult>>;
 
-    /// Previews the records that a command would remove; `None` if this process does not have the mirror.
+    /// Previews the records that a command would remove; `None` if this process does not have the
+    /// mirror.
     fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>>;
 }
 

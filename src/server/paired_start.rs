@@ -15,7 +15,8 @@ use super::mirror_service::MirrorService;
 type Outcome = (Arc<str>, Result<(), Failure>);
 
 impl MirrorService {
-    /// The topics that the mirror selects but has not recorded, because its pair has them or an operator must decide.
+    /// The topics that the mirror selects but has not recorded, because its pair has them or an
+    /// operator must decide.
     pub(super) fn left_to_pair(&self, pairing: &Pairing) -> Vec<Arc<str>> {
         let mut topics: Vec<Arc<str>> = pairing.their_topics().into_keys().collect();
         for (name, planned) in pairing.plan().topics {
@@ -83,7 +84,8 @@ impl MirrorService {
         if dry_run || free.is_empty() {
             return Ok(free);
         }
-        // A typing error must not leave a record. The mirror begins with such a topic as soon as the source has it.
+        // A typing error must not leave a record. The mirror begins with such a topic as soon as
+        // the source has it.
         let found = pairing.at_source(free.clone()).await;
         let found = found.ok_or(TurnError::Unread)?;
         let (known, mut accepted): (Vec<_>, Vec<_>) = free.into_iter().partition(|topic| {

@@ -1,4 +1,5 @@
-//! Handles `recover`: retries FAILED partitions, allows a repair that waits for an operator, and acknowledges tasks.
+//! Handles `recover`: retries FAILED partitions, allows a repair that waits for an operator, and
+//! acknowledges tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -115,7 +116,8 @@ impl MirrorService {
         Ok(results.collect())
     }
 
-    /// Ends the tasks of topics and allows the repairs that were `given_up`, at the coordinator of the mirror. A request is forwarded only once.
+    /// Ends the tasks of topics and allows the repairs that were `given_up`, at the coordinator of
+    /// the mirror. A request is forwarded only once.
     async fn acknowledge(
         &self,
         mirror: &Arc<str>,
@@ -153,8 +155,9 @@ impl MirrorService {
             .map_err(unavailable)
     }
 
-    /// Writes the recoveries, and returns the topics where this failed. The remedy itself can give a partition a new reason at this
-    /// moment, such as "the destination topic was deleted": then the recovery is written again, for the new state.
+    /// Writes the recoveries, and returns the topics where this failed. The remedy itself can give
+    /// a partition a new reason at this moment, such as "the destination topic was deleted": then
+    /// the recovery is written again, for the new state.
     async fn recover_partitions(
         &self,
         mirror: &Arc<str>,
@@ -202,7 +205,8 @@ fn recovery(value: &PartitionValue) -> PartitionWrite {
 
     let reason = value.error_message.as_deref().unwrap_or_default();
     let retried_as = match value.previous_state.retried_as() {
-        // The copy differed: compare both logs anew, since the destination topic is another one now, or will be.
+        // The copy differed: compare both logs anew, since the destination topic is another one
+        // now, or will be.
         _ if value.divergence.is_some() => PartitionState::LogTruncation,
         PartitionState::Mirroring if Reason::read(reason).may_need_new_copy() => {
             PartitionState::LogTruncation

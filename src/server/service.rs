@@ -1,4 +1,5 @@
-//! The trait behind the listener: one method for each mirror call. Must not know sockets, frames or versions.
+//! The trait behind the listener: one method for each mirror call. Must not know sockets, frames or
+//! versions.
 
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
@@ -17,12 +18,13 @@ use truemirror_wire::mirror_rpc::{
 /// Declares the trait, and the list of all calls, in one place.
 macro_rules! services {
     ($( $(#[$meta:meta])* $method:ident: $request:ident => $response:ident; )+) => {
-        /// Handles mirror calls. A request is well formed, but its values are not checked: names may be empty, numbers negative, lists
-        /// long or with repetitions. A service refuses impossible values with INVALID_REQUEST.
+        /// Handles mirror calls. A request is well formed, but its values are not checked: names
+        /// may be empty, numbers negative, lists long or with repetitions. A service refuses
+        /// impossible values with INVALID_REQUEST.
         ///
         /// # Cancel safety
-        /// A call is dropped in the middle if its peer leaves or its time is over. Work that must be finished belongs to a task of the
-        /// service.
+        /// A call is dropped in the middle if its peer leaves or its time is over. Work that must
+        /// be finished belongs to a task of the service.
         pub trait Service: Clone + Send + Sync + 'static {
             $(
                 $(#[$meta])*

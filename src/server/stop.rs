@@ -1,5 +1,6 @@
-//! Handles a stop. Lists a living source first, so that the stop also copies the topics and partitions that the source added since the
-//! last refresh. Must not send requests, nor decide: `domain::failover::additions` and `domain::shard` do.
+//! Handles a stop. Lists a living source first, so that the stop also copies the topics and
+//! partitions that the source added since the last refresh. Must not send requests, nor decide:
+//! `domain::failover::additions` and `domain::shard` do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,7 +45,8 @@ impl MirrorService {
         let named: BTreeSet<Arc<str>> = named.cloned().collect();
         let is_meant = |name: &Arc<str>| named.contains(name) || patterns.matches(name);
         let mut before = model.topics(mirror);
-        // A first claim is no copy yet. The stop withdraws it, and adds the topic if the source has it.
+        // A first claim is no copy yet. The stop withdraws it, and adds the topic if the source has
+        // it.
         before.retain(|_, topic| topic.claim != Some(Claim::First));
         let recorded: BTreeSet<_> = before
             .keys()
@@ -112,7 +114,8 @@ impl MirrorService {
 
         new.retain(|name, _| !recorded.contains(name));
 
-        // In a pair the clients also move with the topics that only the other mirror has copied, and with the topics that no mirror has copied.
+        // In a pair the clients also move with the topics that only the other mirror has copied,
+        // and with the topics that no mirror has copied.
         let mut command = None;
         if let Some(pairing) = &pairing {
             let destination = pairing.list_destination().await.ok_or_else(unlisted)?;
@@ -160,8 +163,8 @@ impl MirrorService {
         lifted.map_err(|message| (ErrorCode::BROKER_NOT_AVAILABLE, Some(message.into())))
     }
 
-    /// The topics whose partitions have states, unless the mirror refuses them. An existing destination topic gets its record only after
-    /// both logs were found equal.
+    /// The topics whose partitions have states, unless the mirror refuses them. An existing
+    /// destination topic gets its record only after both logs were found equal.
     fn begun(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
         let model = self.states.model();
         let partitions = model.partitions_of(mirror).into_keys();

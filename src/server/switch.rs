@@ -1,4 +1,5 @@
-//! Handles the request for a switch: records it, or checks it for a dry run. Must not run the switch: `failover::switch` does.
+//! Handles the request for a switch: records it, or checks it for a dry run. Must not run the
+//! switch: `failover::switch` does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,8 +120,8 @@ impl MirrorService {
     }
 }
 
-/// Reads the commands of the other site, which may have taken over since the last view. That view counts only if the source stays silent:
-/// a repeated command must learn that its switch is done.
+/// Reads the commands of the other site, which may have taken over since the last view. That view
+/// counts only if the source stays silent: a repeated command must learn that its switch is done.
 async fn read_pair(pairing: &Pairing) -> Result<(), Failure> {
     let reading = async {
         while !pairing.read_to_end().await {
@@ -143,8 +144,8 @@ async fn read_pair(pairing: &Pairing) -> Result<(), Failure> {
 
 /// The topics that are meant, and that clients use at the destination already. Refuses a conflict.
 ///
-/// Right after a switch of its pair, the mirror still has its topics as stopped. They would pass for switched, or be left out. That error
-/// is retriable, so the command waits for the turn.
+/// Right after a switch of its pair, the mirror still has its topics as stopped. They would pass
+/// for switched, or be left out. That error is retriable, so the command waits for the turn.
 async fn check_turn(
     pairing: &Pairing,
     is_meant: &(impl Fn(&Arc<str>) -> bool + Sync),

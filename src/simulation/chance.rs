@@ -1,4 +1,5 @@
-//! The random choices of a simulation. They come from the seeded generator that the processes use too.
+//! The random choices of a simulation. They come from the seeded generator that the processes use
+//! too.
 
 use std::time::Duration;
 

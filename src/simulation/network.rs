@@ -1,4 +1,5 @@
-//! Paths between simulated hosts that can be cut. A task runs on the host of the task that has spawned it. Must not choose the cuts.
+//! Paths between simulated hosts that can be cut. A task runs on the host of the task that has
+//! spawned it. Must not choose the cuts.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};

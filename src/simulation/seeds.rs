@@ -14,8 +14,8 @@ pub(crate) fn from_env(count: &str, default_count: u64) -> Range<u64> {
     first..first + number(count).unwrap_or(default_count)
 }
 
-/// Runs `simulation` on this thread, with a clock that stands still while there is work. The seed fixes the order of tasks and all random
-/// numbers.
+/// Runs `simulation` on this thread, with a clock that stands still while there is work. The seed
+/// fixes the order of tasks and all random numbers.
 ///
 /// # Errors
 /// The message of a panic.

@@ -1,4 +1,5 @@
-//! Records for each copy of a mirror with `mirror.topics.start` where it begins. The partitions wait for this note. Must not copy.
+//! Records for each copy of a mirror with `mirror.topics.start` where it begins. The partitions
+//! wait for this note. Must not copy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +59,8 @@ async fn round(context: &MirrorContext, start: Start) -> Option<()> {
         let (Some(ends), Some(prepared)) = (copied.get(&topic), open.get(&topic)) else {
             continue;
         };
-        // A lagging broker can still list the earlier copy, whose note must not replace that of the new one. The next round asks again.
+        // A lagging broker can still list the earlier copy, whose note must not replace that of the
+        // new one. The next round asks again.
         let ids = [there.topic_id(&topic), here.topic_id(&topic)];
         if prepared
             .iter()
@@ -90,7 +92,8 @@ async fn round(context: &MirrorContext, start: Start) -> Option<()> {
     Some(())
 }
 
-/// The topics whose copies have no recorded start, each with the ids of the original and of the copy.
+/// The topics whose copies have no recorded start, each with the ids of the original and of the
+/// copy.
 fn without_start(context: &MirrorContext) -> BTreeMap<Arc<str>, [TopicId; 2]> {
     let prepared = Arc::clone(&context.topics.borrow());
     let model = context.states.model();
@@ -107,8 +110,9 @@ fn without_start(context: &MirrorContext) -> BTreeMap<Arc<str>, [TopicId; 2]> {
     open
 }
 
-/// True if the mirror has begun to copy into the topic with the id `copy_id`, even if that is still empty. The state of a partition
-/// outlasts the deletion of its copy, and only its history names the topic. Without a history the copy counts as begun, so it loses nothing.
+/// True if the mirror has begun to copy into the topic with the id `copy_id`, even if that is still
+/// empty. The state of a partition outlasts the deletion of its copy, and only its history names
+/// the topic. Without a history the copy counts as begun, so it loses nothing.
 fn has_begun(context: &MirrorContext, partition: &MirrorPartition, copy_id: TopicId) -> bool {
     let model = context.states.model();
     let is_adopted = model

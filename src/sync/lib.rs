@@ -1,4 +1,5 @@
-//! Syncs everything around the records: topics, configs, committed offsets of groups, ACLs and quotas. Must not touch record data.
+//! Syncs everything around the records: topics, configs, committed offsets of groups, ACLs and
+//! quotas. Must not touch record data.
 
 pub mod access;
 pub mod configs;

@@ -1,6 +1,8 @@
-//! Lets the real brokers in as they let each other in: with TLS, with a login, or with both. Must not answer a fetch.
+//! Lets the real brokers in as they let each other in: with TLS, with a login, or with both. Must
+//! not answer a fetch.
 //!
-//! A wrong login gets no response. A client that comes here by mistake would take a refusal for final, but retries after a closed connection.
+//! A wrong login gets no response. A client that comes here by mistake would take a refusal for
+//! final, but retries after a closed connection.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -107,7 +109,8 @@ impl Admission {
         Ok(admission)
     }
 
-    /// The wrong certificate or login, if it has kept all brokers out. Another try would end in the same way.
+    /// The wrong certificate or login, if it has kept all brokers out. Another try would end in the
+    /// same way.
     pub(super) fn last_error(&self) -> Option<TakeoverError> {
         let refusal = self.refusal.get().cloned().map(TakeoverError::Refused);
         refusal.filter(|_| !self.has_admitted.load(Ordering::Relaxed))
@@ -174,7 +177,8 @@ impl Login {
         })
     }
 
-    /// Answers the calls of Kafka's `SaslClientAuthenticator`. False if the user or the password is wrong.
+    /// Answers the calls of Kafka's `SaslClientAuthenticator`. False if the user or the password is
+    /// wrong.
     async fn run(&self, peer: &mut Peer) -> io::Result<bool> {
         self.handshake(peer).await?;
         let (header, first) = peer.request::<SaslAuthenticateRequest>().await?;
@@ -200,7 +204,8 @@ impl Login {
 
     async fn handshake(&self, peer: &mut Peer) -> io::Result<()> {
         let (header, _) = peer.request::<ApiVersionsRequest>().await?;
-        // Brokers ask in version 0 before a login. Other clients would take the short answer for all that the cluster can do.
+        // Brokers ask in version 0 before a login. Other clients would take the short answer for
+        // all that the cluster can do.
         if header.version != 0 {
             return Err(io::Error::other("the request is from a client"));
         }

@@ -1,4 +1,5 @@
-//! truemirror as a broker of the cluster: registered, fenced or not, alive by its heartbeats. Must not know partitions.
+//! truemirror as a broker of the cluster: registered, fenced or not, alive by its heartbeats. Must
+//! not know partitions.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use super::cluster_info::ClusterInfo;
 use super::controllers::Controllers;
 use super::error::TakeoverError;
 
-/// The time between two heartbeats. Controllers give up a broker after `broker.session.timeout.ms`, 9 s by default.
+/// The time between two heartbeats. Controllers give up a broker after `broker.session.timeout.ms`,
+/// 9 s by default.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The time between two heartbeats while the controller has not done yet what we want.
@@ -35,7 +37,8 @@ const CHANGE_LIMIT: Duration = Duration::from_secs(10);
 /// The state that the heartbeats request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BrokerState {
-    /// Fenced and not cordoned. Only then can we be added to a partition, and the controller can place new partitions on us.
+    /// Fenced and not cordoned. Only then can we be added to a partition, and the controller can
+    /// place new partitions on us.
     Assignable,
     /// Unfenced, and cordoned if the controllers obey that.
     Unfenced,
@@ -65,7 +68,8 @@ pub(super) struct HeartbeatStatus {
     is_fenced: bool,
 }
 
-/// The responses of the controller. `None` before the first one, and after the end of the registration.
+/// The responses of the controller. `None` before the first one, and after the end of the
+/// registration.
 pub(super) type Heartbeats = watch::Receiver<Option<HeartbeatStatus>>;
 
 /// True while the controller surely takes us for alive.
@@ -109,8 +113,8 @@ pub(super) struct Registration<'a> {
 }
 
 impl Registration<'_> {
-    /// The same id after a crash, so that the controllers accept us before the old session ends. No two living processes have it, because
-    /// only one of them can open the port.
+    /// The same id after a crash, so that the controllers accept us before the old session ends. No
+    /// two living processes have it, because only one of them can open the port.
     fn incarnation(&self) -> Uuid {
         let name = format!("{} {} {}", self.id, self.bind, self.address);
         let hash = digest(&SHA256, name.as_bytes());
@@ -159,7 +163,8 @@ impl Registration<'_> {
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => controllers.denied("BrokerRegistration"),
             code => refused(self.id, code),
         })?;
-        // A later response renews no lease. A frozen controller must not keep us from its successor until our session ends.
+        // A later response renews no lease. A frozen controller must not keep us from its successor
+        // until our session ends.
         controllers.timeout = controllers.timeout.min(LEASE);
         let heartbeats = statuses.subscribe();
         let (wanted, changes) = watch::channel(BrokerState::Assignable);
@@ -198,7 +203,8 @@ fn refused(id: BrokerId, code: ErrorCode) -> TakeoverError {
     }
 }
 
-/// True if this response to a heartbeat says that the registration is gone, or belongs to another process now.
+/// True if this response to a heartbeat says that the registration is gone, or belongs to another
+/// process now.
 fn ends_registration(code: ErrorCode) -> bool {
     code == ErrorCode::STALE_BROKER_EPOCH || code == ErrorCode::BROKER_ID_NOT_REGISTERED
 }
@@ -265,7 +271,8 @@ impl HeartbeatTask {
             let request = BrokerHeartbeatRequest {
                 broker_id: self.id,
                 broker_epoch: self.epoch,
-                // We need no metadata log. The controller unfences only beyond our last registration, which can be later than the epoch.
+                // We need no metadata log. The controller unfences only beyond our last
+                // registration, which can be later than the epoch.
                 current_metadata_offset: i64::MAX,
                 want_fence: requested.is_fenced(),
                 cordoned_log_dirs: self

@@ -1,4 +1,5 @@
-//! Reads the settings that a new broker must share with the real brokers: the listener for brokers, a rack, the features. Must not register anything.
+//! Reads the settings that a new broker must share with the real brokers: the listener for brokers,
+//! a rack, the features. Must not register anything.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,8 +55,8 @@ pub(super) struct BrokerListener {
 }
 
 impl BrokerListener {
-    /// Finds the listener in the configs of a broker. Brokers convert the names of listeners and protocols to upper case, and find a
-    /// leader only by that name.
+    /// Finds the listener in the configs of a broker. Brokers convert the names of listeners and
+    /// protocols to upper case, and find a leader only by that name.
     fn of(config: impl Fn(&str) -> Option<Arc<str>>) -> Result<Self, String> {
         let found = |key| {
             let value = config(key).filter(|value| !value.is_empty());
@@ -99,7 +100,8 @@ impl BrokerListener {
     }
 }
 
-/// Lists the brokers, and sends [`ALL_TOPICS`] with the same request. That name must not get into the topics of `cluster`.
+/// Lists the brokers, and sends [`ALL_TOPICS`] with the same request. That name must not get into
+/// the topics of `cluster`.
 async fn list_brokers(cluster: &Cluster, timeout: Duration) -> Result<Metadata, TakeoverError> {
     let topic = MetadataRequestTopic::default().with_name(Some(text(ALL_TOPICS)));
     let request = MetadataRequest::default()
@@ -112,8 +114,8 @@ async fn list_brokers(cluster: &Cluster, timeout: Duration) -> Result<Metadata, 
     Ok(Metadata::from_response(response))
 }
 
-/// Refuses a user who would not see a replica on truemirror. `code` is the error of [`ALL_TOPICS`]. Brokers check the right before the
-/// name.
+/// Refuses a user who would not see a replica on truemirror. `code` is the error of [`ALL_TOPICS`].
+/// Brokers check the right before the name.
 fn check_describe(code: Option<ErrorCode>) -> Result<(), TakeoverError> {
     if code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) {
         return Err(TakeoverError::Refused(

@@ -4,7 +4,8 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 
-/// Why a takeover could not be done. Every partition has its real brokers again, or `heal` gives it back to them.
+/// Why a takeover could not be done. Every partition has its real brokers again, or `heal` gives it
+/// back to them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TakeoverError {
     /// A retry may succeed.

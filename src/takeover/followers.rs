@@ -1,4 +1,5 @@
-//! The port that the real brokers fetch from while we lead their partitions. Must not know the content of a log.
+//! The port that the real brokers fetch from while we lead their partitions. Must not know the
+//! content of a log.
 //!
 //! A client that comes here by mistake gets no response, so it goes to another broker.
 
@@ -37,7 +38,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The timestamps of ListOffsets for the end and for the start of a log.
 const ENDS: [i64; 2] = [-1, -2];
 
-/// Answers a follower that got OFFSET_OUT_OF_RANGE. After a jump the log is empty, so its end is its start.
+/// Answers a follower that got OFFSET_OUT_OF_RANGE. After a jump the log is empty, so its end is
+/// its start.
 fn list_offsets(request: &ListReplicaOffsetsRequest, logs: &Logs) -> ListReplicaOffsetsResponse {
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|asked| {
@@ -272,7 +274,8 @@ mod tests {
         }
     }
 
-    /// A consumer, and a follower of a leader that the controllers have given up, must go to another broker.
+    /// A consumer, and a follower of a leader that the controllers have given up, must go to
+    /// another broker.
     #[tokio::test]
     async fn consumers_get_no_response_and_followers_none_of_a_leader() {
         let (_sent, heartbeats) = watch::channel(None);

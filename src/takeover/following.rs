@@ -1,4 +1,5 @@
-//! Fetches at the end of a log as a follower does, so that its leader takes us for in sync. Must not keep records.
+//! Fetches at the end of a log as a follower does, so that its leader takes us for in sync. Must
+//! not keep records.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Brings partitions through a takeover together: reads the metadata, takes the next steps, and repeats. Must not decide the steps:
-//! `domain::takeover` does.
+//! Brings partitions through a takeover together: reads the metadata, takes the next steps, and
+//! repeats. Must not decide the steps: `domain::takeover` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -41,7 +41,8 @@ pub(super) struct Lead<'a> {
     pub(super) logs: &'a Logs,
     /// `None` for loads: each has its own permit.
     pub(super) permission: Option<Permission<'a>>,
-    /// Gets the metadata of all topics, from the first check after the request that gives the partitions back.
+    /// Gets the metadata of all topics, from the first check after the request that gives the
+    /// partitions back.
     pub(super) all_topics: Option<&'a OnceLock<Arc<Metadata>>>,
 }
 
@@ -63,8 +64,8 @@ impl Group<'_> {
         outcomes.into_iter().try_for_each(|(_, outcome)| outcome)
     }
 
-    /// Changes the logs, and gives each partition back when its task has ended. Returns early only if the brokers do not take them back.
-    /// All logs are closed afterwards.
+    /// Changes the logs, and gives each partition back when its task has ended. Returns early only
+    /// if the brokers do not take them back. All logs are closed afterwards.
     pub(super) async fn run_each(mut self) -> Outcomes {
         let begun = Instant::now();
         if let Some(Lead { logs, .. }) = self.lead {
@@ -208,7 +209,8 @@ impl Group<'_> {
         failed.try_for_each(|(key, error)| self.fail(key, error))
     }
 
-    /// True if no partition needs another step. A partition that keeps us in its list of replicas then gets that as its outcome.
+    /// True if no partition needs another step. A partition that keeps us in its list of replicas
+    /// then gets that as its outcome.
     fn settle(&mut self, steps: &[Step]) -> bool {
         let is_settled = |(part, step): (&Part, &Step)| part.is_settled(step);
         if !self.parts.iter().zip(steps).all(is_settled) {
@@ -222,7 +224,8 @@ impl Group<'_> {
         true
     }
 
-    /// Lets the followers cut logs with tiered storage. Only a leader uploads, so a check after our election cannot become outdated.
+    /// Lets the followers cut logs with tiered storage. Only a leader uploads, so a check after our
+    /// election cannot become outdated.
     async fn open_tiered(&mut self, metadata: &Metadata) -> Result<(), TakeoverError> {
         let Some(Lead { logs, .. }) = self.lead else {
             return Ok(());
@@ -258,7 +261,8 @@ impl Group<'_> {
         Ok(())
     }
 
-    /// Ends the tasks that cannot go on. A broker that is not in sync ends all: only our fencing gives its partitions back.
+    /// Ends the tasks that cannot go on. A broker that is not in sync ends all: only our fencing
+    /// gives its partitions back.
     fn check_steps(&mut self, steps: &[Step]) -> Result<(), TakeoverError> {
         let (works, mut removed) = (self.works(), Vec::new());
         for (part, step) in self.parts.iter().zip(steps) {
@@ -351,7 +355,8 @@ impl Group<'_> {
         self.parts.iter().find(|part| part.partition == *tp)
     }
 
-    /// Changes replicas. If there was nothing to cancel, the partition has us as a whole replica, and we are removed.
+    /// Changes replicas. If there was nothing to cancel, the partition has us as a whole replica,
+    /// and we are removed.
     async fn assign(
         &mut self,
         changes: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,

@@ -1,9 +1,11 @@
-//! Changes logs at the destination as only their leader can: removes their end, starts them at a later offset, or adds batches with holes.
-//! No client call does that, so truemirror registers as a broker for a moment, leads the partitions, and gives them back. Must not decide
-//! which records to remove or to add.
+//! Changes logs at the destination as only their leader can: removes their end, starts them at a
+//! later offset, or adds batches with holes. No client call does that, so truemirror registers as a
+//! broker for a moment, leads the partitions, and gives them back. Must not decide which records to
+//! remove or to add.
 //!
-//! [`domain::takeover`](truemirror_domain::takeover) decides each step from what the cluster shows. So a process that was killed leaves nothing
-//! behind that [`Takeover::heal`] cannot give back, and nothing has to be remembered.
+//! [`domain::takeover`](truemirror_domain::takeover) decides each step from what the cluster shows.
+//! So a process that was killed leaves nothing behind that [`Takeover::heal`] cannot give back, and
+//! nothing has to be remembered.
 
 mod admission;
 mod broker;
@@ -58,7 +60,8 @@ use self::strays::{Leftovers, Strays};
 /// Partitions that are cut at the same time. The first one is led alone.
 const TOGETHER: usize = 8;
 
-/// How long UnregisterBroker is retried. A broker waits 30 s for a frozen controller before it forwards a request to the next.
+/// How long UnregisterBroker is retried. A broker waits 30 s for a frozen controller before it
+/// forwards a request to the next.
 const UNREGISTER_LIMIT: Duration = Duration::from_secs(60);
 
 /// The pause before a retry of UnregisterBroker.
@@ -118,7 +121,8 @@ pub struct Takeover {
     secured: Secured,
     client_id: Arc<str>,
     timeout: Duration,
-    /// Topics and mirrors take turns, because there is one broker id. Each step of a takeover has a deadline.
+    /// Topics and mirrors take turns, because there is one broker id. Each step of a takeover has a
+    /// deadline.
     alone: Arc<Mutex<()>>,
 }
 
@@ -140,7 +144,8 @@ impl Takeover {
         }
     }
 
-    /// The same takeovers through other connections to the cluster. Has a lock of its own, so it is only for checks.
+    /// The same takeovers through other connections to the cluster. Has a lock of its own, so it is
+    /// only for checks.
     #[doc(hidden)]
     pub fn of(&self, cluster: Cluster) -> Self {
         Self {
@@ -236,7 +241,8 @@ impl Takeover {
         Ok(cluster_info)
     }
 
-    /// Gives all partitions of these topics back to their real brokers, if a process has left one behind.
+    /// Gives all partitions of these topics back to their real brokers, if a process has left one
+    /// behind.
     ///
     /// # Errors
     /// If the brokers do not have them back within a while.
@@ -281,16 +287,19 @@ impl Takeover {
         }
     }
 
-    /// Removes the end of each of these logs. Stops at the first error: earlier logs are cut then, later ones are not. Without logs it
-    /// only removes the registration that a killed process has left.
+    /// Removes the end of each of these logs. Stops at the first error: earlier logs are cut then,
+    /// later ones are not. Without logs it only removes the registration that a killed process has
+    /// left.
     ///
     /// # Errors
-    /// The first error. All partitions have their real brokers again, or [`Takeover::heal`] gives them back.
+    /// The first error. All partitions have their real brokers again, or [`Takeover::heal`] gives
+    /// them back.
     pub async fn cut(&self, cuts: &[Cut]) -> Result<(), TakeoverError> {
         self.cut_if(cuts, &|| Box::pin(ready(Ok(())))).await
     }
 
-    /// Checks that tiered storage has none of the records to remove. Changes nothing. Returns the tiering of each topic.
+    /// Checks that tiered storage has none of the records to remove. Changes nothing. Returns the
+    /// tiering of each topic.
     #[truemirror_host::boxed]
     #[doc(hidden)]
     pub async fn check_uploads(
@@ -317,7 +326,8 @@ impl Takeover {
         Ok(topics)
     }
 
-    /// Like [`Takeover::cut`]. Asks for the `permission` before it joins the replicas of a partition, and again before its election.
+    /// Like [`Takeover::cut`]. Asks for the `permission` before it joins the replicas of a
+    /// partition, and again before its election.
     #[truemirror_host::boxed]
     #[doc(hidden)]
     pub async fn cut_if<'a>(
@@ -342,8 +352,9 @@ impl Takeover {
         Ok(())
     }
 
-    /// Registers, gives the leftovers back, does the work, moves the stray partitions, and unregisters. The controllers admit one
-    /// registration of our id, so no other process does any of this meanwhile. Returns the outcomes of loads.
+    /// Registers, gives the leftovers back, does the work, moves the stray partitions, and
+    /// unregisters. The controllers admit one registration of our id, so no other process does any
+    /// of this meanwhile. Returns the outcomes of loads.
     async fn as_broker(
         &self,
         cluster_info: &ClusterInfo,
@@ -394,7 +405,8 @@ impl Takeover {
             Work::Nothing => given_back.map(|()| Vec::new()),
         };
         let fenced = broker.change(BrokerState::Fenced).await;
-        // That list is from the time of our last cordon, so it has all partitions that the controller has placed on us.
+        // That list is from the time of our last cordon, so it has all partitions that the
+        // controller has placed on us.
         let is_clean = broker.cordons
             && all_topics.get().is_some_and(|metadata| {
                 let held = strays::held(self.broker_id(), metadata);
@@ -431,7 +443,8 @@ impl Takeover {
         join(group.run_each(), join_all(feeds)).await.0
     }
 
-    /// Removes our registration, also across a change of the active controller. No later step would, and it can get new replicas.
+    /// Removes our registration, also across a change of the active controller. No later step
+    /// would, and it can get new replicas.
     async fn unregister(&self, broker: &Broker) -> Result<(), TakeoverError> {
         let begun = Instant::now();
         while broker.is_registered() {

@@ -1,4 +1,5 @@
-//! The work of a takeover for one partition: a jump, or batches with holes. Must not know where the batches come from.
+//! The work of a takeover for one partition: a jump, or batches with holes. Must not know where the
+//! batches come from.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 /// The most partitions of a takeover.
 pub const TAKEOVER_PARTITIONS: usize = 250;
 
-// Where a batch has its length, its leader epoch and the delta of its last offset (`DefaultRecordBatch`).
+// Where a batch has its length, its leader epoch and the delta of its last offset
+// (`DefaultRecordBatch`).
 const LENGTH_AT: usize = 8;
 const LEADER_EPOCH: Range<usize> = 12..16;
 const LAST_OFFSET_DELTA_AT: usize = 23;
@@ -32,7 +34,8 @@ pub struct Chunk {
 pub enum Content {
     /// The log loses all its records, and starts at this offset.
     Jump { start: i64 },
-    /// The log gets these chunks. The feed ends them by dropping the sender, and must stop when a send fails.
+    /// The log gets these chunks. The feed ends them by dropping the sender, and must stop when a
+    /// send fails.
     Records(mpsc::Receiver<Chunk>),
 }
 
@@ -70,8 +73,8 @@ fn field<const N: usize>(batch: &[u8], at: usize) -> Option<[u8; N]> {
 }
 
 impl Chunk {
-    /// The offsets and the batches, with this leader epoch, which is outside of their checksums. `None` unless the batches are whole, in
-    /// order, and end at `end_offset`.
+    /// The offsets and the batches, with this leader epoch, which is outside of their checksums.
+    /// `None` unless the batches are whole, in order, and end at `end_offset`.
     pub(super) fn stamped(self, epoch: LeaderEpoch) -> Option<(Range<i64>, Bytes)> {
         let mut bytes = self.bytes;
         let first = i64::from_be_bytes(field(&bytes, 0)?);

@@ -1,4 +1,5 @@
-//! The logs that truemirror leads, and the responses of their followers. Must not decide a response: `domain::takeover` does.
+//! The logs that truemirror leads, and the responses of their followers. Must not decide a
+//! response: `domain::takeover` does.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -169,7 +170,8 @@ impl Logs {
         self.changed.notify_waiters();
     }
 
-    /// Serves a load to these replicas as soon as we lead the partition. Returns its chunks, for [`Logs::feed`].
+    /// Serves a load to these replicas as soon as we lead the partition. Returns its chunks, for
+    /// [`Logs::feed`].
     pub(super) fn load(
         &self,
         load: Load,
@@ -195,7 +197,8 @@ impl Logs {
         chunks
     }
 
-    /// Moves chunks into a log whenever it has room. Ends with the chunks, and at the latest when the log is closed.
+    /// Moves chunks into a log whenever it has room. Ends with the chunks, and at the latest when
+    /// the log is closed.
     pub(super) async fn feed(&self, key: Key, mut chunks: mpsc::Receiver<Chunk>) {
         loop {
             let demanded = self.demanded.notified();
@@ -237,7 +240,8 @@ impl Logs {
         matches!(self.logs().get(&key), Some(Log::Cut(log)) if log.is_cut_at(brokers))
     }
 
-    /// The outcome of a load; `None` while it is served. If it `is_late`, it begins no further jump or chunk.
+    /// The outcome of a load; `None` while it is served. If it `is_late`, it begins no further jump
+    /// or chunk.
     pub(super) fn outcome(&self, key: Key, is_late: bool) -> Option<Result<(), Unserved>> {
         self.with_served(key, |log| {
             if is_late {
@@ -302,7 +306,8 @@ impl Logs {
         responses.collect()
     }
 
-    /// Tells the logs of loads where a follower is. That can open a gate, move a high watermark and free a chunk.
+    /// Tells the logs of loads where a follower is. That can open a gate, move a high watermark and
+    /// free a chunk.
     fn note(&self, follower: BrokerId, all: &[Asked]) {
         let mut logs = self.logs();
         for asked in all {

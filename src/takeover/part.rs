@@ -26,7 +26,8 @@ const CUT_LIMIT: Duration = Duration::from_secs(10);
 /// After this time a load begins no further jump or chunk.
 const SERVE_LIMIT: Duration = Duration::from_secs(15);
 
-/// Until this time the followers may complete a jump or a chunk that one of them has got. A broker empties its logs one after the other.
+/// Until this time the followers may complete a jump or a chunk that one of them has got. A broker
+/// empties its logs one after the other.
 const FINISH_LIMIT: Duration = Duration::from_secs(30);
 
 /// One partition of a takeover.
@@ -182,7 +183,8 @@ impl Part {
         Some(outcome.map_err(|reason| TakeoverError::Passing(format!("{partition}: {reason}"))))
     }
 
-    /// Keeps the first outcome, and serves the log no more. A consumer that we still answered would stay with us.
+    /// Keeps the first outcome, and serves the log no more. A consumer that we still answered would
+    /// stay with us.
     pub(super) fn end(&mut self, outcome: Result<(), TakeoverError>, logs: Option<&Logs>) {
         if self.outcome.is_some() {
             return;

@@ -1,4 +1,5 @@
-//! Reads the requests of a real broker from its connection, and sends the responses. Must not interpret the requests.
+//! Reads the requests of a real broker from its connection, and sends the responses. Must not
+//! interpret the requests.
 
 use std::io;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The calls that change which brokers have a partition, and which one leads. Must not decide which.
+//! The calls that change which brokers have a partition, and which one leads. Must not decide
+//! which.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +53,8 @@ fn is_at(broker: &DescribeClusterBroker, address: &Address) -> bool {
 pub struct Replicas<'a> {
     pub cluster: &'a Cluster,
     pub timeout: Duration,
-    /// The connection for all calls. Without it any broker gets them, and must forward them to a KRaft controller.
+    /// The connection for all calls. Without it any broker gets them, and must forward them to a
+    /// KRaft controller.
     pub controller: Option<Connection>,
 }
 
@@ -166,7 +168,8 @@ impl Replicas<'_> {
         self.check::<ElectLeadersRequest>(response.error_code, None)
     }
 
-    /// The step for a partition with an empty ISR. Metadata does not name the replicas that Kafka waits for.
+    /// The step for a partition with an empty ISR. Metadata does not name the replicas that Kafka
+    /// waits for.
     pub(super) async fn step_without_isr(
         &self,
         us: BrokerId,
@@ -236,7 +239,8 @@ impl Replicas<'_> {
         Ok(found)
     }
 
-    /// The registered brokers, also fenced brokers. The list has only brokers with the listener of our connection.
+    /// The registered brokers, also fenced brokers. The list has only brokers with the listener of
+    /// our connection.
     async fn brokers(&self) -> Result<Vec<DescribeClusterBroker>, TakeoverError> {
         let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
         let response = self.call(&request).await?;

@@ -1,5 +1,5 @@
-//! A takeover: checks the logs of its loads, and leads those that are fit. Also gives back the partitions of a takeover that was killed.
-//! Must not decide which partitions get a takeover.
+//! A takeover: checks the logs of its loads, and leads those that are fit. Also gives back the
+//! partitions of a takeover that was killed. Must not decide which partitions get a takeover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,8 +19,9 @@ use super::{Fit, Takeover, Work, uploads};
 type Known = BTreeMap<TopicPartition, Result<(), TakeoverError>>;
 
 impl Takeover {
-    /// Leads these partitions once, and serves each load to the real brokers. Returns an outcome for each load, in their order, after the
-    /// partitions are given back. After an error the log can have a part of its load.
+    /// Leads these partitions once, and serves each load to the real brokers. Returns an outcome
+    /// for each load, in their order, after the partitions are given back. After an error the log
+    /// can have a part of its load.
     #[doc(hidden)]
     pub async fn serve(&self, loads: Vec<Load>) -> Outcomes {
         let partitions: Vec<TopicPartition> =
@@ -35,8 +36,8 @@ impl Takeover {
         outcomes.collect()
     }
 
-    /// Gives back all partitions that name our broker id, and removes its registration. Registers first, so it cannot disturb a living
-    /// process. Does not register if it finds nothing to do.
+    /// Gives back all partitions that name our broker id, and removes its registration. Registers
+    /// first, so it cannot disturb a living process. Does not register if it finds nothing to do.
     #[truemirror_host::boxed]
     #[doc(hidden)]
     pub async fn tidy(&self) -> Result<(), TakeoverError> {
@@ -130,7 +131,8 @@ impl Takeover {
     }
 }
 
-/// Checks that the load is still wanted, and that its partition has only real brokers, all in sync. Returns its leader too.
+/// Checks that the load is still wanted, and that its partition has only real brokers, all in sync.
+/// Returns its leader too.
 fn check_replicas(
     us: BrokerId,
     load: Load,

@@ -1,5 +1,5 @@
-//! Finds the partitions that name the broker id of truemirror, and moves those that the controller has placed there to real brokers. Must
-//! not choose the brokers: `domain::takeover` does.
+//! Finds the partitions that name the broker id of truemirror, and moves those that the controller
+//! has placed there to real brokers. Must not choose the brokers: `domain::takeover` does.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,8 @@ use super::replicas::{Election, Holder, Replicas};
 /// The pause between two searches. Each lists all topics.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Without a cordon we got partitions until a moment ago. A broker shows them a little later than the controller.
+/// Without a cordon we got partitions until a moment ago. A broker shows them a little later than
+/// the controller.
 const METADATA_LAG: Duration = Duration::from_secs(1);
 
 /// The longest wait for the end of the moves. The partitions are new, so they have few records.
@@ -41,7 +42,8 @@ pub(super) fn held(us: BrokerId, metadata: &Metadata) -> Vec<(TopicPartition, &[
 /// The new replicas of a stray partition. They stay the same while the move is in progress.
 struct Move {
     replicas: Vec<BrokerId>,
-    /// truemirror was the only replica. So the partition has never had a record, and an unclean election loses none.
+    /// truemirror was the only replica. So the partition has never had a record, and an unclean
+    /// election loses none.
     is_empty: bool,
 }
 
@@ -50,7 +52,8 @@ struct Move {
 pub(super) struct Leftovers {
     /// The partitions that can go back to their real brokers now.
     pub(super) abandoned: Vec<Part>,
-    /// All partitions that name the id but are no strays. They must get no other broker in its place.
+    /// All partitions that name the id but are no strays. They must get no other broker in its
+    /// place.
     pub(super) named: Vec<TopicPartition>,
     /// Names a partition that can go back only when a broker is in sync.
     pub(super) incomplete: Option<TakeoverError>,
@@ -75,8 +78,8 @@ pub(super) struct Strays<'a> {
 }
 
 impl Strays<'_> {
-    /// Refuses a broker id that has replicas: they would belong to us. Accepts the replicas that the fenced registration of a dead
-    /// process has got, because [`Strays::evict`] moves them.
+    /// Refuses a broker id that has replicas: they would belong to us. Accepts the replicas that
+    /// the fenced registration of a dead process has got, because [`Strays::evict`] moves them.
     pub(super) async fn check_id(&self) -> Result<(), TakeoverError> {
         let us = self.us;
         let metadata = self.replicas.metadata(Topics::All).await?;
@@ -100,8 +103,9 @@ impl Strays<'_> {
         }
     }
 
-    /// Finds the remains of earlier registrations. Refuses the id of a real broker, also of a dead one, whose registration the controllers
-    /// would hand to us. A living process is not told from a dead one: only a registration does that.
+    /// Finds the remains of earlier registrations. Refuses the id of a real broker, also of a dead
+    /// one, whose registration the controllers would hand to us. A living process is not told from
+    /// a dead one: only a registration does that.
     pub(super) async fn leftovers(&self, cordons: bool) -> Result<Leftovers, TakeoverError> {
         let us = self.us;
         let holder = self.replicas.holder(us, self.address).await?;
@@ -131,7 +135,8 @@ impl Strays<'_> {
                 leftovers.named.push(partition);
             }
         }
-        // A hand-back that waits for a broker shows us last, like a stray partition. It ends by itself.
+        // A hand-back that waits for a broker shows us last, like a stray partition. It ends by
+        // itself.
         let moving = match strays.is_empty() {
             true => Vec::new(),
             false => self.replicas.all_pending(&strays).await?,
@@ -178,7 +183,8 @@ impl Strays<'_> {
         Ok(next(self.us, true, Shown { replicas, isr }, Aim::Return))
     }
 
-    /// Moves all stray partitions to real brokers, and waits until they are there. Leaves the partitions of the takeover, `own`, alone.
+    /// Moves all stray partitions to real brokers, and waits until they are there. Leaves the
+    /// partitions of the takeover, `own`, alone.
     pub(super) async fn evict(
         &self,
         broker: &Broker,
@@ -207,7 +213,8 @@ impl Strays<'_> {
         moves: &mut BTreeMap<TopicPartition, Move>,
     ) -> Result<(), TakeoverError> {
         let us = self.us;
-        // Only our session keeps other processes from this broker id, and their partitions must stay.
+        // Only our session keeps other processes from this broker id, and their partitions must
+        // stay.
         broker.check_alive()?;
         let metadata = self.replicas.metadata(Topics::All).await?;
         let mut strays = held(us, &metadata);

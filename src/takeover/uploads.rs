@@ -1,4 +1,5 @@
-//! Asks brokers how much of a log is in tiered storage. Must not decide whether it can be cut: `domain::takeover` does.
+//! Asks brokers how much of a log is in tiered storage. Must not decide whether it can be cut:
+//! `domain::takeover` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,7 +64,8 @@ pub(super) async fn tierings(
     Ok(Tierings(found.collect()))
 }
 
-/// Checks that one replica has the end of the log only in local segments. The broker answers only under this leader epoch.
+/// Checks that one replica has the end of the log only in local segments. The broker answers only
+/// under this leader epoch.
 pub(super) async fn check_replica(
     cluster: &Cluster,
     (broker, leader_epoch): (BrokerId, LeaderEpoch),

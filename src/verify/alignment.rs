@@ -1,5 +1,5 @@
-//! Compares both logs below the destination's end, before anything is appended there. Must not append, and must not decide anything that
-//! both logs do not show.
+//! Compares both logs below the destination's end, before anything is appended there. Must not
+//! append, and must not decide anything that both logs do not show.
 
 use std::ops::Range;
 
@@ -37,13 +37,15 @@ pub struct Request {
     pub ours: Vec<ProducerId>,
     /// The next offset of the destination. Everything below it is replicated.
     pub destination_log_end_offset: i64,
-    /// True if the partition has been mirrored before. Then the destination's records are ours, or were compared at that time.
+    /// True if the partition has been mirrored before. Then the destination's records are ours, or
+    /// were compared at that time.
     pub mirrored_before: bool,
     /// The records that both logs have from an earlier copy.
     pub shared: Shared,
     /// See [`stopped_ends`](truemirror_domain::failback::history::stopped_ends).
     pub stopped_ends: Option<Vec<(i32, i64)>>,
-    /// True while the partition is stopped. The destination may then have control records in place of records of an open transaction.
+    /// True while the partition is stopped. The destination may then have control records in place
+    /// of records of an open transaction.
     pub stops: bool,
     /// True during a bulk fill. The destination may then have fillers in place of holes.
     pub has_bulk_fillers: bool,
@@ -56,7 +58,8 @@ pub enum Alignment {
     Equal(Agreed),
     /// The destination differs.
     Stop(AlignFailure),
-    /// The partition ends at `offset` as it was stopped, but clients use another partition of the topic.
+    /// The partition ends at `offset` as it was stopped, but clients use another partition of the
+    /// topic.
     InUse { offset: i64, reason: String },
     /// One side could not be read.
     Unavailable(String),
@@ -75,11 +78,14 @@ pub struct Agreed {
     pub source_log_end_offset: i64,
     /// First offset of the destination.
     pub destination_log_start_offset: i64,
-    /// The end of the source's log, if the destination has only control records of a stop from there on.
+    /// The end of the source's log, if the destination has only control records of a stop from
+    /// there on.
     pub source_ends_at: Option<i64>,
-    /// The destination has no record that a consumer may have read: it is empty, or has the beginning of a prefix.
+    /// The destination has no record that a consumer may have read: it is empty, or has the
+    /// beginning of a prefix.
     pub unread: bool,
-    /// Transactions whose records were replaced with control records at the destination, and whose end it does not have yet.
+    /// Transactions whose records were replaced with control records at the destination, and whose
+    /// end it does not have yet.
     pub left_out: Vec<Hidden>,
 }
 
@@ -106,7 +112,8 @@ impl<E: std::error::Error + 'static> From<E> for AlignError {
     }
 }
 
-/// Compares the two logs: the end of the destination's log, or all of it if that end has batches of other producers.
+/// Compares the two logs: the end of the destination's log, or all of it if that end has batches of
+/// other producers.
 #[truemirror_host::boxed]
 pub async fn align(request: Request, bounds: Result<Bounds, EndsError>) -> Alignment {
     let bounds = match bounds {
@@ -176,7 +183,8 @@ impl Request {
         let is_recorded = self.shared.is_of_stop(source_end)
             && self.shared.is_of_stop(end.saturating_sub(1))
             && !self.shared.from_destination;
-        // An earlier owner can have written the control record of this stop without recording the stop.
+        // An earlier owner can have written the control record of this stop without recording the
+        // stop.
         if !(is_recorded || self.stops) || ends.destination_last_stable_offset < end {
             return Ok(false);
         }
@@ -190,14 +198,15 @@ impl Request {
         Ok(true)
     }
 
-    /// True if the mirror goes on until the source gets a record at the offset of the stop's control record. It does not if clients have
-    /// written to another partition since the stop: the topic is theirs, and must keep its configs.
+    /// True if the mirror goes on until the source gets a record at the offset of the stop's
+    /// control record. It does not if clients have written to another partition since the stop: the
+    /// topic is theirs, and must keep its configs.
     async fn may_wait_behind_stop(&self) -> Result<bool, AlignError> {
         Ok(self.stopped_ends.is_some() && self.written_since_stop(false).await?.is_none())
     }
 
-    /// Refuses a partition that ends as it was stopped, if clients have written records to another partition that the source lacks. The
-    /// topic is theirs, and must keep its configs.
+    /// Refuses a partition that ends as it was stopped, if clients have written records to another
+    /// partition that the source lacks. The topic is theirs, and must keep its configs.
     async fn ensure_topic_is_unused(&self) -> Result<(), AlignError> {
         let offset = self.destination_log_end_offset;
         if self.stops || self.shared.stopped_end() != Some(offset) {
@@ -213,8 +222,9 @@ impl Request {
         Err(AlignError::InUse { offset, reason })
     }
 
-    /// The first partition of the topic that clients have written to since the stop; with `only_lacking`, records that the source lacks.
-    /// Every idle partition asks this, so the reads end at the first one.
+    /// The first partition of the topic that clients have written to since the stop; with
+    /// `only_lacking`, records that the source lacks. Every idle partition asks this, so the reads
+    /// end at the first one.
     async fn written_since_stop(
         &self,
         only_lacking: bool,
@@ -273,7 +283,8 @@ impl Request {
         let judged = self.without_removed(ends).await?;
         let from = match first_look(&judged, ahead_by.unwrap_or(ProducerId::NONE)) {
             InitialCheck::Empty => {
-                // The round may never copy a record. Without an epoch, the next round would not count the source's records as shared.
+                // The round may never copy a record. Without an epoch, the next round would not
+                // count the source's records as shared.
                 if ends.source_log_start_offset < end {
                     let last = self.sides.source.batch_at(end.saturating_sub(1)).await?;
                     agreed.source_epoch = last.map_or(leader_epoch, |batch| batch.leader_epoch);
@@ -290,7 +301,8 @@ impl Request {
         let mut is_proved = false;
         if from < end {
             let mut found = self.compare_from(from, 0).await;
-            // Where the topic is or was compacted, each side may lack records that the other still has.
+            // Where the topic is or was compacted, each side may lack records that the other still
+            // has.
             if let Err(AlignError::Records(mismatch)) = &found
                 && mismatch.is_one_sided()
             {
@@ -308,8 +320,8 @@ impl Request {
             }
             let compared = found?;
             let found = compared.outcome();
-            // Behind the last batch, the epoch of removed records is unknown. The epoch of the leader that was read is right, because the
-            // removed records are part of its log.
+            // Behind the last batch, the epoch of removed records is unknown. The epoch of the
+            // leader that was read is right, because the removed records are part of its log.
             let last = found.source_end.filter(|(last_end, _)| *last_end >= end);
             agreed.source_epoch = last.map_or(leader_epoch, |(_, epoch)| epoch);
             is_proved = found.is_proved;
@@ -321,8 +333,9 @@ impl Request {
         Ok(agreed)
     }
 
-    /// The transactions that the source has not aborted. A stop reads uncommitted records, so it also takes an aborted transaction for left
-    /// out if the marker lies behind the destination's end. The history would then end in front of records that were copied.
+    /// The transactions that the source has not aborted. A stop reads uncommitted records, so it
+    /// also takes an aborted transaction for left out if the marker lies behind the destination's
+    /// end. The history would then end in front of records that were copied.
     async fn without_aborted(&self, left_out: Vec<Hidden>) -> Result<Vec<Hidden>, AlignError> {
         let mut kept = Vec::new();
         if left_out.is_empty() {
@@ -342,7 +355,8 @@ impl Request {
         Ok(kept)
     }
 
-    /// Judges the destination's records below the source's log start, which the mirror would remove. No equal record vouches for them.
+    /// Judges the destination's records below the source's log start, which the mirror would
+    /// remove. No equal record vouches for them.
     async fn uncompared(&self, ends: &Ends) -> Result<Option<AlignFailure>, AlignError> {
         let (source_start, start) = (
             ends.source_log_start_offset,
@@ -358,7 +372,8 @@ impl Request {
         {
             return Ok(None);
         }
-        // A truncation judges in the same way, so it finds an end to remove. Aborted records do not count.
+        // A truncation judges in the same way, so it finds an end to remove. Aborted records do not
+        // count.
         let logs = Uncompared::read(&self.sides, self.shared).await;
         let found = logs.map_err(Unreadable)?.own_from().await?;
         Ok(found.map(|offset| AlignFailure::NotCopied {
@@ -367,7 +382,8 @@ impl Request {
         }))
     }
 
-    /// The ends without the first records of the source, if the destination had these records and its retention has removed them.
+    /// The ends without the first records of the source, if the destination had these records and
+    /// its retention has removed them.
     async fn without_removed(&self, ends: Ends) -> Result<Ends, AlignError> {
         let end = ends
             .destination_log_start_offset
@@ -384,7 +400,8 @@ impl Request {
         self.mirrored_before || self.shared.adopted_below.is_some()
     }
 
-    /// A new round adopts every batch with the right content. Earlier versions did not always record the adopted offset.
+    /// A new round adopts every batch with the right content. Earlier versions did not always
+    /// record the adopted offset.
     fn ownership(&self) -> Ownership {
         let adopted_below = match self.is_adopted() {
             true => self.shared.adopted_below,
@@ -398,7 +415,8 @@ impl Request {
         from: i64,
         compacted_below: i64,
     ) -> Result<Comparison, AlignError> {
-        // A running round that is not adopted has recorded a difference. The keys must show that compaction explains missing records.
+        // A running round that is not adopted has recorded a difference. The keys must show that
+        // compaction explains missing records.
         if from < compacted_below && self.shared.running().is_some() && !self.is_adopted() {
             return self.compare_all(from, compacted_below).await;
         }
@@ -442,21 +460,24 @@ impl Request {
         Ok(stable)
     }
 
-    /// Compares the usual case, in which all batches at the end are ours or were adopted before. `None` if they are not.
+    /// Compares the usual case, in which all batches at the end are ours or were adopted before.
+    /// `None` if they are not.
     async fn compare_tail(
         &self,
         floor: i64,
         compacted_below: i64,
     ) -> Result<Option<Comparison>, AlignError> {
         let end = self.destination_log_end_offset;
-        // A stop looks for the transactions that it has left out, so it reads as far back as it can.
+        // A stop looks for the transactions that it has left out, so it reads as far back as it
+        // can.
         let enough_bytes = if self.stops { usize::MAX } else { PROOF_BYTES };
         let window = tail(&self.sides.destination, floor..end, enough_bytes, true).await?;
         let mut ownership = self.ownership();
         for batch in &window.batches {
             ensure(ownership.see(batch.base_offset, batch.producer_id).err())?;
         }
-        // An earlier stop can have left out a transaction below the window, which the source has committed since.
+        // An earlier stop can have left out a transaction below the window, which the source has
+        // committed since.
         let is_short = !self.is_adopted() && self.shared.fact.is_some();
         let is_short = is_short && window.from > self.shared.below.max(floor);
         if is_short || ownership.met_foreign() && self.shared.adopted_below.is_none() {
@@ -466,12 +487,15 @@ impl Request {
         let source_bytes = window.stored_bytes().saturating_mul(2);
         let mut logs = self.zip(window.from, source_bytes);
         logs.zip.fill(DESTINATION, window.batches);
-        // All batches were copied or compared before, so compaction removed the records that one side lacks.
+        // All batches were copied or compared before, so compaction removed the records that one
+        // side lacks.
         let mut compared = self.compare_logs(logs, compacted_below).await?;
-        // That does not hold for a new round: another mirror can have replaced the end of the source's log since the stop.
+        // That does not hold for a new round: another mirror can have replaced the end of the
+        // source's log since the stop.
         let mut is_doubtful = !self.is_adopted() && compared.keys.lacks(Side::Destination);
-        // A filler can stand for a record that an earlier leader of the source had cleaned. The source then has a later record of its key.
-        // Otherwise the source's log was replaced. A stop also reads aborted records, so it cannot judge by keys.
+        // A filler can stand for a record that an earlier leader of the source had cleaned. The
+        // source then has a later record of its key. Otherwise the source's log was replaced. A
+        // stop also reads aborted records, so it cannot judge by keys.
         if self.is_adopted()
             && !self.stops
             && compared.outcome().has_filled_record
@@ -483,10 +507,12 @@ impl Request {
         Ok((!is_doubtful).then_some(compared))
     }
 
-    /// Compares all records. Batches of other producers can be adopted if they have the source's records.
+    /// Compares all records. Batches of other producers can be adopted if they have the source's
+    /// records.
     async fn compare_all(&self, from: i64, compacted_below: i64) -> Result<Comparison, AlignError> {
         let end = self.destination_log_end_offset;
-        // The destination has lost copied records. Its cleaner can have removed older records of their keys before.
+        // The destination has lost copied records. Its cleaner can have removed older records of
+        // their keys before.
         let from = match from < compacted_below && end < self.shared.below {
             true => from,
             false => proof_start(self.copy_from(from), self.shared.below).await?,
@@ -505,7 +531,8 @@ impl Request {
 
     fn zip(&self, from: i64, source_bytes: usize) -> ZipReader {
         let range = from..self.destination_log_end_offset;
-        // A committed read does not return the records that a stop copies behind the last stable offset.
+        // A committed read does not return the records that a stop copies behind the last stable
+        // offset.
         let source = self.sides.source.read(range, !self.stops);
         ZipReader::new(source.expecting(source_bytes), [self.copy_from(from)])
     }
@@ -539,7 +566,8 @@ impl Request {
         }
     }
 
-    /// Finds a record that one side of a compacted topic lacks, although that side has no later record of the same key.
+    /// Finds a record that one side of a compacted topic lacks, although that side has no later
+    /// record of the same key.
     async fn lacking_for_good(
         &self,
         compared: &mut Comparison,
@@ -563,7 +591,8 @@ impl Request {
         }))
     }
 
-    /// Reads the source behind the destination's end, until later records of the same keys explain the records that `side` lacks.
+    /// Reads the source behind the destination's end, until later records of the same keys explain
+    /// the records that `side` lacks.
     async fn look_ahead(&self, side: Side, comparer: &mut Comparer) -> Result<(), AlignError> {
         let end = self.source_last_stable_offset().await?;
         let range = self.destination_log_end_offset..end;
@@ -572,8 +601,9 @@ impl Request {
     }
 }
 
-/// True if the source ends within the `written` offsets of the destination, or has another record at the first offset. A way back may
-/// have copied the records without a history that this mirror can read.
+/// True if the source ends within the `written` offsets of the destination, or has another record
+/// at the first offset. A way back may have copied the records without a history that this mirror
+/// can read.
 async fn source_lacks(sides: &Sides, written: Range<i64>) -> Result<bool, AlignError> {
     let ends = sides.ends(Side::Source).await.map_err(Unreadable)?;
     if ends.high_watermark < written.end {

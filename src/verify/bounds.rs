@@ -1,4 +1,5 @@
-//! Reads the starts and ends with which an alignment begins. The partitions of a leader share their requests. Must not retry, nor compare.
+//! Reads the starts and ends with which an alignment begins. The partitions of a leader share their
+//! requests. Must not retry, nor compare.
 
 use std::time::Duration;
 
@@ -29,7 +30,8 @@ impl Bounds {
     }
 }
 
-/// Reads both logs of all `partitions`, with two requests to each leader. Returns the look-up of a partition.
+/// Reads both logs of all `partitions`, with two requests to each leader. Returns the look-up of a
+/// partition.
 pub async fn read_bounds(
     source: &Cluster,
     destination: &Cluster,
@@ -38,7 +40,8 @@ pub async fn read_bounds(
 ) -> impl Fn(&TopicPartition) -> Result<Bounds, EndsError> + use<> {
     let (leaders, limit) = (source.leaders(), timeout.min(TIMEOUT));
     let ends = |cluster, kind| LogEnds::new(cluster, Lane::Compare, limit, [LogStart, kind]);
-    // The destination comes first: its log start follows the source's, so it is then never the higher one by chance.
+    // The destination comes first: its log start follows the source's, so it is then never the
+    // higher one by chance.
     let here = ends(destination, LastStable).of_all(partitions).await;
     let mut readable = partitions.to_vec();
     readable.retain(|name| here.get(name).is_some_and(Result::is_ok));

@@ -1,7 +1,9 @@
-//! Finds out whether the beginning of a compacted log is a copy of the source without its end. Must not change the log.
+//! Finds out whether the beginning of a compacted log is a copy of the source without its end. Must
+//! not change the log.
 //!
-//! A record in the end lets the cleaner remove the older records of its key. Without the end, the key would have no value. Each broker cleans
-//! its replica at its own times, so all replicas are compared.
+//! A record in the end lets the cleaner remove the older records of its key. Without the end, the
+//! key would have no value. Each broker cleans its replica at its own times, so all replicas are
+//! compared.
 
 use std::ops::Range;
 
@@ -27,7 +29,8 @@ pub(super) struct Beginning<'a> {
 }
 
 impl Beginning<'_> {
-    /// `None` if the range can stay. Otherwise the offset from which the destination can have records that the source lacks for good.
+    /// `None` if the range can stay. Otherwise the offset from which the destination can have
+    /// records that the source lacks for good.
     pub(super) async fn damage(&self) -> Result<Option<i64>, Unread> {
         let (sides, range) = (self.sides, &self.range);
         let copy = || sides.destination.read(range.clone(), self.committed);
@@ -42,7 +45,8 @@ impl Beginning<'_> {
                 if comparer.compare(theirs, ours).is_some() {
                     own_from = lower(own_from, Some(offset));
                 }
-                // A record in the end has replaced this tombstone. Consumers that have read the key would miss its deletion.
+                // A record in the end has replaced this tombstone. Consumers that have read the key
+                // would miss its deletion.
                 if let (Some(record), None) = (theirs, ours)
                     && self.guarantees.keeps_tombstone(record)
                 {

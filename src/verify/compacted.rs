@@ -1,6 +1,7 @@
-//! Decides which records the cleaner of a compacted topic may have removed. A record may be missing on one side if that side has a
-//! later record with the same key. A tombstone may be missing too, and with it the older records of its key. Must not read logs,
-//! nor remember more keys than its limit.
+//! Decides which records the cleaner of a compacted topic may have removed. A record may be missing
+//! on one side if that side has a later record with the same key. A tombstone may be missing too,
+//! and with it the older records of its key. Must not read logs, nor remember more keys than its
+//! limit.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,7 +12,8 @@ use truemirror_wire::records::Record;
 /// The most keys that are remembered for both sides together: about 50 MB.
 const KEYS: usize = 1_000_000;
 
-/// Records that one side lacks and that no later record explains yet. Callers must report records in the order of their offsets.
+/// Records that one side lacks and that no later record explains yet. Callers must report records
+/// in the order of their offsets.
 #[derive(Debug)]
 pub struct Missing {
     source: HashMap<u128, i64>,
@@ -59,9 +61,11 @@ impl Missing {
         }
     }
 
-    /// Like [`Self::lacks`], for a record that cannot have expired. Only a later record explains its absence.
+    /// Like [`Self::lacks`], for a record that cannot have expired. Only a later record explains
+    /// its absence.
     pub(crate) fn lacks_unexpired(&mut self, side: Side, record: &Record) {
-        // A compacted topic accepts no records without a key. Such a record is older than the policy, and the cleaner removes it.
+        // A compacted topic accepts no records without a key. Such a record is older than the
+        // policy, and the cleaner removes it.
         let Some(key) = &record.key else { return };
         let digest = digest(key);
         let known = self.of(side).contains_key(&digest);
@@ -98,7 +102,8 @@ impl Missing {
     }
 }
 
-/// Two hashes of 64 bits. Among a million keys, two different ones have the same digest once in 10^26 runs.
+/// Two hashes of 64 bits. Among a million keys, two different ones have the same digest once in
+/// 10^26 runs.
 fn digest(key: &[u8]) -> u128 {
     let half = |seed: u64| {
         let mut hasher = DefaultHasher::new();

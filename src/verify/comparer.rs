@@ -1,4 +1,5 @@
-//! Compares the records of a partition's two logs. Must not choose the offsets to read, nor act on a difference.
+//! Compares the records of a partition's two logs. Must not choose the offsets to read, nor act on
+//! a difference.
 
 use truemirror_domain::records::compaction::ALL_OFFSETS;
 use truemirror_kafka::cluster::Side;
@@ -17,8 +18,8 @@ pub enum Mismatch {
     Only(Side),
 }
 
-/// Compares records in the order of their offsets. In a compacted topic a record on one side only is no difference yet: a later record of its
-/// key may explain it.
+/// Compares records in the order of their offsets. In a compacted topic a record on one side only
+/// is no difference yet: a later record of its key may explain it.
 #[derive(Debug)]
 pub struct Comparer {
     missing: Option<Missing>,
@@ -70,7 +71,8 @@ impl Comparer {
         None
     }
 
-    /// Follows [`Self::compare`] for a record that the destination lacks, if it cannot have expired there as a tombstone.
+    /// Follows [`Self::compare`] for a record that the destination lacks, if it cannot have expired
+    /// there as a tombstone.
     pub(crate) fn demand(&mut self, record: &Record) {
         if let Some(missing) = &mut self.missing {
             missing.lacks_unexpired(Side::Destination, record);

@@ -1,6 +1,8 @@
-//! Finds the record of another producer that has moved the last batches of the mirror to wrong offsets. Must not compare records.
+//! Finds the record of another producer that has moved the last batches of the mirror to wrong
+//! offsets. Must not compare records.
 //!
-//! Batches in flight land behind this record. If their responses are lost, a comparison finds the difference only in these batches.
+//! Batches in flight land behind this record. If their responses are lost, a comparison finds the
+//! difference only in these batches.
 
 use truemirror_domain::append::MAX_IN_FLIGHT;
 use truemirror_domain::records::align::AlignFailure;
@@ -9,7 +11,8 @@ use truemirror_kafka::records::reader::ReadError;
 use super::alignment::Request;
 
 impl Request {
-    /// Replaces a difference in a batch of the mirror with the record that has displaced the batch. Returns other failures as they are.
+    /// Replaces a difference in a batch of the mirror with the record that has displaced the batch.
+    /// Returns other failures as they are.
     pub(super) async fn first_cause(
         &self,
         failure: AlignFailure,
@@ -23,7 +26,8 @@ impl Request {
             return Ok(failure);
         };
         let (mut offset, written_from) = (found, self.shared.adopted_below.unwrap_or(i64::MAX));
-        // An owner sends no further batch before it has seen the offset of the first batch in flight.
+        // An owner sends no further batch before it has seen the offset of the first batch in
+        // flight.
         for _ in 0..=MAX_IN_FLIGHT {
             if offset < written_from.max(log_start) {
                 break;
@@ -38,7 +42,8 @@ impl Request {
                         producer_id: batch.producer_id,
                     });
                 }
-                // The failure names the other producer already, or the log has no readable batch there.
+                // The failure names the other producer already, or the log has no readable batch
+                // there.
                 _ => break,
             }
         }

@@ -27,8 +27,8 @@ pub struct Ends {
     pub last_stable: i64,
 }
 
-/// The ends of every partition, or a message why they are unknown. Retries retriable errors, for as long as the patience
-/// of `options`.
+/// The ends of every partition, or a message why they are unknown. Retries retriable errors, for as
+/// long as the patience of `options`.
 #[truemirror_host::boxed]
 pub async fn read_ends(
     cluster: &Cluster,

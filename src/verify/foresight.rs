@@ -1,4 +1,5 @@
-//! Makes the comparison with which a mirror begins, for commands that say what `run` will do. Must not decide in another way than the mirror.
+//! Makes the comparison with which a mirror begins, for commands that say what `run` will do. Must
+//! not decide in another way than the mirror.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use super::bounds::read_bounds;
 use super::{BothTopics, VerifyOptions};
 
 impl BothTopics<'_> {
-    /// Compares a partition as its owner will. `state` is its recorded state, and `shared` has the history of all partitions of the topic.
+    /// Compares a partition as its owner will. `state` is its recorded state, and `shared` has the
+    /// history of all partitions of the topic.
     #[doc(hidden)]
     pub async fn foresee(
         self,

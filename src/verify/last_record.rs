@@ -1,4 +1,5 @@
-//! Finds out whether the source still has the last record of a copy. Must not read more than the end of the copy, nor act on the result.
+//! Finds out whether the source still has the last record of a copy. Must not read more than the
+//! end of the copy, nor act on the result.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -14,8 +15,9 @@ use truemirror_wire::records::Record;
 /// The numbers of offsets at the end of a copy that are searched for a record, one after the other.
 const WINDOWS: [i64; 3] = [2, 100, 10_000];
 
-/// False if the source has lost the last record in `range` of the destination's log, or has another record at its offset. True also if
-/// retention or compaction has removed the record, or if the end of the copy has no record.
+/// False if the source has lost the last record in `range` of the destination's log, or has another
+/// record at its offset. True also if retention or compaction has removed the record, or if the end
+/// of the copy has no record.
 ///
 /// # Errors
 /// See [`ReadError`].
@@ -45,7 +47,8 @@ pub async fn is_at_source(
     Ok(true)
 }
 
-/// The last record that is no part of an aborted transaction. A transaction without its end in the range counts as aborted.
+/// The last record that is no part of an aborted transaction. A transaction without its end in the
+/// range counts as aborted.
 async fn last_record(mut reader: VisibleReader) -> Result<Option<Record>, ReadError> {
     let (mut last, mut undecided) = (None, None);
     while let Some(mut batch) = reader.next().await? {

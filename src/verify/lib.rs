@@ -1,6 +1,8 @@
-//! Compares two clusters record by record, as their consumers see them. Must not change anything on either.
+//! Compares two clusters record by record, as their consumers see them. Must not change anything on
+//! either.
 //!
-//! Reads the ends of the destination before those of the source: a mirror at work then never seems to be ahead.
+//! Reads the ends of the destination before those of the source: a mirror at work then never seems
+//! to be ahead.
 
 pub mod alignment;
 pub mod bounds;
@@ -137,8 +139,8 @@ pub enum VerifyError {
     Part(#[from] JoinError),
 }
 
-/// Compares every topic for which `wanted` is true, up to the ends that both sides have at the start. Internal topics are
-/// left out.
+/// Compares every topic for which `wanted` is true, up to the ends that both sides have at the
+/// start. Internal topics are left out.
 ///
 /// # Errors
 /// If a cluster does not list its topics. Errors of one partition are in its report.
@@ -165,8 +167,8 @@ pub struct PartitionHistory {
 pub type HistoryOf<'a> =
     &'a (dyn Fn(&TopicPartition, (TopicId, TopicId)) -> PartitionHistory + Send + Sync);
 
-/// Like [`verify`]. Aborted transactions and retention of a time when the destination was an ordinary topic are no difference, nor
-/// are the holes of an earlier compaction.
+/// Like [`verify`]. Aborted transactions and retention of a time when the destination was an
+/// ordinary topic are no difference, nor are the holes of an earlier compaction.
 pub async fn verify_with_history(
     source: &Cluster,
     destination: &Cluster,
@@ -315,7 +317,8 @@ fn both_ends(
     }
 }
 
-/// Topics that at least one cluster compacts, with the guarantees of the copy. A note names each cluster that does not say.
+/// Topics that at least one cluster compacts, with the guarantees of the copy. A note names each
+/// cluster that does not say.
 async fn compacted_topics(
     source: &Cluster,
     destination: &Cluster,

@@ -1,4 +1,5 @@
-//! Compares one partition of two clusters, record by record. Must hold no more than one response and one batch of each side in memory.
+//! Compares one partition of two clusters, record by record. Must hold no more than one response
+//! and one batch of each side in memory.
 
 use std::sync::Arc;
 
@@ -45,8 +46,8 @@ struct Plan {
     ahead: Option<LogRange>,
 }
 
-/// Plans the comparison of the offsets that both sides have. The source counts up to its last stable offset, the destination up to its
-/// high watermark.
+/// Plans the comparison of the offsets that both sides have. The source counts up to its last
+/// stable offset, the destination up to its high watermark.
 fn plan(source: LogRange, destination: LogRange, last: Option<i64>) -> Plan {
     let end = source.end.min(destination.end);
     let first = source.start.max(destination.start);
@@ -177,7 +178,8 @@ impl PartitionCheck {
         let sides = &self.sides;
         let mut comparer = Comparer::compacted_below(self.compacted_below);
         report.lag_offsets = plan.lag_offsets;
-        // Aborted records of the destination's own clients are no difference. A committed read ends at an open transaction.
+        // Aborted records of the destination's own clients are no difference. A committed read ends
+        // at an open transaction.
         let committed = plan.range.start < self.shared.written_by_clients_below()
             && self.destination_ends.last_stable >= plan.range.end;
         let mut pass = Pass::new(sides, plan.range, committed);
@@ -225,7 +227,8 @@ impl PartitionCheck {
             });
         }
         if difference.is_none() && transactional {
-            // Only a foreign writer uses transactions at the destination. An aborted one hides its records from read_committed consumers.
+            // Only a foreign writer uses transactions at the destination. An aborted one hides its
+            // records from read_committed consumers.
             let mut comparer = Comparer::compacted_below(self.compacted_below);
             let mut pass = Pass::new(sides, plan.range, true);
             difference = pass
@@ -276,8 +279,9 @@ impl PartitionCheck {
         Ok(false)
     }
 
-    /// Finds the first record that a side of a compacted topic lacks for good: behind the range it has no later record of the key. Reads the
-    /// record again on the other side to show its content.
+    /// Finds the first record that a side of a compacted topic lacks for good: behind the range it
+    /// has no later record of the key. Reads the record again on the other side to show its
+    /// content.
     async fn lacking(
         &self,
         comparer: &mut Comparer,
@@ -335,8 +339,8 @@ impl PartitionCheck {
         }))
     }
 
-    /// Finds out whether consumers get any record behind the source's end. Control batches there are no difference: the fence of a
-    /// stopped mirror is one.
+    /// Finds out whether consumers get any record behind the source's end. Control batches there
+    /// are no difference: the fence of a stopped mirror is one.
     async fn describe_ahead(
         &self,
         ahead: LogRange,

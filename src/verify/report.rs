@@ -65,7 +65,8 @@ pub struct PartitionReport {
     pub compared: Option<LogRange>,
     /// Records that were compared.
     pub records: u64,
-    /// Compared offsets at which the destination has a control record, because consumers of the source see no record there.
+    /// Compared offsets at which the destination has a control record, because consumers of the
+    /// source see no record there.
     pub filled_offsets: u64,
     /// Bytes of the batches that were read at the source, as stored.
     pub bytes: u64,
@@ -103,7 +104,8 @@ pub struct VerifyReport {
     pub partitions: Vec<PartitionReport>,
     /// Topics that only the source has: each is a difference.
     pub missing_topics: Vec<Arc<str>>,
-    /// Topics that only the destination has. They are no difference, because nothing says that they are mirrored.
+    /// Topics that only the destination has. They are no difference, because nothing says that they
+    /// are mirrored.
     pub only_at_destination: Vec<Arc<str>>,
     /// The assumptions of the comparison.
     pub notes: Vec<String>,

@@ -68,7 +68,8 @@ impl BothTopics<'_> {
         }
     }
 
-    /// An alignment that waits for a slow broker ends soon, so that others can run. It is repeated later.
+    /// An alignment that waits for a slow broker ends soon, so that others can run. It is repeated
+    /// later.
     #[doc(hidden)]
     pub fn to_align(self, partition: &TopicPartition, timeout: Duration) -> Sides {
         let options = VerifyOptions {
@@ -95,7 +96,8 @@ impl Sides {
         &self.source.partition
     }
 
-    /// Adds the [bound](truemirror_domain::records::compaction::CompactionNotes::compacted_below) of an earlier compaction.
+    /// Adds the [bound](truemirror_domain::records::compaction::CompactionNotes::compacted_below)
+    /// of an earlier compaction.
     pub fn once_compacted_below(self, offset: i64) -> Self {
         Self {
             noted_compaction_end: offset,
@@ -145,8 +147,9 @@ impl Sides {
         }
     }
 
-    /// The destination's batch, unless it is damaged. If the broker does not respond in time, or if the log has changed since its ends were
-    /// read, the comparison ends, because the producer of the batch is still unknown.
+    /// The destination's batch, unless it is damaged. If the broker does not respond in time, or if
+    /// the log has changed since its ends were read, the comparison ends, because the producer of
+    /// the batch is still unknown.
     pub(super) async fn destination_batch(
         &self,
         offset: i64,
@@ -162,7 +165,8 @@ impl Sides {
         }
     }
 
-    /// The ends at the source and at the destination. Reads the destination first: a mirror at work then never seems to be ahead.
+    /// The ends at the source and at the destination. Reads the destination first: a mirror at work
+    /// then never seems to be ahead.
     pub(super) async fn both_ends(&self) -> Result<(Ends, Ends), String> {
         let destination = self.ends(Side::Destination).await?;
         Ok((self.ends(Side::Source).await?, destination))

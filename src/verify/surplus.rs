@@ -1,5 +1,6 @@
-//! Finds the end of a destination log that the source does not have: everything behind the last offset up to which both logs are equal. A
-//! truncation cuts there, and a rescue begins there. Must not change the log.
+//! Finds the end of a destination log that the source does not have: everything behind the last
+//! offset up to which both logs are equal. A truncation cuts there, and a rescue begins there. Must
+//! not change the log.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,7 +24,8 @@ use super::zip::ZipReader;
 /// The end of a log that only the destination has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Surplus {
-    /// The end of the last batch that stays, or the log start. Below the log start if the copy must begin lower.
+    /// The end of the last batch that stays, or the log start. Below the log start if the copy must
+    /// begin lower.
     pub from: i64,
     /// The next offset of the destination's log.
     pub end: i64,
@@ -31,7 +33,8 @@ pub struct Surplus {
     pub records: u64,
     /// The first offset that can have a record that the source never had.
     pub own_from: i64,
-    /// True if the whole log must go, because compaction has made its beginning differ from the source.
+    /// True if the whole log must go, because compaction has made its beginning differ from the
+    /// source.
     pub is_cleaned: bool,
 }
 
@@ -65,8 +68,9 @@ impl From<Unread> for NoSurplus {
 }
 
 impl BothTopics<'_> {
-    /// Compares both logs of a partition, and returns the end that only the destination has. `None` if it has none. Does not read the
-    /// records that are `shared`, except for the last ones. Reads a compacted log as a whole.
+    /// Compares both logs of a partition, and returns the end that only the destination has. `None`
+    /// if it has none. Does not read the records that are `shared`, except for the last ones. Reads
+    /// a compacted log as a whole.
     ///
     /// # Errors
     /// See [`NoSurplus`].
@@ -79,7 +83,8 @@ impl BothTopics<'_> {
         self.sides(partition, options).surplus(shared).await
     }
 
-    /// The first offset at which the destination can have a record that the source never had; the end of its log if it has none.
+    /// The first offset at which the destination can have a record that the source never had; the
+    /// end of its log if it has none.
     ///
     /// # Errors
     /// See [`NoSurplus`].
@@ -149,7 +154,8 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     let start = proof_start(shared_records, below).await;
     let mut start = start.map_err(Unread::destination)?;
     if !shared.from_destination {
-        // A source that has lost the marker of a copied transaction aborts it. The copy does not show that the records were transactional.
+        // A source that has lost the marker of a copied transaction aborts it. The copy does not
+        // show that the records were transactional.
         let theirs = proof_start(sides.source.read(window, true), below).await;
         start = start.min(theirs.map_err(Unread::source)?);
     }
@@ -181,7 +187,8 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
         ..counted(sides, whole, transactions_start(sides, whole, from).await?).await?
     };
     let removed = source.log_start..destination.log_start.min(source.high_watermark);
-    // Logs that part before their first equal record may also have differed at the offsets that the destination has removed.
+    // Logs that part before their first equal record may also have differed at the offsets that the
+    // destination has removed.
     let is_unrelated = !shared.from_destination && !found.is_proved && surplus.from < surplus.end;
     let removable_below = with_removed_stop(sides, shared, removed.clone())
         .await?
@@ -190,7 +197,8 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
         || (is_unrelated && !removed.is_empty())
         || is_replaced(sides, shared, removed).await?
     {
-        // The source has records that the destination never had, or has lost. Only an empty log can take them.
+        // The source has records that the destination never had, or has lost. Only an empty log can
+        // take them.
         return Ok(Surplus {
             own_from: surplus.own_from,
             ..counted(sides, whole, source.log_start).await?
@@ -210,7 +218,8 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
         if let Some(own_from) = Box::pin(beginning.damage()).await? {
             let copied_end = found.uncopied.map_or(below, |offset| offset.min(below));
             surplus = Surplus {
-                // The source had the records that were copied, although its cleaner has removed them.
+                // The source had the records that were copied, although its cleaner has removed
+                // them.
                 own_from: own_from.max(copied_end).min(from),
                 is_cleaned: true,
                 ..counted(sides, whole, whole.start).await?
@@ -218,7 +227,8 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
         }
     }
     if let Some(offset) = found.at_stop.filter(|offset| *offset < surplus.from) {
-        // An alignment refuses this log, although later records are equal and explain what one side lacks.
+        // An alignment refuses this log, although later records are equal and explain what one side
+        // lacks.
         surplus = Surplus {
             own_from: if shared.from_destination {
                 offset.min(from)
@@ -232,8 +242,8 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     Ok(surplus)
 }
 
-/// The whole of a log that ends with a hole, because no reader gets to its end. The cleaner can remove the last batch that was to stay, in
-/// the moment before a cut.
+/// The whole of a log that ends with a hole, because no reader gets to its end. The cleaner can
+/// remove the last batch that was to stay, in the moment before a cut.
 async fn whole_log_with_hole(
     mut logs: Uncompared<'_>,
     mut error: NoSurplus,
@@ -265,8 +275,9 @@ async fn whole_log_with_hole(
     Err(error)
 }
 
-/// The first offset of the hole at the end of the destination's log. A search can begin to read anywhere `in_hole`, and each such read
-/// waits until its time limit. A read from `start` waits at most once.
+/// The first offset of the hole at the end of the destination's log. A search can begin to read
+/// anywhere `in_hole`, and each such read waits until its time limit. A read from `start` waits at
+/// most once.
 async fn hole_start(sides: &Sides, start: i64, in_hole: i64) -> Result<i64, NoSurplus> {
     let mut reader = sides.destination.read(start..in_hole, false);
     loop {
@@ -285,7 +296,8 @@ async fn hole_start(sides: &Sides, start: i64, in_hole: i64) -> Result<i64, NoSu
 struct Cleaning {
     /// The same bound that an alignment has.
     compacted_below: i64,
-    /// `None` if no cleaner works on one of both logs, or has worked on offsets that the destination still has.
+    /// `None` if no cleaner works on one of both logs, or has worked on offsets that the
+    /// destination still has.
     guarantees: Option<Guarantees>,
 }
 
@@ -332,8 +344,9 @@ async fn replicas(sides: &Sides) -> Result<Vec<BrokerId>, NoSurplus> {
     replicas.ok_or_else(|| NoSurplus::new(format!("the destination does not list {partition}")))
 }
 
-/// The highest offset up to `from` at which a cut of the destination's `log` leaves no transaction without its end. Looks back
-/// [`COMPARED_OFFSETS`]; the comparison after the cut finds a longer transaction.
+/// The highest offset up to `from` at which a cut of the destination's `log` leaves no transaction
+/// without its end. Looks back [`COMPARED_OFFSETS`]; the comparison after the cut finds a longer
+/// transaction.
 async fn transactions_start(sides: &Sides, log: &Range<i64>, mut from: i64) -> Result<i64, Unread> {
     if from >= log.end {
         return Ok(from);
@@ -361,8 +374,9 @@ async fn transactions_start(sides: &Sides, log: &Range<i64>, mut from: i64) -> R
     Ok(from)
 }
 
-/// The end of the destination's last batch below `from`, else `log_start`; never more than `from`. A cut needs the leader epoch of the
-/// batch in front of it, and the cleaner may have left a hole there.
+/// The end of the destination's last batch below `from`, else `log_start`; never more than `from`.
+/// A cut needs the leader epoch of the batch in front of it, and the cleaner may have left a hole
+/// there.
 async fn batch_end_below(sides: &Sides, log_start: i64, from: i64) -> Result<i64, Unread> {
     let (mut end, mut width) = (from, 1_i64);
     while end > log_start {
@@ -380,7 +394,8 @@ async fn batch_end_below(sides: &Sides, log_start: i64, from: i64) -> Result<i64
     Ok(end)
 }
 
-/// Counts the records of the destination's `log` from the offset `from` on, and extends the range to whole batches.
+/// Counts the records of the destination's `log` from the offset `from` on, and extends the range
+/// to whole batches.
 async fn counted(sides: &Sides, log: &Range<i64>, from: i64) -> Result<Surplus, Unread> {
     let mut surplus = Surplus {
         from,

@@ -49,7 +49,8 @@ impl Probes {
         let (partition, timeout, mut note) =
             (sides.partition(), sides.options.request_timeout, None);
         for &Timed { offset, timestamp } in &self.records {
-            // The source comes second: its retention can remove the record meanwhile, and the copy follows.
+            // The source comes second: its retention can remove the record meanwhile, and the copy
+            // follows.
             let copy = look_up(&sides.destination.cluster, partition, timestamp, timeout).await;
             if copy
                 .as_ref()

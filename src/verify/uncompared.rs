@@ -1,7 +1,9 @@
-//! Judges the records of a destination that cannot be compared, because the source has removed their offsets. Must not change a log.
+//! Judges the records of a destination that cannot be compared, because the source has removed
+//! their offsets. Must not change a log.
 //!
-//! The history says up to which offset they were copied. The log that was read then may have lost its tail since, and may have other records
-//! at the same offsets now. Those records have a later leader epoch.
+//! The history says up to which offset they were copied. The log that was read then may have lost
+//! its tail since, and may have other records at the same offsets now. Those records have a later
+//! leader epoch.
 
 use std::ops::Range;
 
@@ -14,7 +16,8 @@ use truemirror_wire::empties::is_empty;
 use super::ends::Ends;
 use super::sides::{Sides, Unread};
 
-/// True if the source has got other records at these offsets since a stopped round copied them. The destination has `removed` the offsets.
+/// True if the source has got other records at these offsets since a stopped round copied them. The
+/// destination has `removed` the offsets.
 pub(super) async fn is_replaced(
     sides: &Sides,
     shared: Shared,
@@ -28,15 +31,16 @@ pub(super) async fn is_replaced(
     let batch = batch.map_err(Unread::source)?;
     Ok(
         batch.is_some_and(|batch| match stopped.history.source_epoch {
-            // A round that ended in a gap has no epoch. Another mirror can have copied records into that gap since.
+            // A round that ended in a gap has no epoch. Another mirror can have copied records into
+            // that gap since.
             LeaderEpoch::NONE => is_of_truemirror(batch.producer_id),
             epoch => batch.leader_epoch > epoch,
         }),
     )
 }
 
-/// Counts the control records of the last stop at the source as shared, if the destination has `removed` their offsets. The destination
-/// lacks no record there.
+/// Counts the control records of the last stop at the source as shared, if the destination has
+/// `removed` their offsets. The destination lacks no record there.
 pub(super) async fn with_removed_stop(
     sides: &Sides,
     shared: Shared,
@@ -82,7 +86,8 @@ impl<'a> Uncompared<'a> {
         })
     }
 
-    /// The first offset below the source's log start with a record that the source may never have had.
+    /// The first offset below the source's log start with a record that the source may never have
+    /// had.
     pub(super) async fn own_from(&self) -> Result<Option<i64>, Unread> {
         let end = self.source.log_start.min(self.destination.last_stable);
         if self.destination.log_start >= end {
@@ -110,7 +115,8 @@ impl<'a> Uncompared<'a> {
         Ok(None)
     }
 
-    /// The end of the records that the newest round copied, and that the log from which it read has not lost.
+    /// The end of the records that the newest round copied, and that the log from which it read has
+    /// not lost.
     pub(super) async fn copied_end(&self) -> Result<i64, Unread> {
         let Some(history) = self.shared.fact.map(|fact| fact.history) else {
             return Ok(0);
@@ -127,7 +133,8 @@ impl<'a> Uncompared<'a> {
             // Without proof, the records of an old source count as its own.
             return Ok(if side == Side::Source { end } else { 0 });
         }
-        // A binary search for the end of the epoch. The first probe is at the last offset, which settles the usual case.
+        // A binary search for the end of the epoch. The first probe is at the last offset, which
+        // settles the usual case.
         let (mut kept, mut lost) = (ends.log_start, end);
         let mut start = end.saturating_sub(1);
         while kept < lost {

@@ -1,5 +1,5 @@
-//! Puts the log of a source and its copies side by side, offset by offset. Every comparison reads its logs in this way. Must not judge a
-//! difference.
+//! Puts the log of a source and its copies side by side, offset by offset. Every comparison reads
+//! its logs in this way. Must not judge a difference.
 
 use std::collections::VecDeque;
 
@@ -77,7 +77,8 @@ impl Position {
         self.batch.as_ref()?.records.get(self.reached)
     }
 
-    /// The offset of the next step, and whether it is a record. So at one offset, batches come before records.
+    /// The offset of the next step, and whether it is a record. So at one offset, batches come
+    /// before records.
     fn next(&self) -> Option<(i64, bool)> {
         match self.record() {
             Some(record) => Some((record.offset, true)),

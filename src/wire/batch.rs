@@ -1,8 +1,9 @@
-//! Walks record batches of format 2 by their 61-byte headers, and gives them a new header for Produce or for a follower.
-//! Must not look into the records (see [`super::records`]) and must not copy them.
+//! Walks record batches of format 2 by their 61-byte headers, and gives them a new header for
+//! Produce or for a follower. Must not look into the records (see [`super::records`]) and must not
+//! copy them.
 //!
-//! Layout and CRC range: `DefaultRecordBatch` of Kafka. Base offset, length, leader epoch and magic lie outside the CRC,
-//! which is a CRC-32C of everything from the attributes to the end.
+//! Layout and CRC range: `DefaultRecordBatch` of Kafka. Base offset, length, leader epoch and magic
+//! lie outside the CRC, which is a CRC-32C of everything from the attributes to the end.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -23,7 +24,8 @@ const BYTES_TO_MAGIC: usize = 17;
 const CRC_START: usize = 21;
 /// A message of format 0 counts at least this many bytes (`LegacyRecord.RECORD_OVERHEAD_V0`).
 const SMALLEST_LEGACY_LENGTH: usize = 14;
-/// Length, attributes, two deltas, key length, value length and header count take one byte each at least.
+/// Length, attributes, two deltas, key length, value length and header count take one byte each at
+/// least.
 pub(super) const SMALLEST_RECORD_BYTES: usize = 7;
 
 /// One complete batch as its log holds it. Cheap to clone; shares the frame's memory.
@@ -121,7 +123,8 @@ pub struct BatchError {
     pub fault: BatchErrorKind,
 }
 
-/// The last batch of a buffer is not complete. This is normal, because the broker cuts at the fetch size.
+/// The last batch of a buffer is not complete. This is normal, because the broker cuts at the fetch
+/// size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CutOff {
     /// How many bytes of it are there.
@@ -133,8 +136,8 @@ pub struct CutOff {
 
 /// Iterates over the batches of one buffer.
 ///
-/// Good batches before a bad one are yielded; the bad one is the last item. A cut-off batch ends the walk without an
-/// error and shows up in [`Batches::cut_off`].
+/// Good batches before a bad one are yielded; the bad one is the last item. A cut-off batch ends
+/// the walk without an error and shows up in [`Batches::cut_off`].
 #[derive(Clone, Debug)]
 pub struct Batches {
     rest: Bytes,
@@ -144,7 +147,8 @@ pub struct Batches {
 }
 
 impl Batches {
-    /// Walks `buffer`; a batch larger than `limit_bytes`, header included, is an error also if it is cut off.
+    /// Walks `buffer`; a batch larger than `limit_bytes`, header included, is an error also if it
+    /// is cut off.
     pub fn new(buffer: Bytes, limit_bytes: usize) -> Self {
         Self {
             rest: buffer,
@@ -320,18 +324,20 @@ pub struct ProducerStamp {
     pub base_sequence: Sequence,
 }
 
-/// Returns the batch with a new header, ready for Produce. The payload is neither copied nor read: its part of the checksum comes from the
-/// batch's own CRC, which the walk has checked.
+/// Returns the batch with a new header, ready for Produce. The payload is neither copied nor read:
+/// its part of the checksum comes from the batch's own CRC, which the walk has checked.
 ///
-/// Base offset and leader epoch are 0 and -1, as producers send them; with another base offset, the broker would recompress. Of the
-/// attributes only the codec stays, because the destination gets a data batch that is neither transactional nor control. Record times are
-/// base timestamp plus delta, even if the base was a delete horizon (KIP-534). A LogAppendTime batch must be encoded again instead, because
-/// its deltas do not have the times of its records.
+/// Base offset and leader epoch are 0 and -1, as producers send them; with another base offset, the
+/// broker would recompress. Of the attributes only the codec stays, because the destination gets a
+/// data batch that is neither transactional nor control. Record times are base timestamp plus
+/// delta, even if the base was a delete horizon (KIP-534). A LogAppendTime batch must be encoded
+/// again instead, because its deltas do not have the times of its records.
 pub fn rewrite_header(batch: &RawBatch, stamp: &ProducerStamp) -> [Bytes; 2] {
     with_header(batch, 0, stamp)
 }
 
-/// As [`rewrite_header`], for a follower, which takes the offsets from the batch. The leader that serves it sets its epoch.
+/// As [`rewrite_header`], for a follower, which takes the offsets from the batch. The leader that
+/// serves it sets its epoch.
 pub fn rewrite_for_follower(batch: &RawBatch, stamp: &ProducerStamp) -> [Bytes; 2] {
     with_header(batch, batch.header.base_offset, stamp)
 }

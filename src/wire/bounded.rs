@@ -1,15 +1,17 @@
-//! Checked reading and writing of the protocol's primitive types (Kafka protocol guide, "Protocol Primitive Types").
-//! A reader never trusts a number it read: a count or length is compared with the bytes that are left before anything
-//! is reserved. Must not know messages, sockets or tasks.
+//! Checked reading and writing of the protocol's primitive types (Kafka protocol guide, "Protocol
+//! Primitive Types"). A reader never trusts a number it read: a count or length is compared with
+//! the bytes that are left before anything is reserved. Must not know messages, sockets or tasks.
 
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// The maximum number of array elements for which memory is reserved ahead, whatever the count says. More is reserved as they are decoded.
+/// The maximum number of array elements for which memory is reserved ahead, whatever the count
+/// says. More is reserved as they are decoded.
 const RESERVED_ELEMENTS: usize = 1024;
 
-/// Slices shorter than this are copied into the framing piece: one more segment would cost more than the copy.
+/// Slices shorter than this are copied into the framing piece: one more segment would cost more
+/// than the copy.
 const COPIED_BELOW_BYTES: usize = 256;
 
 /// An error in the bytes of a message. Offsets count from the start of the reader's bytes.
@@ -320,7 +322,8 @@ impl Reader {
         self.nullable_bytes(compact)?.ok_or_else(|| self.null())
     }
 
-    /// (COMPACT_)ARRAY that may be null; `min_bytes` is the least that one element takes on the wire (at least 1).
+    /// (COMPACT_)ARRAY that may be null; `min_bytes` is the least that one element takes on the
+    /// wire (at least 1).
     pub fn nullable_array<T>(
         &mut self,
         compact: bool,
@@ -392,8 +395,8 @@ impl Reader {
     pub fn skip(self) {}
 }
 
-/// Writes values into a list of segments. Small values gather in the writer's own buffers. Long byte fields stay the slices that they are,
-/// so that record bytes are never copied.
+/// Writes values into a list of segments. Small values gather in the writer's own buffers. Long
+/// byte fields stay the slices that they are, so that record bytes are never copied.
 #[derive(Debug, Default)]
 pub struct Writer {
     head: Option<BytesMut>,
@@ -419,8 +422,8 @@ impl Writer {
         self.len() == 0
     }
 
-    /// The segments in order, or the first value that did not fit the format. The first segment is writable, so
-    /// that a frame's length can be filled in.
+    /// The segments in order, or the first value that did not fit the format. The first segment is
+    /// writable, so that a frame's length can be filled in.
     pub fn finish(mut self) -> Result<(BytesMut, Vec<Bytes>), EncodeError> {
         if let Some(error) = self.fault {
             return Err(error);
@@ -522,7 +525,8 @@ impl Writer {
         self.tail.put_slice(value.unwrap_or_default().as_bytes());
     }
 
-    /// (COMPACT_)NULLABLE_BYTES and (COMPACT_)RECORDS. `slices` are one value in several pieces; `None` is null.
+    /// (COMPACT_)NULLABLE_BYTES and (COMPACT_)RECORDS. `slices` are one value in several pieces;
+    /// `None` is null.
     pub fn put_nullable_bytes(&mut self, compact: bool, slices: Option<&[Bytes]>) {
         let length = slices.map(|slices| slices.iter().map(Bytes::len).sum());
         self.put_length(length, compact, true, "bytes field");

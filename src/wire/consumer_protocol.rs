@@ -1,12 +1,16 @@
-//! The data that members of our group exchange through the group's coordinator, as bytes. Must not decide which member gets a partition.
+//! The data that members of our group exchange through the group's coordinator, as bytes. Must not
+//! decide which member gets a partition.
 //!
-//! The group's protocol *type* is Kafka's "consumer", with our own assignor, [`PROTOCOL`]. `kafka-consumer-groups --describe` refuses
-//! groups of any other type, and for this type it shows the partitions of each sidecar. So the envelopes are those of consumers, after
-//! Kafka 4.4's `ConsumerProtocolSubscription.json` and `ConsumerProtocolAssignment.json`: an int16 version, then the body, never flexible.
-//! Our own data is in their user data: an int16 version and a flexible body.
+//! The group's protocol *type* is Kafka's "consumer", with our own assignor, [`PROTOCOL`].
+//! `kafka-consumer-groups --describe` refuses groups of any other type, and for this type it shows
+//! the partitions of each sidecar. So the envelopes are those of consumers, after Kafka 4.4's
+//! `ConsumerProtocolSubscription.json` and `ConsumerProtocolAssignment.json`: an int16 version,
+//! then the body, never flexible. Our own data is in their user data: an int16 version and a
+//! flexible body.
 //!
-//! A newer version is read as the newest known one, as Kafka does it (`ConsumerProtocol.deserializeVersion`). Further bytes are ignored,
-//! because newer versions only add fields.
+//! A newer version is read as the newest known one, as Kafka does it
+//! (`ConsumerProtocol.deserializeVersion`). Further bytes are ignored, because newer versions only
+//! add fields.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -111,11 +115,12 @@ wire_struct! {
 wire_struct! {
     /// The data for all members, in the user data of an assignment.
     pub struct GroupData {
-        /// The fingerprint of the partitions and leaders that the group's leader has assigned, 0 if it did not know them. A restarted
-        /// leader compares it to see whether anything is new.
+        /// The fingerprint of the partitions and leaders that the group's leader has assigned, 0 if
+        /// it did not know them. A restarted leader compares it to see whether anything is new.
         work_fingerprint: i64 [0..],
-        /// True if this member must release partitions, and others wait until it has joined again without them. A process that was
-        /// restarted meanwhile has nothing to release, and would not know that others wait.
+        /// True if this member must release partitions, and others wait until it has joined again
+        /// without them. A process that was restarted meanwhile has nothing to release, and would
+        /// not know that others wait.
         awaited: bool [0..],
         /// True if any member must release partitions, so that another generation follows soon.
         moving: bool [0..],

@@ -1,9 +1,10 @@
-//! Computes the new CRC-32C of a batch whose first bytes change, without reading the other bytes. Must not be used on bytes whose CRC has
-//! not been checked.
+//! Computes the new CRC-32C of a batch whose first bytes change, without reading the other bytes.
+//! Must not be used on bytes whose CRC has not been checked.
 //!
-//! A CRC is linear: the CRCs of two texts of the same length differ only by the contribution of their difference, and equal bytes
-//! contribute nothing. So only the difference of the first bytes must be moved over the length of the rest. This is a multiplication by a
-//! power of x modulo the polynomial, as in `crc32_combine` of zlib.
+//! A CRC is linear: the CRCs of two texts of the same length differ only by the contribution of
+//! their difference, and equal bytes contribute nothing. So only the difference of the first bytes
+//! must be moved over the length of the rest. This is a multiplication by a power of x modulo the
+//! polynomial, as in `crc32_combine` of zlib.
 
 /// The polynomial of CRC-32C (Castagnoli), bits reflected.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
@@ -63,8 +64,8 @@ fn power_of(bytes: usize) -> u32 {
     power
 }
 
-/// The CRC-32C of a text after its head was replaced. `old` is the CRC of the text with `old_head`, which is as long as `new_head`. The
-/// text has `tail_bytes` more bytes behind the head.
+/// The CRC-32C of a text after its head was replaced. `old` is the CRC of the text with `old_head`,
+/// which is as long as `new_head`. The text has `tail_bytes` more bytes behind the head.
 pub(super) fn with_new_head(old: u32, old_head: &[u8], new_head: &[u8], tail_bytes: usize) -> u32 {
     let difference = crc32c::crc32c(old_head) ^ crc32c::crc32c(new_head);
     old ^ product(power_of(tail_bytes), difference)

@@ -1,5 +1,5 @@
-//! Batches of empty records. They take up the offsets in front of a log that begins above 0, until they are deleted. Must not be written
-//! where a consumer may read.
+//! Batches of empty records. They take up the offsets in front of a log that begins above 0, until
+//! they are deleted. Must not be written where a consumer may read.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use super::batch::RawBatch;
 use super::encode::{BatchOptions, EncodeError, encode_raw_batch};
 use super::records::Record;
 
-/// The maximum number of records in one batch. Such a batch has 84 KB with zstd, 892 KB without (measured).
+/// The maximum number of records in one batch. Such a batch has 84 KB with zstd, 892 KB without
+/// (measured).
 const RECORDS: i64 = 100_000;
 
 /// Batches of empty records, encoded once per number of records.
@@ -20,8 +21,8 @@ pub struct Empties {
 }
 
 impl Empties {
-    /// A batch from `base_offset` on, up to `end_offset` at most. It has at most `batch_bytes` if that is possible at all. Its records have
-    /// `timestamp`.
+    /// A batch from `base_offset` on, up to `end_offset` at most. It has at most `batch_bytes` if
+    /// that is possible at all. Its records have `timestamp`.
     ///
     /// # Errors
     /// If a codec fails.
@@ -40,7 +41,8 @@ impl Empties {
                 count /= 2;
                 continue;
             }
-            // Only the header has the base offset and the times, because records are relative to both.
+            // Only the header has the base offset and the times, because records are relative to
+            // both.
             return Ok(RawBatch {
                 header: BatchHeader {
                     base_offset,

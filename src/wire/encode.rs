@@ -1,5 +1,5 @@
-//! Writes record batches of format 2: for the few batches that cannot be copied as they are, and for tests.
-//! Must not choose the records of a batch.
+//! Writes record batches of format 2: for the few batches that cannot be copied as they are, and
+//! for tests. Must not choose the records of a batch.
 
 use std::io::Write;
 
@@ -15,7 +15,8 @@ use super::records::{Record, XERIAL_MAGIC};
 /// Block size of the Java client's snappy framing (`CompressionType.SNAPPY` of Kafka).
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 
-/// The header of an lz4 frame as Kafka's clients write it: independent blocks of 64 KiB, without checksums.
+/// The header of an lz4 frame as Kafka's clients write it: independent blocks of 64 KiB, without
+/// checksums.
 pub(super) const LZ4_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 pub(super) const LZ4_BLOCK_BYTES: usize = 64 * 1024;
 
@@ -40,7 +41,8 @@ pub struct BatchOptions {
     pub producer_epoch: ProducerEpoch,
     /// Sequence of the first record, -1 if not idempotent.
     pub base_sequence: i32,
-    /// The last offset of the batch, as a delta, if the batch does not end at its last record. Compaction leaves such batches.
+    /// The last offset of the batch, as a delta, if the batch does not end at its last record.
+    /// Compaction leaves such batches.
     pub last_offset_delta: Option<i32>,
     /// The base timestamp, if it is not that of the first record: a delete horizon.
     pub base_timestamp: Option<i64>,
@@ -95,7 +97,8 @@ pub enum EncodeError {
 
 /// One batch that holds `records`, whose offsets rise from `base_offset` on, with or without holes.
 ///
-/// A LogAppendTime batch needs `max_timestamp` in the options. The records' own timestamps then go into the deltas, which readers ignore.
+/// A LogAppendTime batch needs `max_timestamp` in the options. The records' own timestamps then go
+/// into the deltas, which readers ignore.
 pub fn encode_batch(
     records: &[Record],
     base_offset: i64,
@@ -263,7 +266,8 @@ pub(super) fn compress(plain: &[u8], codec: Codec) -> std::io::Result<Vec<u8>> {
     }
 }
 
-/// The same at a low level, for joined batches. One large batch compresses better than its small parts, which makes up for the level.
+/// The same at a low level, for joined batches. One large batch compresses better than its small
+/// parts, which makes up for the level.
 pub(super) fn compress_quickly(plain: &[u8], codec: Codec) -> std::io::Result<Vec<u8>> {
     match codec {
         // Level 1 of zlib-rs has fixed Huffman codes, which make text much larger.

@@ -1,4 +1,5 @@
-//! The leader epochs in the record of a topic, as fields and back. Must not know the rest of the record.
+//! The leader epochs in the record of a topic, as fields and back. Must not know the rest of the
+//! record.
 
 use truemirror_domain::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
 use truemirror_domain::types::{BrokerId, LeaderEpoch};

@@ -1,5 +1,5 @@
-//! The error codes of brokers (`org.apache.kafka.common.protocol.Errors`, Kafka 4.4), and those of KIP-1279 that are free there. Must not
-//! decide how to react to an error; `domain` does.
+//! The error codes of brokers (`org.apache.kafka.common.protocol.Errors`, Kafka 4.4), and those of
+//! KIP-1279 that are free there. Must not decide how to react to an error; `domain` does.
 
 use std::fmt;
 
@@ -15,7 +15,8 @@ macro_rules! error_codes {
                 pub const $name: Self = Self($code);
             )+
 
-            /// Kafka's name of the code (or KIP-1279's, from 137 on), or `None` for an unknown code.
+            /// Kafka's name of the code (or KIP-1279's, from 137 on), or `None` for an unknown
+            /// code.
             pub fn name(self) -> Option<&'static str> {
                 match self {
                     $(Self::$name => Some(stringify!($name)),)+
@@ -27,14 +28,16 @@ macro_rules! error_codes {
 }
 
 impl ErrorCode {
-    /// KIP-1279's `READ_ONLY_TOPIC`. Kafka has given this number to `GROUP_DELETION_FAILED` since. So the code has this meaning only in an
-    /// answer to a mirror call, see [`Self::mirror_name`].
+    /// KIP-1279's `READ_ONLY_TOPIC`. Kafka has given this number to `GROUP_DELETION_FAILED` since.
+    /// So the code has this meaning only in an answer to a mirror call, see [`Self::mirror_name`].
     pub const READ_ONLY_TOPIC: Self = Self(134);
 
-    /// KIP-1279's `CLUSTER_MIRROR_ALREADY_EXISTS`. Kafka has given this number to `CONTROLLER_ID_NOT_REGISTERED` since.
+    /// KIP-1279's `CLUSTER_MIRROR_ALREADY_EXISTS`. Kafka has given this number to
+    /// `CONTROLLER_ID_NOT_REGISTERED` since.
     pub const CLUSTER_MIRROR_ALREADY_EXISTS: Self = Self(136);
 
-    /// The name of the code in a response to a mirror call (KIP-1279). Two numbers mean something else in Kafka 4.4.
+    /// The name of the code in a response to a mirror call (KIP-1279). Two numbers mean something
+    /// else in Kafka 4.4.
     pub fn mirror_name(self) -> Option<&'static str> {
         match self {
             Self::READ_ONLY_TOPIC => Some("READ_ONLY_TOPIC"),
@@ -57,7 +60,8 @@ impl ErrorCode {
         )
     }
 
-    /// True if the broker does not coordinate the group now: the coordinator is elsewhere, moves, or still loads its state.
+    /// True if the broker does not coordinate the group now: the coordinator is elsewhere, moves,
+    /// or still loads its state.
     #[doc(hidden)]
     pub fn is_of_coordinator(self) -> bool {
         matches!(

@@ -1,5 +1,6 @@
-//! Batches in which records without a key take the offsets of holes. The cleaner of a compacted topic removes every record without a key.
-//! Must not be written unless the state topic says that the log may hold such fillers.
+//! Batches in which records without a key take the offsets of holes. The cleaner of a compacted
+//! topic removes every record without a key. Must not be written unless the state topic says that
+//! the log may hold such fillers.
 
 use std::io::Write;
 use std::ops::Range;
@@ -25,11 +26,13 @@ const RECORD_BYTES: usize = 512 * 1024;
 /// The memory of [`fill`]: fillers and records, before and after compression.
 pub const WORK_BYTES: usize = 12 * OFFSETS + 2 * RECORD_BYTES;
 
-/// The time of fillers and empty records. A broker looks up a time only in the first segment that has a later time, also below the start
-/// of the log. And it rolls a segment only for a batch that is later than its first batch.
+/// The time of fillers and empty records. A broker looks up a time only in the first segment that
+/// has a later time, also below the start of the log. And it rolls a segment only for a batch that
+/// is later than its first batch.
 pub const FILLER_TIME: i64 = 0;
 
-/// The cleaner keeps the codec for the records that stay, and gzip is the only codec that every client has.
+/// The cleaner keeps the codec for the records that stay, and gzip is the only codec that every
+/// client has.
 const GZIP_LEVEL: Compression = Compression::new(2);
 
 /// A filler in front of its offset: no attributes, and the base timestamp of the batch.
@@ -43,7 +46,8 @@ pub fn is_filler(record: &Record) -> bool {
     record.key.is_none() && record.value.is_none() && record.headers.is_empty()
 }
 
-/// True if another mirror has written this batch with a filler or an empty record from `offset` on. The header rules out nearly all batches.
+/// True if another mirror has written this batch with a filler or an empty record from `offset` on.
+/// The header rules out nearly all batches.
 pub fn has_fillers(batch: &RawBatch, offset: i64) -> bool {
     let is_one = |record: Record| {
         record.offset >= offset
@@ -81,12 +85,12 @@ pub struct Filled {
     pub batches: u32,
 }
 
-/// Encodes the first of `parts` as one batch. `None` if the first part is a batch that is better sent as it is, or if not even one
-/// filler fits.
+/// Encodes the first of `parts` as one batch. `None` if the first part is a batch that is better
+/// sent as it is, or if not even one filler fits.
 ///
-/// kafka-go stops for ever at the end of a segment whose last batch is compressed and has lost its last offsets, or is empty. So a
-/// compressed batch never has fillers behind its records, and a hole at the end of `parts` goes uncompressed with the records in front
-/// of it, or not at all.
+/// kafka-go stops for ever at the end of a segment whose last batch is compressed and has lost its
+/// last offsets, or is empty. So a compressed batch never has fillers behind its records, and a
+/// hole at the end of `parts` goes uncompressed with the records in front of it, or not at all.
 pub fn fill(parts: &[Part], options: FillOptions) -> Option<Filled> {
     let fits = |filled: &Filled| filled.batch.header.size_bytes <= options.batch_bytes;
     // A compressed filler takes less than three bytes.
@@ -215,7 +219,8 @@ fn put_fillers(out: &mut Vec<u8>, offset_deltas: Range<i64>) {
     }
 }
 
-/// `None` if the records need more than `room_bytes`, or cannot be read. The destination's broker then judges the batch alone.
+/// `None` if the records need more than `room_bytes`, or cannot be read. The destination's broker
+/// then judges the batch alone.
 fn put_batch(
     out: &mut Vec<u8>,
     batch: &RawBatch,

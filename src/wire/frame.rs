@@ -1,5 +1,5 @@
-//! Frames: a 4-byte length, a header, a body. Must not read or write sockets.
-//! After Kafka 4.4's `RequestHeader.json` (versions 1 and 2) and `ResponseHeader.json` (versions 0 and 1).
+//! Frames: a 4-byte length, a header, a body. Must not read or write sockets. After Kafka 4.4's
+//! `RequestHeader.json` (versions 1 and 2) and `ResponseHeader.json` (versions 0 and 1).
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use bytes::{Buf, Bytes};
 use super::bounded::{DecodeError, EncodeError, Reader, Writer};
 use super::schema::{Message, Request};
 
-/// The key of ApiVersions. Its response always has header version 0, so that a client can read the response of a broker
-/// that does not know the version asked for (KIP-511).
+/// The key of ApiVersions. Its response always has header version 0, so that a client can read the
+/// response of a broker that does not know the version asked for (KIP-511).
 pub const API_VERSIONS: i16 = 18;
 
 /// Bytes of the length in front of a frame.
@@ -94,8 +94,8 @@ impl Buf for SegmentedFrame {
     }
 }
 
-/// A whole request frame without its correlation id, which [`RequestFrame::number`] sets. Many tasks encode frames, but correlation ids
-/// follow the order of sending.
+/// A whole request frame without its correlation id, which [`RequestFrame::number`] sets. Many
+/// tasks encode frames, but correlation ids follow the order of sending.
 #[derive(Debug)]
 pub struct RequestFrame {
     head: bytes::BytesMut,

@@ -1,4 +1,5 @@
-//! The fields of the state topic's records about groups, as bytes and back. Must not interpret a record.
+//! The fields of the state topic's records about groups, as bytes and back. Must not interpret a
+//! record.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The history of a partition as fields of state records and of WriteMirrorStates. Must not interpret the history.
+//! The history of a partition as fields of state records and of WriteMirrorStates. Must not
+//! interpret the history.
 
 use truemirror_domain::failback::history::History;
 use truemirror_domain::types::{LeaderEpoch, TopicId};

@@ -1,5 +1,6 @@
-//! Decompresses many small batches with one buffer and one context. For a batch of a few kilobytes, setting up a streaming decoder costs
-//! more than decoding. Must not accept a payload that Kafka finds damaged: lz4 and zstd have the C libraries of its Java client.
+//! Decompresses many small batches with one buffer and one context. For a batch of a few kilobytes,
+//! setting up a streaming decoder costs more than decoding. Must not accept a payload that Kafka
+//! finds damaged: lz4 and zstd have the C libraries of its Java client.
 
 use bytes::{Buf, Bytes};
 use truemirror_domain::types::Codec;

@@ -1,8 +1,9 @@
-//! Joins batches that follow each other into a single batch, because a batch costs the destination's broker the same work however small it
-//! is. Must not change keys, values, headers, times or the codec.
+//! Joins batches that follow each other into a single batch, because a batch costs the
+//! destination's broker the same work however small it is. Must not change keys, values, headers,
+//! times or the codec.
 //!
-//! Records name their offsets and times relative to the header of their batch. So the frame of each record is written again, and the bytes
-//! behind it are copied.
+//! Records name their offsets and times relative to the header of their batch. So the frame of each
+//! record is written again, and the bytes behind it are copied.
 
 use bytes::{Buf, Bytes};
 use truemirror_domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId};
@@ -12,10 +13,11 @@ use super::encode::{compress_quickly, put_varint};
 use super::inflater::Inflater;
 use super::records::{take_varint, take_varlong};
 
-/// Joins the first of `batches` into a batch of at most `limit_bytes`, and tells their number. `None` if the first cannot be joined with the
-/// second.
+/// Joins the first of `batches` into a batch of at most `limit_bytes`, and tells their number.
+/// `None` if the first cannot be joined with the second.
 ///
-/// A batch with unreadable records is never joined: the destination's broker refuses it alone, and the batches before it are copied.
+/// A batch with unreadable records is never joined: the destination's broker refuses it alone, and
+/// the batches before it are copied.
 pub fn join<'a>(
     batches: impl Iterator<Item = &'a RawBatch>,
     limit_bytes: usize,
@@ -93,7 +95,8 @@ fn run<'a>(batches: impl Iterator<Item = &'a RawBatch>, limit_bytes: usize) -> V
     run
 }
 
-/// Appends the records of `batch`, with new frames, to the records that `joined` describes. `None` if they do not follow the format.
+/// Appends the records of `batch`, with new frames, to the records that `joined` describes. `None`
+/// if they do not follow the format.
 pub(super) fn put_records(
     out: &mut Vec<u8>,
     mut records: &[u8],
@@ -218,7 +221,8 @@ mod tests {
         assert_eq!(joined(&some, sum(2)), Some(2));
         assert_eq!(joined(&some, sum(200)), Some(200));
 
-        // Every record of the second batch gets a longer offset and a longer time: more than the saved header.
+        // Every record of the second batch gets a longer offset and a longer time: more than the
+        // saved header.
         let mut late = some_records(207, 100);
         for record in &mut late {
             record.timestamp += 1 << 40;

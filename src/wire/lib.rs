@@ -1,5 +1,5 @@
-//! Bytes to values and back. Must not know sockets or tasks. Must not size an allocation from a number it read; only the messages of
-//! [`api::admin`] do.
+//! Bytes to values and back. Must not know sockets or tasks. Must not size an allocation from a
+//! number it read; only the messages of [`api::admin`] do.
 
 pub mod api;
 pub mod batch;

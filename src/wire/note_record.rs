@@ -1,4 +1,5 @@
-//! Any record of the state topic, as bytes and back. A note has the key and the value of type 10. Must not interpret a record.
+//! Any record of the state topic, as bytes and back. A note has the key and the value of type 10.
+//! Must not interpret a record.
 
 use std::sync::Arc;
 

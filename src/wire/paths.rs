@@ -1,5 +1,5 @@
-//! The reports of members about their network paths. They follow the released user data of a subscription or an assignment, where older
-//! versions ignore them. Must not judge a report.
+//! The reports of members about their network paths. They follow the released user data of a
+//! subscription or an assignment, where older versions ignore them. Must not judge a report.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

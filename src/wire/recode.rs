@@ -1,5 +1,6 @@
-//! Encodes the records of a batch again. Only a few batches need this: those with missing offsets, those of which only the end is wanted,
-//! and those with the times of the source's broker. Must not change keys, values, headers or times.
+//! Encodes the records of a batch again. Only a few batches need this: those with missing offsets,
+//! those of which only the end is wanted, and those with the times of the source's broker. Must not
+//! change keys, values, headers or times.
 
 use thiserror::Error;
 
@@ -10,7 +11,8 @@ use super::records::{Record, Records, RecordsError};
 /// A part of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
-    /// Records at offsets without a gap, as a plain batch with the source's offsets, leader epoch and codec.
+    /// Records at offsets without a gap, as a plain batch with the source's offsets, leader epoch
+    /// and codec.
     Batch(RawBatch),
     /// There is no record up to this offset.
     Hole {
@@ -41,13 +43,14 @@ pub enum RecodeError {
 pub struct RecodeLimits {
     /// The maximum size of the decompressed records.
     pub decompressed_bytes: usize,
-    /// The maximum size of a written batch. Only a batch with a single record may be larger, because codecs differ in how well they
-    /// compress.
+    /// The maximum size of a written batch. Only a batch with a single record may be larger,
+    /// because codecs differ in how well they compress.
     pub batch_bytes: usize,
 }
 
-/// Encodes the offsets of `batch` from `from` to its end, piece by piece. `from` may lie below the batch. Records get the times that a
-/// consumer of the source sees: for a LogAppendTime batch, that is the time of its broker.
+/// Encodes the offsets of `batch` from `from` to its end, piece by piece. `from` may lie below the
+/// batch. Records get the times that a consumer of the source sees: for a LogAppendTime batch, that
+/// is the time of its broker.
 ///
 /// # Errors
 /// See [`RecodeError`].
@@ -144,7 +147,8 @@ mod tests {
             .collect()
     }
 
-    /// Each piece as the offset behind it and whether it has records; every batch must read back as it says.
+    /// Each piece as the offset behind it and whether it has records; every batch must read back as
+    /// it says.
     fn shape(pieces: &[Piece]) -> Vec<(i64, bool)> {
         let one = |piece: &Piece| match piece {
             Piece::Hole { end_offset } => (*end_offset, false),

@@ -1,8 +1,9 @@
 //! Reads the records of one batch, for comparing and re-encoding; the copy path never comes here.
-//! Must not trust a number in the data: decompression is bounded by the caller's limit, counts and lengths by the bytes
-//! that are there.
+//! Must not trust a number in the data: decompression is bounded by the caller's limit, counts and
+//! lengths by the bytes that are there.
 //!
-//! Layout: `DefaultRecord` of Kafka. Compression framings: `Compression*` classes of Kafka, and what other clients write.
+//! Layout: `DefaultRecord` of Kafka. Compression framings: `Compression*` classes of Kafka, and
+//! what other clients write.
 
 use std::io::{self, Read};
 
@@ -139,10 +140,11 @@ pub struct Records {
 }
 
 impl Records {
-    /// Opens a batch, decompressing its records into at most `max_bytes` (the codecs' own windows come on top: for zstd
-    /// up to 128 MiB of address space, for lz4 up to 16 MiB).
+    /// Opens a batch, decompressing its records into at most `max_bytes` (the codecs' own windows
+    /// come on top: for zstd up to 128 MiB of address space, for lz4 up to 16 MiB).
     ///
-    /// A collected `Vec<Record>` can take 20 times the bytes of the batch; take them one by one where that matters.
+    /// A collected `Vec<Record>` can take 20 times the bytes of the batch; take them one by one
+    /// where that matters.
     pub fn new(batch: &RawBatch, max_bytes: usize) -> Result<Self, RecordsError> {
         let header = batch.header;
         let base_offset = header.base_offset;
@@ -226,8 +228,8 @@ impl Records {
         let timestamp = if self.header.has(BatchHeader::LOG_APPEND_TIME) {
             self.header.max_timestamp
         } else {
-            // Also with a delete horizon in the base timestamp: the cleaner writes the deltas against it
-            // (`MemoryRecordsBuilder`). Java's long arithmetic wraps.
+            // Also with a delete horizon in the base timestamp: the cleaner writes the deltas
+            // against it (`MemoryRecordsBuilder`). Java's long arithmetic wraps.
             self.header.base_timestamp.wrapping_add(timestamp_delta)
         };
         let key = take_bytes(body)?;
@@ -273,7 +275,8 @@ impl From<RecordErrorKind> for RecordStop {
     }
 }
 
-/// A header list costs far more memory than its bytes, so it is charged against the limit before it grows.
+/// A header list costs far more memory than its bytes, so it is charged against the limit before it
+/// grows.
 fn take_headers(body: &mut Bytes, limit: usize) -> Result<Vec<Header>, RecordStop> {
     let count = take_varint(body)?;
     let impossible = RecordErrorKind::HeaderCount { count };
@@ -336,7 +339,8 @@ fn take_unsigned(from: &mut impl Buf, max_bytes: u32) -> Result<u64, RecordError
     Err(RecordErrorKind::Varint)
 }
 
-/// True for the control batch that ends a transaction by aborting it (`ControlRecordType`: version, then type).
+/// True for the control batch that ends a transaction by aborting it (`ControlRecordType`: version,
+/// then type).
 ///
 /// # Errors
 /// If the batch cannot be read.
@@ -375,7 +379,8 @@ pub(super) fn decompress(
     match codec {
         // A slice of what the caller holds already: nothing to bound.
         Codec::None => return Ok(payload),
-        // All members of a gzip file, not only the first: some producers flush by starting a new one.
+        // All members of a gzip file, not only the first: some producers flush by starting a new
+        // one.
         Codec::Gzip => drain(
             flate2::bufread::MultiGzDecoder::new(payload.as_ref()),
             &mut out,
@@ -415,8 +420,9 @@ fn drain(from: impl Read, out: &mut Vec<u8>, max_bytes: usize) -> Result<(), Inf
     }
 }
 
-/// One raw block (librdkafka and others), or the Java client's framing: magic, version, oldest compatible version, then
-/// blocks with their lengths; streams may follow each other, each with its own magic and versions.
+/// One raw block (librdkafka and others), or the Java client's framing: magic, version, oldest
+/// compatible version, then blocks with their lengths; streams may follow each other, each with its
+/// own magic and versions.
 fn decompress_snappy(
     payload: &[u8],
     out: &mut Vec<u8>,
@@ -860,7 +866,8 @@ pub(crate) mod tests {
         );
     }
 
-    /// Another implementation reads what we write and we read what it writes, within what it gets right.
+    /// Another implementation reads what we write and we read what it writes, within what it gets
+    /// right.
     #[test]
     fn agrees_with_kafka_protocol_on_plain_records() {
         use kafka_protocol::records::{

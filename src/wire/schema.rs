@@ -1,5 +1,6 @@
-//! From one declaration of a message's fields to a struct with both directions of its codec, for flexible and classic
-//! versions (KIP-482). A declaration reads like Kafka's message JSON, and uses its names. Must not know single messages.
+//! From one declaration of a message's fields to a struct with both directions of its codec, for
+//! flexible and classic versions (KIP-482). A declaration reads like Kafka's message JSON, and uses
+//! its names. Must not know single messages.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -84,7 +85,8 @@ pub trait Request: Message {
     /// The message that answers this request.
     type Response: Message;
 
-    /// True if request and response header of `version` have tag sections (request header v2, response header v1).
+    /// True if request and response header of `version` have tag sections (request header v2,
+    /// response header v1).
     fn flexible(version: i16) -> bool {
         version >= Self::FIRST_FLEXIBLE
     }
@@ -216,8 +218,8 @@ impl<T: Field> Field for Option<Vec<T>> {
     }
 }
 
-/// Records of one partition as they came: a slice of the frame they were in. Null and empty are different on the
-/// wire and both mean "no data" (some brokers send the one, some the other).
+/// Records of one partition as they came: a slice of the frame they were in. Null and empty are
+/// different on the wire and both mean "no data" (some brokers send the one, some the other).
 impl Field for Option<Bytes> {
     fn encode(&self, layout: Layout, w: &mut Writer) {
         w.put_nullable_bytes(layout.flexible, self.as_ref().map(std::slice::from_ref));
@@ -249,8 +251,8 @@ impl Field for Bytes {
     }
 }
 
-/// Records of one partition in several pieces that are sent one behind the other without being copied: a new batch
-/// header, say, and the untouched rest of the batch. Equal if the bytes are.
+/// Records of one partition in several pieces that are sent one behind the other without being
+/// copied: a new batch header, say, and the untouched rest of the batch. Equal if the bytes are.
 #[derive(Clone, Debug, Default)]
 pub struct RecordSlices(pub Vec<Bytes>);
 
@@ -299,9 +301,9 @@ macro_rules! default_of {
     };
 }
 
-/// Declares a struct of the protocol: every field with the versions that have it, in wire order, and a default where
-/// Kafka's schema has one that is not zero, empty or null. Fields of the `tagged` part are written only if they
-/// differ from their default; unknown tags are read over.
+/// Declares a struct of the protocol: every field with the versions that have it, in wire order,
+/// and a default where Kafka's schema has one that is not zero, empty or null. Fields of the
+/// `tagged` part are written only if they differ from their default; unknown tags are read over.
 macro_rules! wire_struct {
     (
         $(#[$meta:meta])*

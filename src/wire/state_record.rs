@@ -1,6 +1,6 @@
-//! Records of the state topic as bytes and back: key = int16 type and fields (classic layout), value = int16 version and
-//! fields (flexible layout, with tagged fields for later additions), as Kafka's coordinator records. Must not apply a
-//! record to a state.
+//! Records of the state topic as bytes and back: key = int16 type and fields (classic layout),
+//! value = int16 version and fields (flexible layout, with tagged fields for later additions), as
+//! Kafka's coordinator records. Must not apply a record to a state.
 
 use std::sync::Arc;
 
@@ -154,7 +154,8 @@ wire_struct! {
         3 => diverged_topic_id: TopicId [0..],
         /// The first offset there that differs; -1: only another partition differs.
         4 => diverged_at: i64 [0..] = -1,
-        /// The first offset of a gap: records that the source removed before they were copied; -1: none.
+        /// The first offset of a gap: records that the source removed before they were copied; -1:
+        /// none.
         5 => gap_from: i64 [0..] = -1,
         /// The end of the gap, exclusive.
         6 => gap_end: i64 [0..] = -1,
@@ -186,7 +187,8 @@ wire_struct! {
         1 => write_denied: bool [0..],
         /// The id of the write fence that the mirror has set at its source; 0: none.
         30 => fence_at_source: i64 [0..],
-        /// The id of the last write fence that the mirror has taken over at its destination; 0: none.
+        /// The id of the last write fence that the mirror has taken over at its destination; 0:
+        /// none.
         31 => fence_taken: i64 [0..],
         /// The principals that the mirror denies in place of that fence.
         32 => denied_writers: Vec<Arc<str>> [0..],
@@ -198,7 +200,8 @@ wire_struct! {
         11 => stop_adds: i8 [0..],
         /// The stop was for all topics of the mirror.
         12 => stopped_with_all: bool [0..],
-        /// The leader epochs of the source, and the progress of a stop that raises those of the copy.
+        /// The leader epochs of the source, and the progress of a stop that raises those of the
+        /// copy.
         60 => leader_epochs: LeaderEpochsFields [0..],
         /// The number of the mirror's turn in its pair.
         40 => turn: i32 [0..],
@@ -265,7 +268,8 @@ wire_struct! {
     }
 }
 
-/// Why a record cannot be read. No error stops a coordinator: it leaves unknown records where they are.
+/// Why a record cannot be read. No error stops a coordinator: it leaves unknown records where they
+/// are.
 #[derive(Debug, Error)]
 pub enum StateRecordError {
     /// A record type of a later version.
@@ -862,7 +866,8 @@ mod tests {
         let (key, value) = encode(&record).unwrap();
         // int16 type 2, string "m", string "to", int32 3
         assert_eq!(&key[..], b"\x00\x02\x00\x01m\x00\x02to\x00\x00\x00\x03");
-        // int16 version 0, state 2, previous state 0, int16 attempt 0, null message, one tagged field: tag 0, 4 bytes, 2
+        // int16 version 0, state 2, previous state 0, int16 attempt 0, null message, one tagged
+        // field: tag 0, 4 bytes, 2
         assert_eq!(
             &value.unwrap()[..],
             b"\x00\x00\x02\x00\x00\x00\x00\x01\x00\x04\x00\x00\x00\x02"

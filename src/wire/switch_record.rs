@@ -1,4 +1,5 @@
-//! The record of a switch as fields and back, for the state topic and the mirror calls. Must not know the steps' meaning.
+//! The record of a switch as fields and back, for the state topic and the mirror calls. Must not
+//! know the steps' meaning.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Finds the names of topics in the messages that a source gets and sends. Must not know why names change.
+//! Finds the names of topics in the messages that a source gets and sends. Must not know why names
+//! change.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -41,7 +42,8 @@ impl Name for StrBytes {
     }
 }
 
-/// The request with the names of the originals; `None` if it has no names. Requests for committed offsets ask for all topics.
+/// The request with the names of the originals; `None` if it has no names. Requests for committed
+/// offsets ask for all topics.
 pub fn without_prefix(request: &dyn Any, prefix: &TopicPrefix) -> Option<Box<dyn Any>> {
     let new = |name: &str| prefix.at_source(name).into();
     macro_rules! requests {

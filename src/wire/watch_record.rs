@@ -1,4 +1,5 @@
-//! The fields of the watch on a stopped topic's source, in records and messages. Must not judge them.
+//! The fields of the watch on a stopped topic's source, in records and messages. Must not judge
+//! them.
 
 use std::sync::Arc;
 

@@ -1,16 +1,17 @@
-//! Sources with holes for `tests/bench/holes`, and the bare loops that a copy of them is compared with: the same requests as
-//! truemirror's, each awaited before the next, by somebody who fetches nothing and is alone on the topic. Must not be part of
-//! the product.
+//! Sources with holes for `tests/bench/holes`, and the bare loops that a copy of them is compared
+//! with: the same requests as truemirror's, each awaited before the next, by somebody who fetches
+//! nothing and is alone on the topic. Must not be part of the product.
 //!
 //! `holes source KIND SERVERS TOPIC COUNT RECORD_BYTES NOW_MS` fills a topic:
-//! - `transactions`: COUNT committed transactions in each partition, one record and its marker each, one behind the other;
+//! - `transactions`: COUNT committed transactions in each partition, one record and its marker
+//!   each, one behind the other;
 //! - `aborted`: one transaction of COUNT records in partition 0, and the marker that aborts it;
 //! - `prefix`: partition 0 starts at offset COUNT, where it has one record.
 //!
-//! `holes loop KIND SERVERS TOPIC COUNT RECORD_BYTES NOW_MS` appends as many offsets of that kind at the destination: for
-//! `transactions` a Produce and then a control batch, for `aborted` COUNT control batches in requests of 5,000, for `prefix`
-//! batches of empty records, five in flight. Says `ready`, begins with a line on standard input, says `done`, and ends with
-//! the next line.
+//! `holes loop KIND SERVERS TOPIC COUNT RECORD_BYTES NOW_MS` appends as many offsets of that kind
+//! at the destination: for `transactions` a Produce and then a control batch, for `aborted` COUNT
+//! control batches in requests of 5,000, for `prefix` batches of empty records, five in flight.
+//! Says `ready`, begins with a line on standard input, says `done`, and ends with the next line.
 
 #![expect(
     clippy::unwrap_used,
@@ -55,8 +56,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// From version 12 on a broker asks the transaction's coordinator about a partition that it does not know of, whatever it is
-/// configured to.
+/// From version 12 on a broker asks the transaction's coordinator about a partition that it does
+/// not know of, whatever it is configured to.
 const PRODUCE_VERSION: i16 = 11;
 const MARKERS_VERSION: i16 = 1;
 
@@ -72,7 +73,8 @@ const IN_FLIGHT: usize = 5;
 /// Bytes of a batch of empty records at most: Kafka's default for topics.
 const BATCH_BYTES: usize = 1 << 20;
 
-// A loop whose thread hands every request to another thread would be slower than what it is to measure.
+// A loop whose thread hands every request to another thread would be slower than what it is to
+// measure.
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let args: Vec<String> = std::env::args().collect();
@@ -126,7 +128,8 @@ enum Step {
 }
 
 impl Job {
-    /// The source's transactions, all partitions side by side. A broker takes one transactional producer in a request only.
+    /// The source's transactions, all partitions side by side. A broker takes one transactional
+    /// producer in a request only.
     fn transactions(&self, partitions: &[i32]) -> Vec<Step> {
         let (mut steps, producer) = (Vec::new(), producer_id(0));
         for number in 0..self.count {
@@ -340,8 +343,9 @@ fn line() {
     std::io::stdin().read_line(&mut String::new()).unwrap();
 }
 
-/// Sends everything over one connection without waiting for answers, in versions that [`Connection`] would not choose. The
-/// broker takes the next request of a connection when it has answered the one before, so their order is kept.
+/// Sends everything over one connection without waiting for answers, in versions that
+/// [`Connection`] would not choose. The broker takes the next request of a connection when it has
+/// answered the one before, so their order is kept.
 async fn pipe(address: &str, steps: &[Step]) {
     let stream = TcpStream::connect(address).await.unwrap();
     stream.set_nodelay(true).unwrap();

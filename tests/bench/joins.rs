@@ -1,4 +1,5 @@
-//! Measures the cost of joining batches, by codec and size. Needs no broker. Must not be part of the product.
+//! Measures the cost of joining batches, by codec and size. Needs no broker. Must not be part of
+//! the product.
 //!
 //! `cargo run --release --features bench --bin joins`
 

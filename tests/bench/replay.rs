@@ -1,7 +1,9 @@
-//! The limit of the benchmark: a bare loop that fetches batches, gives them the header of an idempotent producer and appends them. It
-//! decides nothing and joins nothing. Must not be part of the product.
+//! The limit of the benchmark: a bare loop that fetches batches, gives them the header of an
+//! idempotent producer and appends them. It decides nothing and joins nothing. Must not be part of
+//! the product.
 //!
-//! `replay SOURCE DESTINATION TOPIC ACKS`, for a source with one broker. Ends when standard input is closed.
+//! `replay SOURCE DESTINATION TOPIC ACKS`, for a source with one broker. Ends when standard input
+//! is closed.
 
 #![expect(
     clippy::unwrap_used,
@@ -36,10 +38,12 @@ const FETCH_BYTES: i32 = 8 << 20;
 const PARTITION_BYTES: i32 = 1 << 20;
 const BATCH_BYTES: usize = 64 << 20;
 
-/// The number of requests that truemirror and Kafka's own producer keep in flight. A broker remembers as many batches of a producer.
+/// The number of requests that truemirror and Kafka's own producer keep in flight. A broker
+/// remembers as many batches of a producer.
 const IN_FLIGHT: usize = 5;
 
-/// With acks=all a connection stands still until the followers have what it carries, so a broker gets three.
+/// With acks=all a connection stands still until the followers have what it carries, so a broker
+/// gets three.
 const LANES_ACKS_ALL: i32 = 3;
 
 type Batch = [Bytes; 2];

@@ -1,5 +1,5 @@
-//! The documentation: that links lead somewhere, and that commands, keys, metrics and reasons are those of the program. Must not need a
-//! broker, nor the network.
+//! The documentation: that links lead somewhere, and that commands, keys, metrics and reasons are
+//! those of the program. Must not need a broker, nor the network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

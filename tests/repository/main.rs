@@ -1,4 +1,5 @@
-//! Tests of the files of this repository: rules of the code, the released API, documentation and packaging. They start no mirror.
+//! Tests of the files of this repository: rules of the code, the released API, documentation and
+//! packaging. They start no mirror.
 
 #![cfg(test)]
 #![allow(

@@ -1,5 +1,6 @@
-//! Gives topics the logs of an old cluster: high offsets, and holes between the records. No producer can write such a log in the time of a
-//! test, so the segments are written while the broker is down.
+//! Gives topics the logs of an old cluster: high offsets, and holes between the records. No
+//! producer can write such a log in the time of a test, so the segments are written while the
+//! broker is down.
 
 use std::path::Path;
 
@@ -7,14 +8,16 @@ use super::ends::look;
 use super::kafka::KafkaCluster;
 use super::poll_until;
 
-/// The log of each partition of an old topic. Every record has a key of its own, so a cleaner removes none.
+/// The log of each partition of an old topic. Every record has a key of its own, so a cleaner
+/// removes none.
 #[derive(Debug, Clone, Copy)]
 pub struct OldLog {
     /// The offset of the first record.
     pub start: i64,
     /// The number of records.
     pub records: i64,
-    /// The distance between the offsets of two records. The whole log must span less than 2^31 offsets.
+    /// The distance between the offsets of two records. The whole log must span less than 2^31
+    /// offsets.
     pub stride: i64,
 }
 
@@ -53,8 +56,9 @@ pub const fn time_of(record: i64) -> i64 {
     1_700_000_000_000 + record * 1_000
 }
 
-/// Replaces the logs of these topics, and restarts the only broker of the cluster for it. Even partitions get batches of three records,
-/// with the holes inside. Odd partitions get a batch for each record.
+/// Replaces the logs of these topics, and restarts the only broker of the cluster for it. Even
+/// partitions get batches of three records, with the holes inside. Odd partitions get a batch for
+/// each record.
 pub async fn age(cluster: &KafkaCluster, topics: &[(&str, OldLog)]) {
     let data = cluster.broker_log_dir(1);
     let mut logs = Vec::new();

@@ -37,7 +37,8 @@ pub async fn document(url: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The text of the page without its tags. The script and the manual that the page carries are left out.
+/// The text of the page without its tags. The script and the manual that the page carries are left
+/// out.
 pub fn shown(document: &str) -> String {
     let (_, body) = document.split_once("<body").unwrap();
     let (body, _) = body.split_once("<script").unwrap();

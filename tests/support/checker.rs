@@ -1,5 +1,5 @@
-//! The independent judge: reads source and destination wholly with librdkafka consumers and compares what consumers see.
-//! It knows nothing of how the mirror works.
+//! The independent judge: reads source and destination wholly with librdkafka consumers and
+//! compares what consumers see. It knows nothing of how the mirror works.
 
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, HashSet};
@@ -24,14 +24,17 @@ pub struct CheckOptions {
     pub deadline: Duration,
     /// The expected timestamp type at the destination.
     pub timestamp_type: TimestampType,
-    /// Compaction runs on both sides at its own times: a record may be missing on one side if that side holds a later
-    /// record of its key, or if it is a tombstone, or was deleted by one that the other side still holds.
+    /// Compaction runs on both sides at its own times: a record may be missing on one side if that
+    /// side holds a later record of its key, or if it is a tombstone, or was deleted by one that
+    /// the other side still holds.
     pub compacted: bool,
-    /// The source did not keep its deletions until they were copied: the deleted records may still be at the destination.
+    /// The source did not keep its deletions until they were copied: the deleted records may still
+    /// be at the destination.
     pub missed_deletions: bool,
     /// Compare where the logs begin.
     pub log_start: bool,
-    /// Compare where the logs end: the source's last stable offset against the destination's high watermark.
+    /// Compare where the logs end: the source's last stable offset against the destination's high
+    /// watermark.
     pub log_end: bool,
     /// Differences to report at most, over all.
     pub differences: usize,
@@ -77,7 +80,8 @@ pub struct CheckReport {
     pub differences: Vec<String>,
 }
 
-/// Panics with the first differences unless consumers of both clusters see the same in these topics.
+/// Panics with the first differences unless consumers of both clusters see the same in these
+/// topics.
 pub async fn assert_equal(
     source: &str,
     destination: &str,
@@ -95,8 +99,8 @@ pub async fn assert_equal(
     report
 }
 
-/// Compares what a read_committed consumer of the source sees with what consumers of both isolation levels see at the
-/// destination.
+/// Compares what a read_committed consumer of the source sees with what consumers of both isolation
+/// levels see at the destination.
 pub async fn compare(
     source: &str,
     destination: &str,
@@ -285,7 +289,8 @@ fn first_difference(
     }
 }
 
-/// Whether the cleaner of a side may have removed a record that the other side holds, going by what both still hold.
+/// Whether the cleaner of a side may have removed a record that the other side holds, going by what
+/// both still hold.
 fn may_be_gone(record: &Digest, holds: &[Digest], lacks: &[Digest]) -> bool {
     let later = |side: &'_ [Digest], fits: fn(&Digest) -> bool| {
         side.iter()
@@ -335,7 +340,8 @@ impl Side {
         config.create().unwrap()
     }
 
-    /// The ends, asked again while a broker says that it is not the leader or is away. Blocks; panics at the deadline.
+    /// The ends, asked again while a broker says that it is not the leader or is away. Blocks;
+    /// panics at the deadline.
     fn ends_within(
         &self,
         consumer: &BaseConsumer,

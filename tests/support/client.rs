@@ -1,5 +1,5 @@
-//! One request to one broker, by the `kafka-protocol` crate: for admin calls that librdkafka lacks. Answers are bound by a
-//! deadline; nothing is retried here.
+//! One request to one broker, by the `kafka-protocol` crate: for admin calls that librdkafka lacks.
+//! Answers are bound by a deadline; nothing is retried here.
 
 use std::net::SocketAddr;
 use std::time::Duration;

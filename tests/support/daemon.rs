@@ -1,4 +1,5 @@
-//! The truemirror daemon as a process: configuration, log, signals, and what its HTTP interface says.
+//! The truemirror daemon as a process: configuration, log, signals, and what its HTTP interface
+//! says.
 
 use std::hash::{Hash, Hasher};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -26,7 +27,8 @@ pub struct Daemon {
     followers: Vec<JoinHandle<()>>,
 }
 
-/// The configuration of one that shares the work under this name. `more` are further lines of its group.
+/// The configuration of one that shares the work under this name. `more` are further lines of its
+/// group.
 pub fn member(config: &str, name: &str, more: &str) -> String {
     config.replace(
         "[group]\n",
@@ -43,7 +45,8 @@ pub fn beside(config: &str, broker_id: i32) -> String {
     )
 }
 
-/// A line of `[group]`: the shortest session that brokers allow by default (`group.min.session.timeout.ms`).
+/// A line of `[group]`: the shortest session that brokers allow by default
+/// (`group.min.session.timeout.ms`).
 pub const SHORT_SESSION: &str = "session_timeout = \"6s\"";
 
 /// A `[[mirror]]` table; one more is put behind [`config`].
@@ -70,7 +73,8 @@ fn list<'t>(items: impl IntoIterator<Item = &'t str>) -> String {
     format!("[{}]", quoted.join(", "))
 }
 
-/// Copies are not compared in the background: a proxy could not tell a comparison's requests from the mirror's.
+/// Copies are not compared in the background: a proxy could not tell a comparison's requests from
+/// the mirror's.
 const UNVERIFIED: &str = "[verify]\nenabled = false";
 
 /// The same configuration with background comparisons every second.
@@ -78,9 +82,9 @@ pub fn verified(config: &str) -> String {
     config.replacen(UNVERIFIED, "[verify]\ninterval = \"1s\"", 1)
 }
 
-/// The usual configuration: one mirror of `topics` (a TOML list of patterns is made of them), all ports chosen by the
-/// kernel, and short intervals. `extra` is TOML that comes behind, for example another
-/// table.
+/// The usual configuration: one mirror of `topics` (a TOML list of patterns is made of them), all
+/// ports chosen by the kernel, and short intervals. `extra` is TOML that comes behind, for example
+/// another table.
 pub fn config(source: &str, destination: &str, topics: &[&str], extra: &str) -> String {
     format!(
         r#"[destination]
@@ -114,7 +118,8 @@ max = "1s"
     )
 }
 
-/// The state topic of daemons that mirror these topics: many share a cluster in the tests, and their states must not meet.
+/// The state topic of daemons that mirror these topics: many share a cluster in the tests, and
+/// their states must not meet.
 pub fn state_topic(topics: &[&str]) -> String {
     let mut hasher = std::hash::DefaultHasher::new();
     topics.hash(&mut hasher);
@@ -122,7 +127,8 @@ pub fn state_topic(topics: &[&str]) -> String {
 }
 
 impl Daemon {
-    /// Writes `config` to a file and starts the daemon with it. Does not wait: see [`Self::wait_until`].
+    /// Writes `config` to a file and starts the daemon with it. Does not wait: see
+    /// [`Self::wait_until`].
     pub fn start(config: &str) -> Self {
         Self::start_with(config, &[])
     }
@@ -150,7 +156,8 @@ impl Daemon {
         daemon
     }
 
-    /// Starts it again after [`Self::kill`] or [`Self::terminate`], with the same configuration; the log goes on.
+    /// Starts it again after [`Self::kill`] or [`Self::terminate`], with the same configuration;
+    /// the log goes on.
     pub fn start_again(&mut self) {
         assert!(self.child.is_none(), "the daemon runs already");
         self.launch();
@@ -188,8 +195,9 @@ impl Daemon {
         .await;
     }
 
-    /// Warnings and errors so far, but for those that are said with reason of a cluster that has just started and has no
-    /// coordinator of groups yet, and of brokers and processes that stand still for seconds, as those of a busy machine do.
+    /// Warnings and errors so far, but for those that are said with reason of a cluster that has
+    /// just started and has no coordinator of groups yet, and of brokers and processes that stand
+    /// still for seconds, as those of a busy machine do.
     pub fn warnings(&self) -> Vec<String> {
         const WITH_REASON: [&str; 3] = [
             "cannot take part in the group",
@@ -230,12 +238,14 @@ impl Daemon {
         }
     }
 
-    /// The address of its HTTP interface, from the log line `http listening` with `addr=`, and waits for that line.
+    /// The address of its HTTP interface, from the log line `http listening` with `addr=`, and
+    /// waits for that line.
     pub async fn http_addr(&mut self) -> SocketAddr {
         self.addr_of("http listening").await
     }
 
-    /// The address in the `addr=` field of the last log line with `words` since this start; waits for it.
+    /// The address in the `addr=` field of the last log line with `words` since this start; waits
+    /// for it.
     pub async fn addr_of(&mut self, words: &str) -> SocketAddr {
         poll_until(words, async || {
             self.assert_alive();
@@ -301,7 +311,8 @@ impl Daemon {
         }
     }
 
-    /// Waits until the only series that fits has this value. Gauges are renewed later than the status and the log.
+    /// Waits until the only series that fits has this value. Gauges are renewed later than the
+    /// status and the log.
     pub async fn wait_metric(&mut self, name: &str, labels: &[(&str, &str)], wanted: f64) {
         poll_until(&format!("{name} is {wanted}"), async || {
             let found = series(&self.metrics().await?, name, labels);
@@ -463,5 +474,6 @@ pub fn get(address: SocketAddr, headers: &str, path: &str) -> std::io::Result<(S
 
 const START_MARK: &str = "---- start";
 
-/// The environment of a daemon that keeps the log line of each partition: any level `debug` ends the counting of bursts.
+/// The environment of a daemon that keeps the log line of each partition: any level `debug` ends
+/// the counting of bursts.
 pub const ALL_LINES: &[(&str, &str)] = &[("RUST_LOG", "info,tests=debug")];

@@ -1,5 +1,5 @@
-//! A broker that a test scripts: real TCP on a free port of the loopback, real frames, responses from a closure.
-//! Must not depend on a specific test.
+//! A broker that a test scripts: real TCP on a free port of the loopback, real frames, responses
+//! from a closure. Must not depend on a specific test.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -173,7 +173,8 @@ impl FakeBroker {
     }
 }
 
-/// An answer to Metadata with these brokers and one topic whose partitions are led as listed, in epoch 1.
+/// An answer to Metadata with these brokers and one topic whose partitions are led as listed, in
+/// epoch 1.
 pub(crate) fn metadata(
     cluster_id: &str,
     brokers: &[(i32, SocketAddr)],

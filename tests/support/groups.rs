@@ -1,4 +1,5 @@
-//! Reads and commits offsets of consumer groups, and runs group members. Uses another implementation than the product's.
+//! Reads and commits offsets of consumer groups, and runs group members. Uses another
+//! implementation than the product's.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +27,8 @@ fn group_id(group: &str) -> GroupId {
     GroupId(StrBytes::from_string(group.into()))
 }
 
-/// Commits offsets, given by topic, partition and offset, for a group without members, with these words beside each.
+/// Commits offsets, given by topic, partition and offset, for a group without members, with these
+/// words beside each.
 pub async fn commit(
     cluster: &KafkaCluster,
     group: &str,
@@ -133,8 +135,8 @@ pub async fn wait_offset(cluster: &KafkaCluster, group: &str, topic: &str, wante
     .await;
 }
 
-/// A member of a group that reads a topic, of the classic protocol or the newer one ("consumer"), which has its partitions when this
-/// returns. It lives as long as it is polled now and then.
+/// A member of a group that reads a topic, of the classic protocol or the newer one ("consumer"),
+/// which has its partitions when this returns. It lives as long as it is polled now and then.
 pub async fn member(
     cluster: &KafkaCluster,
     group: &str,
@@ -174,7 +176,8 @@ pub async fn commit_as(member: &BaseConsumer, topic: &str, offset: i64) {
     .await;
 }
 
-/// A member of a share group joins, so that there is one with a position in the topic, and leaves it again.
+/// A member of a share group joins, so that there is one with a position in the topic, and leaves
+/// it again.
 pub async fn share_group(cluster: &KafkaCluster, group: &str, topic: &str) {
     const MEMBER: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
     let beat = |member_epoch: i32| {
@@ -218,7 +221,8 @@ pub async fn set_share_offset(cluster: &KafkaCluster, group: &str, topic: &str, 
     .await;
 }
 
-/// Where a share group begins to read partition 0; what the broker answers instead, if it does not know.
+/// Where a share group begins to read partition 0; what the broker answers instead, if it does not
+/// know.
 pub async fn share_offset(cluster: &KafkaCluster, group: &str, topic: &str) -> Result<i64, String> {
     let asked = DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(group_id(group))

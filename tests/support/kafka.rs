@@ -1,7 +1,9 @@
-//! Real Kafka clusters (KRaft) on loopback: start, kill, pause, stop, start again, move leaders, admin calls.
+//! Real Kafka clusters (KRaft) on loopback: start, kill, pause, stop, start again, move leaders,
+//! admin calls.
 //!
-//! Every node has a listener `INTERNAL`, plain and never behind a proxy, for the brokers among themselves and for the
-//! harness; and a listener `CLIENT`, which the code under test sees, behind a proxy if asked for.
+//! Every node has a listener `INTERNAL`, plain and never behind a proxy, for the brokers among
+//! themselves and for the harness; and a listener `CLIENT`, which the code under test sees, behind
+//! a proxy if asked for.
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
@@ -50,13 +52,15 @@ pub struct ClusterOptions {
     pub name: String,
     /// Brokers, with ids 1, 2, 3.
     pub brokers: i32,
-    /// The controller runs in a process of its own (id 100), so that every broker may be killed. Otherwise node 1 is both.
+    /// The controller runs in a process of its own (id 100), so that every broker may be killed.
+    /// Otherwise node 1 is both.
     pub separate_controller: bool,
     /// Separate controllers, with ids 100, 101, 102.
     pub controllers: i32,
     /// The racks of the brokers, in the order of their ids. Empty for brokers without a rack.
     pub racks: &'static [&'static str],
-    /// The finalized features are those of this older release, as after an upgrade that nobody has finalized.
+    /// The finalized features are those of this older release, as after an upgrade that nobody has
+    /// finalized.
     pub release_version: Option<&'static str>,
     /// The separate controller is a ZooKeeper, as Kafka before 4.0 may have it.
     pub zookeeper: bool,
@@ -103,7 +107,8 @@ impl ClusterOptions {
             separate_controller: true,
             ..Self::new(name)
         }
-        // Also of the groups' own topic, or a killed broker takes the group along that shares the work.
+        // Also of the groups' own topic, or a killed broker takes the group along that shares the
+        // work.
         .with("offsets.topic.replication.factor", "3")
     }
 
@@ -185,7 +190,8 @@ struct Node {
 impl KafkaCluster {
     /// Starts a cluster and waits until all brokers know each other.
     pub async fn start(options: ClusterOptions) -> Self {
-        // A dozen virtual machines that start at once take minutes for it on two slow cores, and so does all else.
+        // A dozen virtual machines that start at once take minutes for it on two slow cores, and so
+        // does all else.
         static AT_ONCE: Semaphore = Semaphore::const_new(2);
         let _turn = AT_ONCE.acquire().await.unwrap();
         let begin = Instant::now();
@@ -272,8 +278,9 @@ impl KafkaCluster {
         servers.collect::<Vec<_>>().join(",")
     }
 
-    /// The same brokers on their listeners `APPLICATION`: `SASL_PLAINTEXT`, never behind a proxy. ACLs apply to their clients, while
-    /// every client of the internal listener is a super user. librdkafka is built without TLS, so it cannot use a secured `CLIENT`.
+    /// The same brokers on their listeners `APPLICATION`: `SASL_PLAINTEXT`, never behind a proxy.
+    /// ACLs apply to their clients, while every client of the internal listener is a super user.
+    /// librdkafka is built without TLS, so it cannot use a secured `CLIENT`.
     pub fn application_bootstrap(&self) -> String {
         assert!(self.options.application_listener);
         let nodes = self.nodes();
@@ -410,7 +417,8 @@ impl KafkaCluster {
         assert!(ended.is_some(), "node {id} did not stop within {HANG:?}");
     }
 
-    /// Starts a node that was killed or stopped, with the same data and ports. Does not wait: see [`Self::wait_ready`].
+    /// Starts a node that was killed or stopped, with the same data and ports. Does not wait: see
+    /// [`Self::wait_ready`].
     pub fn start_again(&self, id: i32) {
         assert!(self.pid(id).is_none(), "node {id} runs already");
         self.launch(id);
@@ -454,8 +462,9 @@ impl KafkaCluster {
         .await;
     }
 
-    /// Waits until the controller takes every broker for alive. It may have missed the heartbeats of brokers that were frozen, and
-    /// says so a moment after they go on: only a new replica on each of them proves that this is over.
+    /// Waits until the controller takes every broker for alive. It may have missed the heartbeats
+    /// of brokers that were frozen, and says so a moment after they go on: only a new replica on
+    /// each of them proves that this is over.
     pub async fn wait_unfenced(&self) {
         self.wait_ready().await;
         let all = i16::try_from(self.options.brokers).unwrap();
@@ -488,9 +497,11 @@ impl KafkaCluster {
             let result = &answer.topics[0];
             let words = format!("error {} {:?}", result.error_code, result.error_message);
             match result.error_code {
-                // 36 (TOPIC_ALREADY_EXISTS) may be the echo of our own request whose answer was lost.
+                // 36 (TOPIC_ALREADY_EXISTS) may be the echo of our own request whose answer was
+                // lost.
                 0 | 36 => Ok(()),
-                // 38 (INVALID_REPLICATION_FACTOR): a broker that is slow has no replicas for a moment.
+                // 38 (INVALID_REPLICATION_FACTOR): a broker that is slow has no replicas for a
+                // moment.
                 REQUEST_TIMED_OUT | 38 => Err(words),
                 _ => panic!("create {name}: {words}"),
             }
@@ -499,8 +510,8 @@ impl KafkaCluster {
         self.wait_led(name, partitions).await;
     }
 
-    /// Waits until every running broker shows so many partitions with leaders, and these lead: a broker shows itself as the
-    /// leader a moment before it is one, and refuses until then.
+    /// Waits until every running broker shows so many partitions with leaders, and these lead: a
+    /// broker shows itself as the leader a moment before it is one, and refuses until then.
     pub async fn wait_led(&self, topic: &str, partitions: i32) {
         poll_until("topic has leaders everywhere", async || {
             let mut seen = BTreeMap::new();
@@ -550,7 +561,8 @@ impl KafkaCluster {
         Ok(())
     }
 
-    /// Deletes a topic and waits until no running broker shows it. Another one of its name may be there by then.
+    /// Deletes a topic and waits until no running broker shows it. Another one of its name may be
+    /// there by then.
     pub async fn delete_topic(&self, name: &str) {
         let deleted = poll_until("topic id", async || {
             self.topic_id_seen_by(self.any_broker()?, name).await
@@ -563,7 +575,8 @@ impl KafkaCluster {
         poll_until("topic is deleted", async || {
             let answer = self.admin(6, &request).await;
             match answer.responses[0].error_code {
-                // 3 (UNKNOWN_TOPIC_OR_PARTITION) may be the echo of our own request whose answer was lost.
+                // 3 (UNKNOWN_TOPIC_OR_PARTITION) may be the echo of our own request whose answer
+                // was lost.
                 0 | 3 => Ok(()),
                 REQUEST_TIMED_OUT => Err("it timed out".to_owned()),
                 code => panic!("delete {name}: error {code}"),
@@ -582,7 +595,8 @@ impl KafkaCluster {
         .await;
     }
 
-    /// Sets (`Some`) or removes (`None`) configs and waits until every running broker shows what was set.
+    /// Sets (`Some`) or removes (`None`) configs and waits until every running broker shows what
+    /// was set.
     pub async fn alter_config(&self, of: &ConfigOf, entries: &[(&str, Option<&str>)]) {
         self.ask_config(of, entries).await;
         poll_until("config shown everywhere", async || {
@@ -605,7 +619,8 @@ impl KafkaCluster {
         .await;
     }
 
-    /// The same for configs that somebody may put back before anybody has seen them: waits for nothing.
+    /// The same for configs that somebody may put back before anybody has seen them: waits for
+    /// nothing.
     pub async fn ask_config(&self, of: &ConfigOf, entries: &[(&str, Option<&str>)]) {
         let configs = entries.iter().map(|(key, value)| {
             AlterableConfig::default()
@@ -685,7 +700,8 @@ impl KafkaCluster {
         .await;
     }
 
-    /// Moves a partition to other brokers (preferred leader first) and waits until they are in sync.
+    /// Moves a partition to other brokers (preferred leader first) and waits until they are in
+    /// sync.
     pub async fn reassign(&self, topic: &str, partition: i32, replicas: &[i32]) {
         let wanted = ReassignablePartition::default()
             .with_partition_index(partition)
@@ -739,7 +755,8 @@ impl KafkaCluster {
             let results = answer.replica_election_results.iter();
             let refused = results
                 .flat_map(|topic| &topic.partition_result)
-                // 84 (ELECTION_NOT_NEEDED): it leads already. Others: it is fenced for a moment, or the controller is slow.
+                // 84 (ELECTION_NOT_NEEDED): it leads already. Others: it is fenced for a moment, or
+                // the controller is slow.
                 .find(|partition| !matches!(partition.error_code, 0 | 84));
             refused.map_or(Ok(()), |refused| Err(format!("{refused:?}")))
         })
@@ -757,7 +774,8 @@ impl KafkaCluster {
         .await;
     }
 
-    /// Runs a Java tool of this Kafka version and returns what it printed; panics when it fails or takes over 120 s.
+    /// Runs a Java tool of this Kafka version and returns what it printed; panics when it fails or
+    /// takes over 120 s.
     pub async fn tool(&self, class: &str, args: &[&str]) -> String {
         let (mut child, out) = self.start_tool(class, args);
         let ended = process::wait_for_exit(&mut child).await;
@@ -789,7 +807,8 @@ impl KafkaCluster {
         }
     }
 
-    /// Sends an admin request to any running broker until one answers (KRaft brokers forward to the controller).
+    /// Sends an admin request to any running broker until one answers (KRaft brokers forward to the
+    /// controller).
     pub async fn admin<R: Request>(&self, version: i16, request: &R) -> R::Response {
         poll_until("admin call", async || {
             let broker = self.internal_address(self.any_broker()?);
@@ -945,7 +964,8 @@ impl KafkaCluster {
         }
     }
 
-    /// Formats the log directory of a node with Kafka's tool, because the template has the newest features.
+    /// Formats the log directory of a node with Kafka's tool, because the template has the newest
+    /// features.
     async fn format_as(&self, id: i32, release: &str) {
         let properties = self.directory.join(format!("node-{id}.properties"));
         let text = self.server_properties(id, &self.nodes()[&id]);
@@ -1095,12 +1115,14 @@ impl ConfigOf {
     }
 }
 
-/// One source and one destination of one broker each, started once per test process and shared by all its tests, on
-/// whatever runtime they run. Tests use topic names of their own (see [`unique`]) and break nothing.
+/// One source and one destination of one broker each, started once per test process and shared by
+/// all its tests, on whatever runtime they run. Tests use topic names of their own (see [`unique`])
+/// and break nothing.
 pub async fn shared_pair() -> (&'static KafkaCluster, &'static KafkaCluster) {
     static PAIR: OnceLock<(KafkaCluster, KafkaCluster)> = OnceLock::new();
     let (source, destination) = started_once(&PAIR, async || {
-        // Nobody ends these brokers: one that stands still for seconds, as all do on a busy machine, need not lose its leaders.
+        // Nobody ends these brokers: one that stands still for seconds, as all do on a busy
+        // machine, need not lose its leaders.
         let patient = |name| ClusterOptions::new(name).with("broker.session.timeout.ms", "60000");
         tokio::join!(
             KafkaCluster::start(patient("shared-source")),
@@ -1139,8 +1161,9 @@ fn topic_name(name: &str) -> TopicName {
     TopicName(text(name))
 }
 
-/// A directory under `TRUEMIRROR_TEST_DIR`, else under cargo's scratch directory, named after this process. The first call of a
-/// process sweeps what dead processes left, except directories of failed tests, which stay for a day.
+/// A directory under `TRUEMIRROR_TEST_DIR`, else under cargo's scratch directory, named after this
+/// process. The first call of a process sweeps what dead processes left, except directories of
+/// failed tests, which stay for a day.
 fn make_directory(name: &str) -> PathBuf {
     static SWEPT: OnceLock<()> = OnceLock::new();
     let root = std::env::var_os("TRUEMIRROR_TEST_DIR").map(PathBuf::from);
@@ -1170,10 +1193,11 @@ fn sweep(root: &Path) {
     }
 }
 
-/// Settings that make a small cluster start, notice and clean fast. Unknown ones are ignored by other Kafka versions.
-/// Retention is off unless a topic asks for it: it looks every second, and test records with fixed timestamps are old. Some thirty
-/// brokers run at once, most of them idle: what each does twice a second by default (no-op records of the controller, heartbeats)
-/// would take a quarter of two cores.
+/// Settings that make a small cluster start, notice and clean fast. Unknown ones are ignored by
+/// other Kafka versions. Retention is off unless a topic asks for it: it looks every second, and
+/// test records with fixed timestamps are old. Some thirty brokers run at once, most of them idle:
+/// what each does twice a second by default (no-op records of the controller, heartbeats) would
+/// take a quarter of two cores.
 const FAST: &str = "
 auto.create.topics.enable=false
 auto.leader.rebalance.enable=false

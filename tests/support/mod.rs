@@ -1,5 +1,6 @@
-//! Support for integration tests: real Kafka clusters, a proxy that spoils connections, producers, an independent
-//! checker, and the daemon as a process. Nothing here uses the product's own code: a fault in it must not hide itself.
+//! Support for integration tests: real Kafka clusters, a proxy that spoils connections, producers,
+//! an independent checker, and the daemon as a process. Nothing here uses the product's own code: a
+//! fault in it must not hide itself.
 
 #![allow(
     dead_code,
@@ -47,8 +48,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Returns the value that a program's tests share in `place`. The first call starts it on a separate runtime, because a test's runtime
-/// ends with that test.
+/// Returns the value that a program's tests share in `place`. The first call starts it on a
+/// separate runtime, because a test's runtime ends with that test.
 pub async fn started_once<T, F>(
     place: &'static OnceLock<T>,
     start: impl FnOnce() -> F + Send + 'static,
@@ -69,11 +70,13 @@ where
         .expect("what is shared starts")
 }
 
-/// The limit of a wait for a condition. It only ends a hang, so it is long enough for a busy machine.
+/// The limit of a wait for a condition. It only ends a hang, so it is long enough for a busy
+/// machine.
 pub const HANG: Duration = Duration::from_secs(300);
 
-/// Repeats `question` until it answers `Ok`. Panics with `what` and the last refusal after [`HANG`], or three times that with full counts.
-/// Only for outside processes, which cannot tell us when they are ready.
+/// Repeats `question` until it answers `Ok`. Panics with `what` and the last refusal after
+/// [`HANG`], or three times that with full counts. Only for outside processes, which cannot tell us
+/// when they are ready.
 pub async fn poll_until<T, F>(what: &str, mut question: F) -> T
 where
     F: AsyncFnMut() -> Result<T, String>,
@@ -90,7 +93,8 @@ where
             waited < deadline,
             "{what}: not within {deadline:?}; last: {refusal}"
         );
-        // Every look costs those who are looked at: the longer it takes already, the less does a later look matter.
+        // Every look costs those who are looked at: the longer it takes already, the less does a
+        // later look matter.
         let pause = (waited / 10).clamp(Duration::from_millis(20), Duration::from_millis(500));
         tokio::time::sleep(pause).await;
     }

@@ -42,7 +42,8 @@ pub async fn in_own_network(test: impl AsyncFnOnce()) {
     assert!(ran.unwrap().success());
 }
 
-/// A further namespace. It reaches the other hosts, and the ports of the test at 127.0.0.1. Its own loopback address is 127.0.0.2.
+/// A further namespace. It reaches the other hosts, and the ports of the test at 127.0.0.1. Its own
+/// loopback address is 127.0.0.2.
 pub struct Host {
     pub address: String,
     holder: Child,

@@ -1,4 +1,5 @@
-//! The Java side of a Kafka cluster: jars, class archive, storage directory, command line of a node.
+//! The Java side of a Kafka cluster: jars, class archive, storage directory, command line of a
+//! node.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,7 +20,8 @@ pub fn default_version() -> String {
 }
 
 impl Installation {
-    /// Prepares `version` (jars by Maven on the first use) and panics with the way out when that fails.
+    /// Prepares `version` (jars by Maven on the first use) and panics with the way out when that
+    /// fails.
     pub fn prepare(version: &str) -> Self {
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
         let _turn = ONE_AT_A_TIME
@@ -46,10 +48,12 @@ impl Installation {
     /// Arguments of `java` for a node: `kafka.Kafka`, or ZooKeeper's class.
     pub fn node_args(&self, class: &str, properties: &Path, heap_mib: u32) -> Vec<String> {
         let mut args = self.jvm_args(heap_mib);
-        // The archive lacks the classes that the first requests load. Their verification costs processor time.
+        // The archive lacks the classes that the first requests load. Their verification costs
+        // processor time.
         args.push("-XX:+UnlockDiagnosticVMOptions".into());
         args.push("-XX:-BytecodeVerificationRemote".into());
-        // Page faults are expensive in a virtual machine. A system without huge pages only gets a warning in the node's log.
+        // Page faults are expensive in a virtual machine. A system without huge pages only gets a
+        // warning in the node's log.
         args.push("-XX:+UseTransparentHugePages".into());
         args.push(format!(
             "-XX:SharedArchiveFile={}",
@@ -74,7 +78,8 @@ impl Installation {
 
     fn jvm_args(&self, heap_mib: u32) -> Vec<String> {
         vec![
-            // Two cores are shared by several machines: the first compiler and one collector thread start fastest.
+            // Two cores are shared by several machines: the first compiler and one collector thread
+            // start fastest.
             "-XX:+UseSerialGC".into(),
             "-XX:TieredStopAtLevel=1".into(),
             "-Xshare:auto".into(),
@@ -91,8 +96,8 @@ impl Installation {
         ]
     }
 
-    /// Makes a formatted log directory for one node, without a virtual machine: the template that `fetch` formatted and a
-    /// `meta.properties` of its own.
+    /// Makes a formatted log directory for one node, without a virtual machine: the template that
+    /// `fetch` formatted and a `meta.properties` of its own.
     pub fn format(&self, data: &Path, cluster_id: &str, node_id: i32) {
         copy_tree(&self.directory.join("template"), data);
         let text = format!(
@@ -103,8 +108,8 @@ impl Installation {
     }
 }
 
-/// A random id in Kafka's spelling: 16 bytes in URL base64 without padding, not starting with a dash
-/// (`org.apache.kafka.common.Uuid`).
+/// A random id in Kafka's spelling: 16 bytes in URL base64 without padding, not starting with a
+/// dash (`org.apache.kafka.common.Uuid`).
 pub fn random_uuid() -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     // 22 characters hold 132 bits: the last one carries two bits and four zero bits.

@@ -67,7 +67,8 @@ pub async fn refused(daemon: &mut Daemon, arguments: &[&str], words: &str) {
     assert!(all.contains(words), "{arguments:?}: {all}");
 }
 
-/// Deletes mirror "test", once the topics that were stopped have their own configs back: until then it is refused.
+/// Deletes mirror "test", once the topics that were stopped have their own configs back: until then
+/// it is refused.
 pub async fn delete_when_restored(daemon: &mut Daemon) {
     poll_until("it is deleted", async || {
         let output = operate(daemon, &["delete", "--mirror", "test"]).await;

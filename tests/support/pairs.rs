@@ -1,5 +1,6 @@
-//! Clusters that tests have for themselves, one after the other, because they spoil a proxy or stop brokers. Starting a broker costs
-//! five seconds of processor time, and an idle one costs some all the time: so a cluster that nobody uses is frozen, not ended.
+//! Clusters that tests have for themselves, one after the other, because they spoil a proxy or stop
+//! brokers. Starting a broker costs five seconds of processor time, and an idle one costs some all
+//! the time: so a cluster that nobody uses is frozen, not ended.
 
 use std::sync::{Mutex, MutexGuard};
 
@@ -10,7 +11,8 @@ use super::kafka::{ClusterOptions, KafkaCluster, shared_pair};
 use super::proxy::Mode;
 use super::slots;
 
-/// Clusters of one kind that tests take in turn: `N` at a time, a source and a destination for instance.
+/// Clusters of one kind that tests take in turn: `N` at a time, a source and a destination for
+/// instance.
 #[derive(Debug)]
 pub struct Kind<const N: usize> {
     /// A permit for each set that may exist.
@@ -41,9 +43,11 @@ impl<const N: usize> Kind<N> {
             .unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
-    /// Waits for a turn. All nodes run then and a proxy lets everything pass, whatever the test before did.
+    /// Waits for a turn. All nodes run then and a proxy lets everything pass, whatever the test
+    /// before did.
     async fn take(&'static self, options: [ClusterOptions; N]) -> Set<N> {
-        // A test with a turn needs a slot to continue. So a test must not hold a slot while it waits for a turn.
+        // A test with a turn needs a slot to continue. So a test must not hold a slot while it
+        // waits for a turn.
         slots::give_back();
         let turn = self.turns.acquire().await.unwrap();
         slots::take_next().await;
@@ -120,7 +124,8 @@ pub async fn take_turn(
     }
 }
 
-/// A source and a destination of one broker each, which may be restarted, and which truemirror may join as a broker.
+/// A source and a destination of one broker each, which may be restarted, and which truemirror may
+/// join as a broker.
 pub async fn plain_pair() -> Turn {
     static KIND: Kind<2> = Kind::new(1);
     let side = ClusterOptions::new;

@@ -1,5 +1,5 @@
-//! Child processes that never outlive the test process, loopback ports, and what /proc says of a process.
-//! Processes are ended by their own id only.
+//! Child processes that never outlive the test process, loopback ports, and what /proc says of a
+//! process. Processes are ended by their own id only.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
@@ -17,8 +17,8 @@ type Order = (Command, SyncSender<std::io::Result<Child>>);
 
 /// Starts `program args` so that it is killed when the test process ends in whatever way.
 ///
-/// The kernel sends the death signal when the *thread* that spawned ends, and test threads end early: so one thread
-/// that lives as long as the process spawns for all.
+/// The kernel sends the death signal when the *thread* that spawned ends, and test threads end
+/// early: so one thread that lives as long as the process spawns for all.
 pub fn spawn(
     program: &str,
     args: &[String],
@@ -125,8 +125,9 @@ pub fn describe_exit(status: ExitStatus) -> String {
     }
 }
 
-/// A loopback port that nobody listens on now. It lies below the range from which the kernel takes ports for outgoing
-/// connections, so a broker that is down does not lose its port to a client; never handed out twice by one process.
+/// A loopback port that nobody listens on now. It lies below the range from which the kernel takes
+/// ports for outgoing connections, so a broker that is down does not lose its port to a client;
+/// never handed out twice by one process.
 pub fn free_port() -> u16 {
     static TAKEN: Mutex<Option<HashSet<u16>>> = Mutex::new(None);
     let mut taken = TAKEN.lock().unwrap();
@@ -149,10 +150,12 @@ pub fn resident_bytes(pid: u32) -> Option<u64> {
     Some(kib * 1024)
 }
 
-/// User and system time a process has used, `None` when it is gone. Linux counts in hundredths of a second.
+/// User and system time a process has used, `None` when it is gone. Linux counts in hundredths of a
+/// second.
 pub fn cpu_time(pid: u32) -> Option<Duration> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The command name may hold spaces: the fields start behind its closing bracket, utime is the 12th of them.
+    // The command name may hold spaces: the fields start behind its closing bracket, utime is the
+    // 12th of them.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks: u64 = fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?;
     Some(Duration::from_millis(ticks * 10))

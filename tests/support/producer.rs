@@ -51,7 +51,8 @@ impl TestRecord {
     }
 }
 
-/// Ordinary records from a seed: keys from a small set, half-compressible values of 10 to 400 bytes, few headers.
+/// Ordinary records from a seed: keys from a small set, half-compressible values of 10 to 400
+/// bytes, few headers.
 pub fn records(seed: u64, count: usize) -> Vec<TestRecord> {
     let mut random = StdRng::seed_from_u64(seed);
     (0..count)
@@ -73,8 +74,9 @@ pub fn records(seed: u64, count: usize) -> Vec<TestRecord> {
         .collect()
 }
 
-/// Records that break careless code: null, empty, repeated, binary and large things, in all combinations of key and
-/// value. Only librdkafka's own limits are kept (a timestamp above 0, header names without a zero byte).
+/// Records that break careless code: null, empty, repeated, binary and large things, in all
+/// combinations of key and value. Only librdkafka's own limits are kept (a timestamp above 0,
+/// header names without a zero byte).
 pub fn odd_records(seed: u64) -> Vec<TestRecord> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut binary = vec![0; 300];
@@ -179,7 +181,8 @@ impl ProducerOptions {
     }
 }
 
-/// A librdkafka producer. Its calls block in a thread for blocking work, never in the test's runtime.
+/// A librdkafka producer. Its calls block in a thread for blocking work, never in the test's
+/// runtime.
 #[derive(Clone)]
 pub struct Producer {
     inner: Arc<BaseProducer<Deliveries>>,
@@ -221,7 +224,8 @@ impl Producer {
             .set("enable.idempotence", options.idempotent.to_string())
             .set("linger.ms", options.linger.as_millis().to_string())
             .set("batch.num.messages", options.batch_num_messages.to_string())
-            // As Java's producer has it: where a broker is slow, batches get larger, and no queue of requests grows without end.
+            // As Java's producer has it: where a broker is slow, batches get larger, and no queue
+            // of requests grows without end.
             .set("max.in.flight.requests.per.connection", "5")
             .set("message.max.bytes", "10000000")
             .set("queue.buffering.max.messages", "2000000")
@@ -250,7 +254,8 @@ impl Producer {
         producer
     }
 
-    /// Writes records to one partition in order, waits for all acknowledgements, and returns their offsets.
+    /// Writes records to one partition in order, waits for all acknowledgements, and returns their
+    /// offsets.
     pub async fn produce(&self, topic: &str, partition: i32, records: &[TestRecord]) -> Vec<i64> {
         self.try_produce(topic, partition, records)
             .await

@@ -1,6 +1,7 @@
-//! A TCP proxy between clients and the brokers of one cluster. It understands frame headers (length, api key, version,
-//! correlation id) and nothing else, and spoils what a test asks for: delay, cut, swallow, replace, answer by itself,
-//! fall mute, refuse. It runs on a thread of its own, so any test runtime may use it.
+//! A TCP proxy between clients and the brokers of one cluster. It understands frame headers
+//! (length, api key, version, correlation id) and nothing else, and spoils what a test asks for:
+//! delay, cut, swallow, replace, answer by itself, fall mute, refuse. It runs on a thread of its
+//! own, so any test runtime may use it.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt;
@@ -21,8 +22,8 @@ use super::process;
 /// Changes an answer: api key, api version, the whole response frame without its length.
 pub type Replace = Arc<dyn Fn(i16, i16, &mut Vec<u8>) + Send + Sync>;
 
-/// Answers a request (the whole frame without its length: api key, version, correlation id at bytes 0, 2, 4), by a
-/// response frame without its length; `None` lets the broker answer.
+/// Answers a request (the whole frame without its length: api key, version, correlation id at bytes
+/// 0, 2, 4), by a response frame without its length; `None` lets the broker answer.
 pub type Answer = Arc<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
 
 /// The proxy's action on a request or its response.
@@ -62,7 +63,8 @@ impl fmt::Debug for Action {
     }
 }
 
-/// An action and when it applies: by api key, by broker, so often, so long. The first rule that fits a request wins.
+/// An action and when it applies: by api key, by broker, so often, so long. The first rule that
+/// fits a request wins.
 #[derive(Debug, Clone)]
 pub struct Rule {
     api_key: Option<i16>,
@@ -169,7 +171,8 @@ struct State {
 struct Broker {
     upstream: u16,
     mode: Mode,
-    /// Cancelled to cut the open connections (and the listener, to look at the mode again), then renewed.
+    /// Cancelled to cut the open connections (and the listener, to look at the mode again), then
+    /// renewed.
     cut: CancellationToken,
 }
 
@@ -259,7 +262,8 @@ impl ProxyHandle {
         self.state().applied
     }
 
-    /// Adds a rule and waits until it has met a request: a long poll that is out already is not subject to it.
+    /// Adds a rule and waits until it has met a request: a long poll that is out already is not
+    /// subject to it.
     pub async fn add_and_meet(&self, rule: Rule) {
         let before = self.applied();
         self.add(rule);
@@ -279,7 +283,8 @@ impl ProxyHandle {
             .expect("a broker of this cluster");
         broker.mode = mode;
         if mode != Mode::Mute {
-            // Also ends the muteness of connections that were accepted mute: their clients must connect again.
+            // Also ends the muteness of connections that were accepted mute: their clients must
+            // connect again.
             std::mem::take(&mut broker.cut).cancel();
         }
     }
@@ -403,7 +408,8 @@ struct Pending {
 type Queue = Arc<Mutex<VecDeque<Pending>>>;
 
 async fn listen(port: u16) -> TcpListener {
-    // The port was free when it was handed out and is ours since; a moment of refusal in between is no reason to fail.
+    // The port was free when it was handed out and is ours since; a moment of refusal in between is
+    // no reason to fail.
     TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], port)))
         .await
         .unwrap_or_else(|error| panic!("proxy port {port}: {error}"))
@@ -463,7 +469,8 @@ async fn serve(shared: Arc<Shared>, broker: i32, client: TcpStream) {
     let (from_server, to_server) = server.into_split();
     let queue: Queue = Arc::default();
     let (answers, outbox) = mpsc::channel(64);
-    // The first of the three that ends (None: cut or closed) ends the connection; dropping the others closes both sides.
+    // The first of the three that ends (None: cut or closed) ends the connection; dropping the
+    // others closes both sides.
     tokio::select! {
         _ = requests(&shared, broker, &queue, from_client, to_server, answers.clone()) => {}
         _ = responses(&shared, broker, &queue, from_server, answers) => {}

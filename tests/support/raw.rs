@@ -1,5 +1,5 @@
-//! Record batches as bytes: fixtures that no client writes, a Produce request that carries them, and changes to the batches
-//! in Fetch answers on their way through the proxy.
+//! Record batches as bytes: fixtures that no client writes, a Produce request that carries them,
+//! and changes to the batches in Fetch answers on their way through the proxy.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,9 +42,10 @@ pub fn at_offset(mut batch: Vec<u8>, base_offset: i64) -> Vec<u8> {
     batch
 }
 
-/// Writes one batch as it is (base offset 0) to the leader of a partition, and returns the offset it got, or the broker's
-/// error code. A broker shows itself as the leader a moment before it is one, and refuses until then: such refusals, after
-/// which nothing is written, are waited out, as every client does.
+/// Writes one batch as it is (base offset 0) to the leader of a partition, and returns the offset
+/// it got, or the broker's error code. A broker shows itself as the leader a moment before it is
+/// one, and refuses until then: such refusals, after which nothing is written, are waited out, as
+/// every client does.
 pub async fn produce_raw(
     cluster: &KafkaCluster,
     topic: &str,

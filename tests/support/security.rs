@@ -1,5 +1,6 @@
-//! Certificates, users and tokens for clusters and listeners that want to know who is there. Made by other people's code: rcgen,
-//! Kafka's own records of SCRAM users. Must not talk to the code under test.
+//! Certificates, users and tokens for clusters and listeners that want to know who is there. Made
+//! by other people's code: rcgen, Kafka's own records of SCRAM users. Must not talk to the code
+//! under test.
 
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
@@ -150,8 +151,8 @@ pub fn with_mutual_tls(
         )
 }
 
-/// Clients log in, with any of the mechanisms; the user is `mirror` with [`PASSWORD`]. SCRAM users are made by
-/// [`add_scram_user`].
+/// Clients log in, with any of the mechanisms; the user is `mirror` with [`PASSWORD`]. SCRAM users
+/// are made by [`add_scram_user`].
 pub fn with_sasl(options: ClusterOptions) -> ClusterOptions {
     let client = |key: &str| format!("listener.name.client.{key}");
     let scram = "org.apache.kafka.common.security.scram.ScramLoginModule required;";
@@ -174,7 +175,8 @@ pub fn with_sasl(options: ClusterOptions) -> ClusterOptions {
         )
 }
 
-/// Makes or changes a SCRAM user of the cluster, for both mechanisms, and waits until a broker shows it.
+/// Makes or changes a SCRAM user of the cluster, for both mechanisms, and waits until a broker
+/// shows it.
 pub async fn add_scram_user(cluster: &KafkaCluster, user: &str, password: &str) {
     const ITERATIONS: u32 = 4096;
     let algorithms = [
@@ -219,7 +221,8 @@ pub async fn add_scram_user(cluster: &KafkaCluster, user: &str, password: &str) 
     .await;
 }
 
-/// A token endpoint: gives unsigned tokens (which a broker takes that is told to) for the right client credentials.
+/// A token endpoint: gives unsigned tokens (which a broker takes that is told to) for the right
+/// client credentials.
 pub struct TokenEndpoint {
     /// Where it is.
     pub url: String,

@@ -1,5 +1,5 @@
-//! A reader of broker segment files by their 61-byte batch headers, of the tests' own: it says how the records lie in
-//! batches, which no consumer can see.
+//! A reader of broker segment files by their 61-byte batch headers, of the tests' own: it says how
+//! the records lie in batches, which no consumer can see.
 
 use std::path::Path;
 
@@ -41,7 +41,8 @@ pub struct SegmentBatch {
 }
 
 impl SegmentBatch {
-    /// The fields that a copy must share with this batch: all except the producer's fields and the leader epoch.
+    /// The fields that a copy must share with this batch: all except the producer's fields and the
+    /// leader epoch.
     pub fn content(&self) -> (i64, i64, i32, i16, i64, i64, &[u8]) {
         let codec_and_flags = self.codec
             | i16::from(self.log_append_time) << 3
@@ -59,7 +60,8 @@ impl SegmentBatch {
     }
 }
 
-/// Panics unless each batch of the copy is one of the source's, byte for byte but for who wrote it, or several whole ones joined.
+/// Panics unless each batch of the copy is one of the source's, byte for byte but for who wrote it,
+/// or several whole ones joined.
 pub async fn assert_copied_batches(
     source: &KafkaCluster,
     destination: &KafkaCluster,

@@ -1,7 +1,9 @@
-//! Pipes a printed script into a shell that has Kafka's own `kafka-acls.sh` and `kafka-configs.sh`, as an administrator would. Each command starts a JVM.
+//! Pipes a printed script into a shell that has Kafka's own `kafka-acls.sh` and `kafka-configs.sh`,
+//! as an administrator would. Each command starts a JVM.
 //!
-//! `truemirror check --grants --for drill,failback` prints such a script. It names the administrator's file of a secured cluster
-//! `admin-HOST-PORT.properties`, after the first bootstrap server.
+//! `truemirror check --grants --for drill,failback` prints such a script. It names the
+//! administrator's file of a secured cluster `admin-HOST-PORT.properties`, after the first
+//! bootstrap server.
 
 use std::process::Stdio;
 
@@ -16,7 +18,8 @@ pub fn admin_file(cluster: &KafkaCluster) -> String {
     format!("admin-127.0.0.1-{}.properties", cluster.client_port(1))
 }
 
-/// Runs the script unchanged, with the tools of `kafka`, in a directory with these files (name and text). Every command must succeed.
+/// Runs the script unchanged, with the tools of `kafka`, in a directory with these files (name and
+/// text). Every command must succeed.
 pub async fn paste(script: &str, kafka: &KafkaCluster, files: &[(String, String)]) {
     assert!(script.contains("kafka-acls.sh "), "no command: {script}");
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
@@ -49,8 +52,8 @@ pub async fn paste(script: &str, kafka: &KafkaCluster, files: &[(String, String)
     assert!(ran.status.success(), "{script}\n{printed}");
 }
 
-/// The same for clusters without an administrator's login: the commands go to their plain listeners, where every client is
-/// a super user.
+/// The same for clusters without an administrator's login: the commands go to their plain
+/// listeners, where every client is a super user.
 pub async fn paste_as_super_user(script: &str, clusters: &[&KafkaCluster]) {
     let (mut script, mut files) = (script.to_owned(), Vec::new());
     for cluster in clusters {

@@ -1,5 +1,6 @@
-//! How many tests work at a time. Most of them wait most of the time, for a cluster or for what a mirror does, so many threads run them;
-//! but too many that work at once make each other slow. A test takes a slot with its first cluster and has it until it ends.
+//! How many tests work at a time. Most of them wait most of the time, for a cluster or for what a
+//! mirror does, so many threads run them; but too many that work at once make each other slow. A
+//! test takes a slot with its first cluster and has it until it ends.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -38,7 +39,8 @@ struct Slot {
 }
 
 impl Drop for Slot {
-    /// Adds a line to the file that `TRUEMIRROR_TEST_TIMES` names: milliseconds and the test's name.
+    /// Adds a line to the file that `TRUEMIRROR_TEST_TIMES` names: milliseconds and the test's
+    /// name.
     fn drop(&mut self) {
         let Some(path) = std::env::var_os("TRUEMIRROR_TEST_TIMES") else {
             return;
@@ -87,7 +89,8 @@ pub fn note(name: &str) {
     NAMES.with(|names| names.0.borrow_mut().push(name.to_owned()));
 }
 
-/// Names of tests that have ended since the last call: their topics are in nobody's way, but every listing of a cluster has them.
+/// Names of tests that have ended since the last call: their topics are in nobody's way, but every
+/// listing of a cluster has them.
 pub fn take_ended() -> Vec<String> {
     std::mem::take(&mut *ENDED.lock().unwrap())
 }

@@ -18,8 +18,8 @@ fn is_full() -> bool {
     std::env::var("TRUEMIRROR_TEST_SCALE").is_ok_and(|scale| scale == "full")
 }
 
-/// Prints how long something took. Only `tests/run full` holds it to a limit: there a release build has the machine for itself, while
-/// beside other tests a clock tells how busy the machine is.
+/// Prints how long something took. Only `tests/run full` holds it to a limit: there a release build
+/// has the machine for itself, while beside other tests a clock tells how busy the machine is.
 pub fn hold_to(limit: Duration, what: &str, took: Duration) {
     if std::env::var_os("TRUEMIRROR_TEST_LIMITS").is_some() {
         eprintln!("{what}: {took:?}");
@@ -31,7 +31,8 @@ pub fn hold_to(limit: Duration, what: &str, took: Duration) {
     }
 }
 
-/// Where the random choices of a test begin: `TRUEMIRROR_SEED`, or anywhere. It is printed, so that they can be made again.
+/// Where the random choices of a test begin: `TRUEMIRROR_SEED`, or anywhere. It is printed, so that
+/// they can be made again.
 pub fn seed() -> u64 {
     let given = std::env::var("TRUEMIRROR_SEED").ok();
     let seed = given.map_or_else(rand::random, |text| text.parse().unwrap());
@@ -74,7 +75,8 @@ pub fn count(status: &Value, state: &str) -> usize {
         .count()
 }
 
-/// Waits until a partition is FAILED for a reason that holds all of `words`, and returns the reason.
+/// Waits until a partition is FAILED for a reason that holds all of `words`, and returns the
+/// reason.
 pub async fn wait_failed(daemon: &mut Daemon, topic: &str, index: i32, words: &[&str]) -> String {
     let what = format!("{topic}-{index} FAILED with {words:?}");
     let status = daemon
@@ -121,9 +123,9 @@ impl Progress {
         }
     }
 
-    /// Looks five times a second until it is dropped. A look counts only if the load went on since the one before, and a
-    /// pause is as long as the looks in it: a machine that is short of processors slows all of them down, and is not what
-    /// is tested.
+    /// Looks five times a second until it is dropped. A look counts only if the load went on since
+    /// the one before, and a pause is as long as the looks in it: a machine that is short of
+    /// processors slows all of them down, and is not what is tested.
     pub async fn watch(&mut self, daemon: &mut Daemon, load: &Load) {
         loop {
             let text = daemon.metrics().await.unwrap();

@@ -1,5 +1,5 @@
-//! Steps that most daemon tests run between assertions: start it, write records, wait for them, look at ends. Clients go to the
-//! brokers beside a proxy, the daemon through it.
+//! Steps that most daemon tests run between assertions: start it, write records, wait for them,
+//! look at ends. Clients go to the brokers beside a proxy, the daemon through it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -136,8 +136,9 @@ pub async fn stop_and_time(daemon: &mut Daemon, topic: &str, count: usize) -> Du
     asked.elapsed()
 }
 
-/// Restarts the daemon with a source address at which nothing listens, and returns this address. The new process cannot tell how far the
-/// old process has sent records, so a stop writes its control record.
+/// Restarts the daemon with a source address at which nothing listens, and returns this address.
+/// The new process cannot tell how far the old process has sent records, so a stop writes its
+/// control record.
 pub async fn restart_without_source(daemon: &mut Daemon, source: &KafkaCluster) -> String {
     let dead = format!("127.0.0.1:{}", free_port());
     end(daemon).await;
@@ -147,7 +148,8 @@ pub async fn restart_without_source(daemon: &mut Daemon, source: &KafkaCluster) 
     dead
 }
 
-/// Stops a copied topic of one partition so that it ends with a control record, as after every stop of a released version.
+/// Stops a copied topic of one partition so that it ends with a control record, as after every stop
+/// of a released version.
 pub async fn stop_with_control_record(
     daemon: &mut Daemon,
     (source, destination): (&KafkaCluster, &KafkaCluster),
@@ -175,7 +177,8 @@ pub async fn grow(cluster: &KafkaCluster, topic: &str, count: i32) {
     poll_until("the topic is grown", async || {
         let answer = cluster.admin(3, &request).await;
         match answer.results[0].error_code {
-            // 37 (INVALID_PARTITIONS): it has as many, by our own request whose answer was lost, or that timed out.
+            // 37 (INVALID_PARTITIONS): it has as many, by our own request whose answer was lost, or
+            // that timed out.
             0 | 37 => Ok(()),
             REQUEST_TIMED_OUT => Err("it timed out".to_owned()),
             _ => panic!("{answer:?}"),
@@ -201,12 +204,14 @@ pub async fn all_flow(cluster: &KafkaCluster, topic: &str) -> Duration {
     since.elapsed()
 }
 
-/// Waits until these mirror in so many partitions of their first mirror together, and says in how many each does.
+/// Waits until these mirror in so many partitions of their first mirror together, and says in how
+/// many each does.
 pub async fn wait_mirroring(sidecars: &mut [&mut Daemon], wanted: usize) -> Vec<usize> {
     wait_shares(sidecars, |found| found.iter().sum::<usize>() == wanted).await
 }
 
-/// Like [`wait_mirroring`], but each sidecar must have a partition. The first sidecar owns all partitions for a while.
+/// Like [`wait_mirroring`], but each sidecar must have a partition. The first sidecar owns all
+/// partitions for a while.
 pub async fn wait_shared(sidecars: &mut [&mut Daemon], wanted: usize) -> Vec<usize> {
     let right = |found: &[usize]| {
         found.iter().sum::<usize>() == wanted && found.iter().all(|share| *share > 0)
@@ -229,7 +234,8 @@ async fn wait_shares(sidecars: &mut [&mut Daemon], right: impl Fn(&[usize]) -> b
     .await
 }
 
-/// Waits until a topic has this config. A broker learns of a change after the controller has answered.
+/// Waits until a topic has this config. A broker learns of a change after the controller has
+/// answered.
 pub async fn wait_config(cluster: &KafkaCluster, topic: &str, key: &str, wanted: &str) {
     poll_until("the config is in force", async || {
         let of = super::kafka::ConfigOf::Topic(topic.to_owned());

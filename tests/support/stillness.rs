@@ -1,4 +1,5 @@
-//! How long a consumer waits for the next record of each partition: the reader is somebody else's client, and sees what users see.
+//! How long a consumer waits for the next record of each partition: the reader is somebody else's
+//! client, and sees what users see.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

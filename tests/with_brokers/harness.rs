@@ -1,4 +1,5 @@
-//! Tests of the test harness itself: what it says about clusters, connections and equality must be true.
+//! Tests of the test harness itself: what it says about clusters, connections and equality must be
+//! true.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -363,7 +364,8 @@ mod long {
         cluster.create_topic(&topic, 1, 1, &[]).await;
         let proxy = cluster.proxy();
         let options = ProducerOptions {
-            // The time that librdkafka waits for a Produce response. Its request.timeout.ms binds only the broker.
+            // The time that librdkafka waits for a Produce response. Its request.timeout.ms binds
+            // only the broker.
             extra: vec![("socket.timeout.ms".into(), "3000".into())],
             ..ProducerOptions::default().idempotent()
         };
@@ -383,7 +385,8 @@ mod long {
         producer.produce(&topic, 0, &one).await;
         assert!(begin.elapsed() >= delay, "{:?}", begin.elapsed());
 
-        // The broker appends, the answer is lost in three ways; the idempotent retry must not append again.
+        // The broker appends, the answer is lost in three ways; the idempotent retry must not
+        // append again.
         for action in [Action::CutAnswer, Action::SwallowAnswer, Action::Stall] {
             let before = proxy.applied();
             let requests = proxy.requests(PRODUCE);
@@ -400,7 +403,8 @@ mod long {
         proxy.add(Rule::on(PRODUCE, Action::CutRequest).times(2));
         producer.produce(&topic, 0, &one).await;
 
-        // The first answer says NOT_LEADER_OR_FOLLOWER (6) in place of what the broker says, which had appended already.
+        // The first answer says NOT_LEADER_OR_FOLLOWER (6) in place of what the broker says, which
+        // had appended already.
         let spoil = Arc::new(|_key: i16, version: i16, frame: &mut Vec<u8>| {
             let before_error_code = produce_error_at(version, frame);
             frame[before_error_code..before_error_code + 2].copy_from_slice(&6_i16.to_be_bytes());
@@ -413,7 +417,8 @@ mod long {
         let seen = ends(&cluster.direct_bootstrap(), &topic, "read_committed").await[&0].1;
         assert_eq!(seen, end + 1, "the retry was a duplicate");
 
-        // An answer by the proxy itself, the correlation id and no body: the client sees it, the broker sees nothing.
+        // An answer by the proxy itself, the correlation id and no body: the client sees it, the
+        // broker sees nothing.
         let plain = Producer::new(&cluster.bootstrap(), &ProducerOptions::default()).await;
         let itself = Arc::new(|request: &[u8]| Some(request[4..8].to_vec()));
         proxy.add(Rule::on(PRODUCE, Action::AnswerItself(itself)).once());
@@ -485,8 +490,8 @@ mod long {
     }
 }
 
-/// Where the error code of the only partition lies in a Produce answer with one topic: behind correlation id, the
-/// header's tags and array, name, array, index, each compact from version 9 on.
+/// Where the error code of the only partition lies in a Produce answer with one topic: behind
+/// correlation id, the header's tags and array, name, array, index, each compact from version 9 on.
 fn produce_error_at(version: i16, frame: &[u8]) -> usize {
     if version >= 9 {
         let name = usize::from(frame[6]) - 1;

@@ -1,5 +1,6 @@
-//! Tests on real Kafka brokers. They run in one process, because most of them share two clusters. Many run at once, so only `tests/run full`
-//! checks limits of time. The default suite leaves out `timed` and the modules `long`.
+//! Tests on real Kafka brokers. They run in one process, because most of them share two clusters.
+//! Many run at once, so only `tests/run full` checks limits of time. The default suite leaves out
+//! `timed` and the modules `long`.
 
 #![cfg(test)]
 #![allow(

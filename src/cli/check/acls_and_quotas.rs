@@ -1,4 +1,5 @@
-//! Checks that truemirror can copy ACLs and client quotas, if a mirror is configured to. Must not change them.
+//! Checks that truemirror can copy ACLs and client quotas, if a mirror is configured to. Must not
+//! change them.
 
 use truemirror_config::Mirror;
 use truemirror_kafka::cluster::Side;

@@ -1,4 +1,5 @@
-//! Checks the connections to one cluster: bootstrap servers, brokers and their API versions. Must not check topics.
+//! Checks the connections to one cluster: bootstrap servers, brokers and their API versions. Must
+//! not check topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -167,7 +168,8 @@ async fn probe(
     let dialed = secured.dial(server, options, &tasks, after).await;
     let outcome = match dialed {
         Ok(connection) => {
-            // An error here comes again, with a row of its own, when the metadata of all topics is read.
+            // An error here comes again, with a row of its own, when the metadata of all topics is
+            // read.
             let id = cluster_id_of(&connection, after).await.ok().flatten();
             connection.close();
             Ok(id)

@@ -1,4 +1,5 @@
-//! Checks the rights that `on_divergence` needs once an existing topic differs from its source. Must not compare logs.
+//! Checks the rights that `on_divergence` needs once an existing topic differs from its source.
+//! Must not compare logs.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The rows about offsets without records: their time and disk space, and prefixes above the limit. Must not estimate: `survey::cost` does.
+//! The rows about offsets without records: their time and disk space, and prefixes above the limit.
+//! Must not estimate: `survey::cost` does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

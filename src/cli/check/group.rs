@@ -1,5 +1,5 @@
-//! Checks that the processes can share their work through the consumer group. Must not join the group, nor send FindCoordinator,
-//! which makes brokers create `__consumer_offsets`.
+//! Checks that the processes can share their work through the consumer group. Must not join the
+//! group, nor send FindCoordinator, which makes brokers create `__consumer_offsets`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -97,7 +97,8 @@ fn check_described(
     loopback(group, report);
 }
 
-/// Warns if members run on several hosts and some of them advertise a loopback address: there, the other hosts reach themselves.
+/// Warns if members run on several hosts and some of them advertise a loopback address: there, the
+/// other hosts reach themselves.
 fn loopback(group: &DescribedGroup, report: &mut CheckReport) {
     const CHECK: &str = "listener.advertised";
     let hosts: BTreeSet<&str> = group.members.iter().map(|one| &*one.client_host).collect();

@@ -1,5 +1,6 @@
-//! Checks that truemirror can sync the offsets and configs of groups: it sees them at the source and may change them at the destination.
-//! Must not commit, nor send FindCoordinator, which makes brokers create `__consumer_offsets`.
+//! Checks that truemirror can sync the offsets and configs of groups: it sees them at the source
+//! and may change them at the destination. Must not commit, nor send FindCoordinator, which makes
+//! brokers create `__consumer_offsets`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -65,7 +66,8 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
     }
 }
 
-/// Checks the rights for the configs of groups. They are optional: records and offsets are copied without them.
+/// Checks the rights for the configs of groups. They are optional: records and offsets are copied
+/// without them.
 async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupCallError> {
     let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
     let label = mirror.name.as_str();

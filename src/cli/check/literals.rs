@@ -1,5 +1,5 @@
-//! Warns of texts in the configuration that truemirror takes literally: `${NAME}`, and commas in one entry of a list. Must not read
-//! files.
+//! Warns of texts in the configuration that truemirror takes literally: `${NAME}`, and commas in
+//! one entry of a list. Must not read files.
 
 use std::path::Path;
 

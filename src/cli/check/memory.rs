@@ -14,7 +14,8 @@ pub(super) fn partitions(selector: &TopicSelector, source: &Connected) -> usize 
     topics.map(|(_, topic)| topic.partitions.len()).sum()
 }
 
-/// `partitions` has a number for each mirror whose source has responded. Without all of them, the size would be too small.
+/// `partitions` has a number for each mirror whose source has responded. Without all of them, the
+/// size would be too small.
 pub(super) fn check(config: &Config, partitions: &[usize], report: &mut CheckReport) {
     if partitions.len() < config.mirrors.len() {
         return;

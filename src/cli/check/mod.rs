@@ -1,5 +1,5 @@
-//! `truemirror check`: tests a configuration and prints a table of findings and remedies. Must not change a cluster, nor need the
-//! daemon.
+//! `truemirror check`: tests a configuration and prints a table of findings and remedies. Must not
+//! change a cluster, nor need the daemon.
 
 mod acls_and_quotas;
 mod clusters;
@@ -101,7 +101,8 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
     }
 }
 
-/// Checks the clusters of one site, and returns the clusters that respond. Only a host of the site itself reaches its controllers.
+/// Checks the clusters of one site, and returns the clusters that respond. Only a host of the site
+/// itself reaches its controllers.
 async fn check_clusters<'c>(
     config: &'c FullConfig,
     is_own: bool,
@@ -165,7 +166,8 @@ struct CheckedMirror {
     partitions: usize,
 }
 
-/// Checks one mirror; `None` if its source does not respond. `taken` maps topics to the earlier mirrors that would begin with them.
+/// Checks one mirror; `None` if its source does not respond. `taken` maps topics to the earlier
+/// mirrors that would begin with them.
 async fn check_mirror(
     config: &FullConfig,
     mirror: &Mirror,
@@ -292,7 +294,8 @@ fn identity(
     }
 }
 
-/// Checks configs of the destination's brokers: how long they remember producers, and the limits of group sessions.
+/// Checks configs of the destination's brokers: how long they remember producers, and the limits of
+/// group sessions.
 async fn broker_configs(config: &Config, destination: &Connected, report: &mut CheckReport) {
     const CHECK: &str = "producer.id.expiration.ms";
     let Some((broker, connection)) = destination.brokers.first() else {

@@ -1,5 +1,5 @@
-//! Warns if a pair would copy the renamed copies of MirrorMaker 2 back to the cluster of their originals. Must not leave them out: only
-//! their names suggest what they are.
+//! Warns if a pair would copy the renamed copies of MirrorMaker 2 back to the cluster of their
+//! originals. Must not leave them out: only their names suggest what they are.
 
 use std::sync::Arc;
 

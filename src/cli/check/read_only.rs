@@ -1,5 +1,6 @@
-//! Checks that truemirror can deny Write to mirrored topics, if `read_only = "acl"`. Must not create an ACL. Without a test ACL this
-//! check can prove that our principal is not a super user, but not that it is a super user.
+//! Checks that truemirror can deny Write to mirrored topics, if `read_only = "acl"`. Must not
+//! create an ACL. Without a test ACL this check can prove that our principal is not a super user,
+//! but not that it is a super user.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ const CHECK: &str = "read_only";
 
 const SUPER_USERS: &str = "add it to super.users on all destination brokers and controllers, or set mirror.read_only = \"detect\"";
 
-/// Checks the authorizer, the right to change ACLs, our principal, and readers that the ACL would lock out.
+/// Checks the authorizer, the right to change ACLs, our principal, and readers that the ACL would
+/// lock out.
 pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
     let (mirror, destination) = (pair.mirror, pair.destination);
     if mirror.read_only != ReadOnlyPolicy::Acl {

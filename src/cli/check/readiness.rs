@@ -1,4 +1,5 @@
-//! The rows of the verdict on readiness, of the pair, and of the listeners of running processes. Must not judge: `readiness` does.
+//! The rows of the verdict on readiness, of the pair, and of the listeners of running processes.
+//! Must not judge: `readiness` does.
 
 use std::sync::Arc;
 use std::time::Duration;

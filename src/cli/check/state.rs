@@ -1,5 +1,5 @@
-//! Checks the state topic, our rights on it, and the right to write control records. Must not create or change anything: a creation
-//! is only validated.
+//! Checks the state topic, our rights on it, and the right to write control records. Must not
+//! create or change anything: a creation is only validated.
 
 use std::sync::Arc;
 
@@ -129,8 +129,9 @@ async fn permissions(name: &Arc<str>, destination: &Connected, report: &mut Chec
     report.ok(PERMISSIONS, SIDE, "Write, Read, Describe, DescribeConfigs");
 }
 
-/// Checks the right to write control records, which fill offsets without records and fence late appends at `stop`. WriteTxnMarkers
-/// needs ClusterAction on the cluster; since Kafka 3.8, Alter is enough (KIP-1037).
+/// Checks the right to write control records, which fill offsets without records and fence late
+/// appends at `stop`. WriteTxnMarkers needs ClusterAction on the cluster; since Kafka 3.8, Alter is
+/// enough (KIP-1037).
 pub(super) async fn markers(destination: &Connected, report: &mut CheckReport) {
     let Some((_, connection)) = destination.brokers.first() else {
         return;

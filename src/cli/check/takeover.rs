@@ -1,4 +1,5 @@
-//! Checks `[destination.takeover]`: whether truemirror could join the brokers. Must not register a broker.
+//! Checks `[destination.takeover]`: whether truemirror could join the brokers. Must not register a
+//! broker.
 
 use truemirror_config::Destination;
 use truemirror_takeover::Takeover;

@@ -1,5 +1,5 @@
-//! Checks the topics of one mirror on both clusters, and our rights on them. Must not create or change anything: a creation is only
-//! validated.
+//! Checks the topics of one mirror on both clusters, and our rights on them. Must not create or
+//! change anything: a creation is only validated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

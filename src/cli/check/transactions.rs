@@ -1,4 +1,5 @@
-//! Samples the transactions that each partition gets now, and compares them with the round trip to the destination. Must not write.
+//! Samples the transactions that each partition gets now, and compares them with the round trip to
+//! the destination. Must not write.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -77,7 +78,8 @@ pub(super) async fn check(
     None
 }
 
-/// Two requests to the leader. Each waits for a round trip of its followers, which the slowest broker stands for.
+/// Two requests to the leader. Each waits for a round trip of its followers, which the slowest
+/// broker stands for.
 async fn hole_time(pair: &Pair<'_>) -> Option<Duration> {
     let (brokers, mut slowest) = (&pair.destination.brokers, Duration::ZERO);
     for (_, broker) in brokers {

@@ -1,4 +1,5 @@
-//! Checks that a mirror can take over the write fence that a switch has left at its destination. Must not change an ACL.
+//! Checks that a mirror can take over the write fence that a switch has left at its destination.
+//! Must not change an ACL.
 
 use std::sync::Arc;
 

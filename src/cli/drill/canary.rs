@@ -1,4 +1,5 @@
-//! The canary topic of a drill on both clusters: creates, writes, reads and deletes it. Must not know the mirror.
+//! The canary topic of a drill on both clusters: creates, writes, reads and deletes it. Must not
+//! know the mirror.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -71,7 +72,8 @@ impl Canary {
                 removed = removed.saturating_add(usize::from(self.delete(cluster, topic).await?));
             }
         }
-        // An interrupted drill leaves its ACL behind. A drill that may not read ACLs has created none.
+        // An interrupted drill leaves its ACL behind. A drill that may not read ACLs has created
+        // none.
         if self.denies_writes && self.is_denied().await == Ok(true) {
             let connection = self.destination.any(Lane::Control).await?;
             let rules = [rule(&self.name)];
@@ -235,7 +237,8 @@ impl Canary {
 pub(super) struct Writer(LogAppender);
 
 impl Writer {
-    /// Appends `count` records. Each has its own offset as its value. Returns the next offset when all in-sync replicas have them.
+    /// Appends `count` records. Each has its own offset as its value. Returns the next offset when
+    /// all in-sync replicas have them.
     pub(super) async fn write(&mut self, count: i64) -> Result<i64, StepError> {
         let written = timeout(TIMEOUT, self.try_to_write(count)).await;
         written.unwrap_or_else(|_| Err(StepError("the cluster takes no records".to_owned())))
@@ -270,7 +273,8 @@ impl Writer {
     }
 }
 
-/// Retries a request. Brokers learn of a new topic, leader or coordinator after the controller has responded.
+/// Retries a request. Brokers learn of a new topic, leader or coordinator after the controller has
+/// responded.
 async fn with_retries<T, F: Future<Output = Result<T, StepError>>>(
     attempt: impl Fn() -> F,
 ) -> Result<T, StepError> {

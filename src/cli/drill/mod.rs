@@ -1,5 +1,6 @@
-//! `truemirror drill`: proves a failover with a topic of its own, and measures it. Runs a whole truemirror for that topic alone, beside the
-//! processes of the real mirrors. Must not touch any other topic or group.
+//! `truemirror drill`: proves a failover with a topic of its own, and measures it. Runs a whole
+//! truemirror for that topic alone, beside the processes of the real mirrors. Must not touch any
+//! other topic or group.
 
 mod canary;
 mod report;
@@ -81,8 +82,8 @@ const GROUP_OFFSET: i64 = 500;
 /// How long the source is written to while the mirror runs.
 const LOAD: Duration = Duration::from_secs(3);
 
-/// Does one drill. `run` runs a truemirror with this configuration until its future is dropped. Its path is empty: a drill writes no
-/// file, so that it works on a read-only file system.
+/// Does one drill. `run` runs a truemirror with this configuration until its future is dropped. Its
+/// path is empty: a drill writes no file, so that it works on a read-only file system.
 ///
 /// # Errors
 /// See [`DrillError`]. A failed step is part of the report.
@@ -304,7 +305,8 @@ async fn until(
     }
 }
 
-/// Waits until an ACL denies writes to the copy. Fails with the error of the job that creates the ACL.
+/// Waits until an ACL denies writes to the copy. Fails with the error of the job that creates the
+/// ACL.
 async fn until_denied(connection: &Connection, canary: &Canary) -> Result<((), String), StepError> {
     let request = DescribeClusterMirrorsRequest::default();
     let mut failing_since = None;
@@ -322,8 +324,8 @@ async fn until_denied(connection: &Connection, canary: &Canary) -> Result<((), S
     Ok(((), String::new()))
 }
 
-/// Writes to the source, and compares both ends after each write. Returns the end of the source and the largest loss that a failover would
-/// have had.
+/// Writes to the source, and compares both ends after each write. Returns the end of the source and
+/// the largest loss that a failover would have had.
 async fn load(canary: &Canary) -> Result<(i64, Loss), StepError> {
     let begun = Instant::now();
     let mut writer = canary.writer(&canary.source).await?;
@@ -346,8 +348,8 @@ async fn load(canary: &Canary) -> Result<(i64, Loss), StepError> {
     }
 }
 
-/// A free port of this host. While the socket lives, the system assigns the port to no other socket. The socket does not listen, so a
-/// listener can still bind the port by its number.
+/// A free port of this host. While the socket lives, the system assigns the port to no other
+/// socket. The socket does not listen, so a listener can still bind the port by its number.
 fn reserve_port() -> io::Result<(Address, TcpSocket)> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
@@ -359,8 +361,9 @@ fn reserve_port() -> io::Result<(Address, TcpSocket)> {
     Ok((address, socket))
 }
 
-/// The configuration of the drill: the settings of the real mirror, with a topic, groups, a state topic and ports of its own. ACLs and
-/// quotas are not copied, because they belong to other topics and clients.
+/// The configuration of the drill: the settings of the real mirror, with a topic, groups, a state
+/// topic and ports of its own. ACLs and quotas are not copied, because they belong to other topics
+/// and clients.
 fn configured(tables: &Table, mirror: &str, name: &str, listener: &Address) -> String {
     let exactly = |text: &str| Value::Array(vec![Value::from(regex::escape(text))]);
     let mut mirror = mirror_table(tables, mirror);

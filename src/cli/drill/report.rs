@@ -35,7 +35,8 @@ pub struct DrillReport {
     steps: Vec<Step>,
     /// The largest loss while the source was written to; absent if the drill failed before.
     pub rpo: Option<Loss>,
-    /// Seconds from the stop command until the copy took a write; absent if the drill failed before.
+    /// Seconds from the stop command until the copy took a write; absent if the drill failed
+    /// before.
     pub rto_seconds: Option<f64>,
 }
 

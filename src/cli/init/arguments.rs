@@ -31,7 +31,8 @@ pub struct InitArgs {
     pub force: bool,
 }
 
-/// The arguments of `init` that [`InitArgs`] does not store. A new field there would break programs that build it.
+/// The arguments of `init` that [`InitArgs`] does not store. A new field there would break programs
+/// that build it.
 #[derive(Clone, Debug, Default)]
 pub struct InitFlags {
     /// The configuration of MirrorMaker 2.
@@ -52,8 +53,8 @@ pub struct InitFlags {
 struct Line {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Take clusters, security, topics and groups from MirrorMaker 2: an mm2.properties, the JSON of its connectors, or Strimzi's
-    /// KafkaMirrorMaker2. Other arguments win over the file
+    /// Take clusters, security, topics and groups from MirrorMaker 2: an mm2.properties, the JSON
+    /// of its connectors, or Strimzi's KafkaMirrorMaker2. Other arguments win over the file
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
     /// With --from: the alias of the cluster to copy to, if the file copies to several
@@ -65,14 +66,15 @@ struct Line {
     /// Brokers of the cluster to copy to, separated by commas
     #[arg(long, value_name = "HOST:PORT", value_parser = Servers::parse)]
     destination: Vec<Servers>,
-    /// A key of [mirror.source.security], such as username=truemirror or properties_file=client.properties; repeatable
+    /// A key of [mirror.source.security], such as username=truemirror or
+    /// properties_file=client.properties; repeatable
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     source_security: Vec<(String, String)>,
     /// A key of [destination.security]; repeatable
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     destination_security: Vec<(String, String)>,
-    /// Topics to mirror: names, or regular expressions for whole names, separated by commas; repeatable. Without it: all that the
-    /// source has now
+    /// Topics to mirror: names, or regular expressions for whole names, separated by commas;
+    /// repeatable. Without it: all that the source has now
     #[arg(long, short, value_name = "LIST", value_parser = topic_list)]
     topics: Vec<String>,
     /// Name of the mirror, for commands and metrics

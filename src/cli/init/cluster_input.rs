@@ -1,4 +1,5 @@
-//! Detects the security protocol of one cluster, and prompts for missing settings. Must not change the cluster.
+//! Detects the security protocol of one cluster, and prompts for missing settings. Must not change
+//! the cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,8 @@ pub(super) const fn flag(side: Side) -> &'static str {
     }
 }
 
-/// Detects the security protocol of the cluster, and prompts for each missing key. `like` has the defaults of the prompts.
+/// Detects the security protocol of the cluster, and prompts for each missing key. `like` has the
+/// defaults of the prompts.
 pub(super) async fn detect(
     side: Side,
     given: &Given,

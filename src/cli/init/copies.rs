@@ -1,4 +1,5 @@
-//! Says which copies of MirrorMaker 2 at the destination a mirror can continue. Must not compare records: `plan` does.
+//! Says which copies of MirrorMaker 2 at the destination a mirror can continue. Must not compare
+//! records: `plan` does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

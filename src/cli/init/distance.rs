@@ -1,4 +1,5 @@
-//! Says if a new mirror's source is too distant for `limits.memory`. Must not change this limit: containers are sized by it.
+//! Says if a new mirror's source is too distant for `limits.memory`. Must not change this limit:
+//! containers are sized by it.
 
 use truemirror_config::{Config, Mirror};
 

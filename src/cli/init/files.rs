@@ -1,4 +1,5 @@
-//! Writes the files of `init`: the configuration and typed passwords. Never replaces a file without consent. Must not prompt.
+//! Writes the files of `init`: the configuration and typed passwords. Never replaces a file without
+//! consent. Must not prompt.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -48,7 +49,8 @@ impl Files {
         !self.created.iter().any(|created| created == place) && fs::symlink_metadata(place).is_ok()
     }
 
-    /// Writes a password to a file that only its owner can read. The caller has asked if the file may be replaced.
+    /// Writes a password to a file that only its owner can read. The caller has asked if the file
+    /// may be replaced.
     pub(super) fn write_password(&mut self, place: &Path, password: &str) -> io::Result<()> {
         let is_new = !self.is_foreign(place);
         write(&self.draft(), place, password, FOR_THE_OWNER)?;
@@ -58,7 +60,8 @@ impl Files {
         Ok(())
     }
 
-    /// Writes the configuration, after which the passwords stay. Without `replace` an existing file is an error.
+    /// Writes the configuration, after which the passwords stay. Without `replace` an existing file
+    /// is an error.
     pub(super) fn write_config(&mut self, text: &str, replace: bool) -> io::Result<()> {
         if replace {
             write(&self.draft(), &self.config, text, FOR_ALL)?;
@@ -82,7 +85,8 @@ impl Drop for Files {
     }
 }
 
-/// A new file for the owner of its directory, also if root creates it: a service must be able to read its password.
+/// A new file for the owner of its directory, also if root creates it: a service must be able to
+/// read its password.
 fn create(path: &Path, mode: u32) -> io::Result<File> {
     let file = OpenOptions::new()
         .write(true)
@@ -96,7 +100,8 @@ fn create(path: &Path, mode: u32) -> io::Result<File> {
     Ok(file)
 }
 
-/// Writes a file whole before it takes its place, because a running truemirror reads a changed file at once.
+/// Writes a file whole before it takes its place, because a running truemirror reads a changed file
+/// at once.
 fn write(draft: &Path, path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let written = create(draft, mode)
         .and_then(|mut file| file.write_all(text.as_bytes()))

@@ -1,4 +1,5 @@
-//! Says how long the offsets without records of a new mirror take. Must not estimate: `survey::cost` does.
+//! Says how long the offsets without records of a new mirror take. Must not estimate:
+//! `survey::cost` does.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,4 +1,5 @@
-//! Prompts for the security keys that a connection lacks, and stores typed passwords. Must not connect.
+//! Prompts for the security keys that a connection lacks, and stores typed passwords. Must not
+//! connect.
 
 use std::io::Read as _;
 

@@ -1,5 +1,5 @@
-//! `truemirror init`: inspects two clusters and writes the configuration of a mirror between them. Must not change a cluster, nor
-//! replace a file without consent.
+//! `truemirror init`: inspects two clusters and writes the configuration of a mirror between them.
+//! Must not change a cluster, nor replace a file without consent.
 
 mod arguments;
 mod cluster_input;

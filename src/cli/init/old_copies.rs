@@ -1,5 +1,6 @@
-//! Keeps the renamed copies of MirrorMaker 2 out of a pair. The way back selects topics at the destination by the same patterns, so it
-//! would take `eu.orders` for a new topic and copy it into the production cluster. Must not change a cluster.
+//! Keeps the renamed copies of MirrorMaker 2 out of a pair. The way back selects topics at the
+//! destination by the same patterns, so it would take `eu.orders` for a new topic and copy it into
+//! the production cluster. Must not change a cluster.
 
 use std::collections::BTreeSet;
 
@@ -8,12 +9,14 @@ use truemirror_kafka::cluster::Metadata;
 use super::text::usual;
 use crate::selection::literal;
 
-/// The patterns for `mirror.topics.exclude`. MirrorMaker 2 puts `prefix` in front of the name of each copy.
+/// The patterns for `mirror.topics.exclude`. MirrorMaker 2 puts `prefix` in front of the name of
+/// each copy.
 pub(super) fn patterns(prefix: &str, source: &Metadata, destination: &Metadata) -> Vec<String> {
     let originals = usual(source);
 
-    // One pattern also covers the copies that MirrorMaker 2 makes until it is stopped. It must exclude no original: neither an existing
-    // `eu.sales`, nor a future `europe` for the prefix `eu`.
+    // One pattern also covers the copies that MirrorMaker 2 makes until it is stopped. It must
+    // exclude no original: neither an existing `eu.sales`, nor a future `europe` for the prefix
+    // `eu`.
     let has_separator = prefix.ends_with(['.', '_', '-']);
     if has_separator && !originals.keys().any(|name| name.starts_with(prefix)) {
         return vec![format!("{}.*", literal(prefix))];

@@ -1,4 +1,5 @@
-//! Joins the arguments of `init` and the configuration of MirrorMaker 2; the arguments win. Must not connect or prompt.
+//! Joins the arguments of `init` and the configuration of MirrorMaker 2; the arguments win. Must
+//! not connect or prompt.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -215,7 +216,8 @@ fn completed(side: Side, mut given: Given, cluster: Cluster, file: &Path) -> Res
     Ok(given)
 }
 
-/// Adds the login of a cluster of Strimzi. Returns a line for each secret that is neither in the arguments nor in a file beside `file`.
+/// Adds the login of a cluster of Strimzi. Returns a line for each secret that is neither in the
+/// arguments nor in a file beside `file`.
 fn add_login(
     side: Side,
     given: &mut Given,

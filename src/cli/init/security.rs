@@ -1,4 +1,5 @@
-//! The security keys of one cluster during `init`, and the missing key behind a connection error. Must not connect or prompt.
+//! The security keys of one cluster during `init`, and the missing key behind a connection error.
+//! Must not connect or prompt.
 
 use truemirror_config::{ConfigErrors, Security};
 use truemirror_kafka::cluster::ClusterError;
@@ -63,7 +64,8 @@ impl Keys {
         Self::new(&[defaults, &self.entries, &protocol].concat())
     }
 
-    /// Sets a key. A file gets its whole path, because another program reads the configuration elsewhere.
+    /// Sets a key. A file gets its whole path, because another program reads the configuration
+    /// elsewhere.
     pub(super) fn set(&mut self, name: &str, text: &str) {
         let text = match std::path::absolute(text) {
             Ok(whole) if name.ends_with("_file") => whole.to_string_lossy().into_owned(),
@@ -103,7 +105,8 @@ impl Keys {
         self.given.is_none() && self.properties_file().is_none()
     }
 
-    /// The keys for addresses with these protocols in front. The error names a protocol that contradicts the keys.
+    /// The keys for addresses with these protocols in front. The error names a protocol that
+    /// contradicts the keys.
     pub(super) fn with_schemes(&self, schemes: &[&str]) -> Result<Self, String> {
         let mut keys = self.clone();
         let fits = |scheme: &str, tls: bool, login: bool| {

@@ -90,7 +90,8 @@ pub(super) struct Settings {
     pub(super) copied_today: NameFilter,
 }
 
-/// The topics of the source that a mirror can have. Names with two underscores in front belong to programs, such as truemirror.
+/// The topics of the source that a mirror can have. Names with two underscores in front belong to
+/// programs, such as truemirror.
 pub(super) fn usual(source: &Metadata) -> BTreeMap<&str, &TopicMetadata> {
     let topics = source.topics.iter().map(|(name, topic)| (&**name, topic));
     topics

@@ -1,4 +1,5 @@
-//! Counts a burst of equal INFO lines about topics, in place of all but its first lines. Must not leave out a line of another level.
+//! Counts a burst of equal INFO lines about topics, in place of all but its first lines. Must not
+//! leave out a line of another level.
 
 use std::collections::HashMap;
 use std::fmt::Debug;

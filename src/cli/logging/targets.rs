@@ -1,5 +1,5 @@
-//! Keeps the released targets of log lines, such as `truemirror::kafka`, in filters and in the output. The modules have other paths.
-//! Must not change the target of a dependency.
+//! Keeps the released targets of log lines, such as `truemirror::kafka`, in filters and in the
+//! output. The modules have other paths. Must not change the target of a dependency.
 
 use std::fmt;
 
@@ -8,7 +8,8 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// The beginning of a module path, and the beginning of its target. The first row that fits a path applies.
+/// The beginning of a module path, and the beginning of its target. The first row that fits a path
+/// applies.
 #[rustfmt::skip]
 const TARGETS: &[(&str, &str)] = &[
     ("truemirror_failover", "truemirror::sync"),

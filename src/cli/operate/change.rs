@@ -1,5 +1,5 @@
-//! Commands that change the desired state of topics: sends the call and prints the outcome. Must not check if a change is allowed: the
-//! server does.
+//! Commands that change the desired state of topics: sends the call and prints the outcome. Must
+//! not check if a change is allowed: the server does.
 
 use std::io::{self, BufRead, Write};
 use std::sync::Arc;
@@ -34,8 +34,8 @@ pub(super) enum Change {
 }
 
 impl Change {
-    /// True if the command would change the topic. Checks the desired state, because the states of partitions follow it with a
-    /// delay.
+    /// True if the command would change the topic. Checks the desired state, because the states of
+    /// partitions follow it with a delay.
     fn applies_to(self, topic: &DescribedMirrorTopic) -> bool {
         let desired = PartitionState::from_number(topic.desired_state).ok();
         let desired = desired
@@ -80,7 +80,8 @@ impl Outcome {
         self.code.is_none() && self.topics.is_empty()
     }
 
-    /// The number of accepted topics. Fails if the server refused the whole request; the first error of a topic stands in the same field.
+    /// The number of accepted topics. Fails if the server refused the whole request; the first
+    /// error of a topic stands in the same field.
     pub(super) fn accepted_count(&self, mirror: &str) -> Result<usize, OperateError> {
         let codes = self.topics.iter().map(|topic| topic.error_code);
         if !codes.clone().any(|code| code == self.code) {
@@ -109,8 +110,9 @@ pub(super) struct TopicCommand<'a> {
 }
 
 impl TopicCommand<'_> {
-    /// The topics to change, and the mirror if a pattern made it necessary to describe it. The server resolves the patterns of a start,
-    /// because only the server knows the topics of the source.
+    /// The topics to change, and the mirror if a pattern made it necessary to describe it. The
+    /// server resolves the patterns of a start, because only the server knows the topics of the
+    /// source.
     pub(super) async fn resolve(
         &self,
     ) -> Result<(Resolved, Option<DescribedMirror>), OperateError> {

@@ -1,5 +1,5 @@
-//! `start`, `resume` and `recover`: show the records that the mirror would then remove, ask for confirmation and send the call. Must not
-//! check if the call is allowed: the server does.
+//! `start`, `resume` and `recover`: show the records that the mirror would then remove, ask for
+//! confirmation and send the call. Must not check if the call is allowed: the server does.
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use super::json;
 use super::removals::{Previewer, removal_text};
 use super::server::OperateError;
 
-/// The flags of commands that can lead to a deletion or a truncation. They stand apart from the arguments of these commands, because
-/// `pause` has the same argument type and no such flags.
+/// The flags of commands that can lead to a deletion or a truncation. They stand apart from the
+/// arguments of these commands, because `pause` has the same argument type and no such flags.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RemovalFlags {
     /// Remove records without a confirmation.
@@ -66,8 +66,8 @@ impl TopicCommand<'_> {
         write(host::stdout(), &text).map(|()| good == outcome.topics.len())
     }
 
-    /// Prints the removals of the topics that a dry run accepts, and asks for confirmation at a terminal. Scripts need no confirmation.
-    /// Sends no dry run if the mirror removes nothing.
+    /// Prints the removals of the topics that a dry run accepts, and asks for confirmation at a
+    /// terminal. Scripts need no confirmation. Sends no dry run if the mirror removes nothing.
     async fn confirm_removals(
         &self,
         topics: &[Arc<str>],

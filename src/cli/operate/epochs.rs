@@ -1,4 +1,5 @@
-//! `--raise-epochs`: prints the forecast, and checks that the server has taken the flag. Must not change anything.
+//! `--raise-epochs`: prints the forecast, and checks that the server has taken the flag. Must not
+//! change anything.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +57,8 @@ pub(super) async fn forecast(args: &ServerArgs, mirror: &str, selection: &Select
     }
 }
 
-/// Only the warnings of the forecast. A stopped topic has no forecast, so call this before the stop.
+/// Only the warnings of the forecast. A stopped topic has no forecast, so call this before the
+/// stop.
 pub(super) async fn warnings(args: &ServerArgs, mirror: &str, selection: &Selection) -> String {
     let lines = match fetch(args, mirror, selection).await {
         Ok(partitions) => inexact_lines(&partitions),

@@ -1,4 +1,5 @@
-//! Requests the verdict on readiness, and prints the findings that concern a `switch` or a `stop`. Must not judge a cluster.
+//! Requests the verdict on readiness, and prints the findings that concern a `switch` or a `stop`.
+//! Must not judge a cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,7 +48,8 @@ fn switch_runs(report: &Report, mirror: &str) -> bool {
     verdicts.any(|one| one.mirror == mirror && one.has(Code::SwitchRuns))
 }
 
-/// The findings about the selected topics of a mirror. Those of its pair are at most tasks, unless their topics have no direction.
+/// The findings about the selected topics of a mirror. Those of its pair are at most tasks, unless
+/// their topics have no direction.
 fn selected(report: Report, mirror: &str, selection: &Selection) -> Vec<Finding> {
     let mut all = Vec::new();
     let runs = switch_runs(&report, mirror);

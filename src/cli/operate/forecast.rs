@@ -1,5 +1,5 @@
-//! `stop --dry-run`: shows what a failover would lose if the source died now, and compares it with the limits of the command line. Must not
-//! change anything.
+//! `stop --dry-run`: shows what a failover would lose if the source died now, and compares it with
+//! the limits of the command line. Must not change anything.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,10 +23,12 @@ use crate::selection::Selection;
 /// Limits on the loss of a failover, for schedulers.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct LimitArgs {
-    /// With --dry-run: exit with 3 if a failover now would lose more records, or if the number is unknown; 0 also refuses open transactions
+    /// With --dry-run: exit with 3 if a failover now would lose more records, or if the number is
+    /// unknown; 0 also refuses open transactions
     #[arg(long, value_name = "RECORDS", requires = "dry_run")]
     pub max_loss: Option<u64>,
-    /// With --dry-run: exit with 3 if a failover now would lose records of a longer time, or if the time is unknown
+    /// With --dry-run: exit with 3 if a failover now would lose records of a longer time, or if the
+    /// time is unknown
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "dry_run")]
     pub max_lag: Option<Duration>,
 }
@@ -60,7 +62,8 @@ pub(super) struct Forecast {
     forecast: Option<MirrorForecast>,
 }
 
-/// Requests a forecast from the server, and the lag of their partitions from all processes. Fails if `selection` matches no topic.
+/// Requests a forecast from the server, and the lag of their partitions from all processes. Fails
+/// if `selection` matches no topic.
 pub(super) async fn fetch(
     args: &ServerArgs,
     name: &str,
@@ -89,7 +92,8 @@ pub(super) async fn fetch(
     Ok(Forecast { mirror, forecast })
 }
 
-/// The partitions of a forecast, without states. The processes do not describe the newest partitions of the source yet.
+/// The partitions of a forecast, without states. The processes do not describe the newest
+/// partitions of the source yet.
 fn listed(forecast: &MirrorForecast) -> DescribedMirror {
     let topics = forecast.partitions.iter().map(|one| DescribedMirrorTopic {
         topic_name: Arc::clone(&one.topic_name),
@@ -107,7 +111,8 @@ fn listed(forecast: &MirrorForecast) -> DescribedMirror {
     }
 }
 
-/// A line for each FAILED partition of a topic, and one if the topic is paused. `missing` gives the forecast of a partition.
+/// A line for each FAILED partition of a topic, and one if the topic is paused. `missing` gives the
+/// forecast of a partition.
 pub(super) fn halted(topic: &DescribedMirrorTopic, missing: impl Fn(i32) -> Count) -> Vec<String> {
     let name = &topic.topic_name;
     let missing = |one: &DescribedMirrorPartition| missing(one.partition_index);
@@ -192,7 +197,8 @@ fn count(loss: Option<&ForecastPartition>) -> Count {
     })
 }
 
-/// The age of the oldest missing record. While the source is silent, each record since its last response can be missing.
+/// The age of the oldest missing record. While the source is silent, each record since its last
+/// response can be missing.
 fn lag(partition: &DescribedMirrorPartition, loss: Option<&ForecastPartition>) -> Option<Duration> {
     match loss {
         Some(loss) if loss.most_records == 0 => Some(Duration::ZERO),
@@ -306,7 +312,8 @@ impl Losses<'_> {
         lines.join("\n")
     }
 
-    /// Earlier losses of partitions that are not FAILED, such as gaps. The source does not have these records either.
+    /// Earlier losses of partitions that are not FAILED, such as gaps. The source does not have
+    /// these records either.
     fn gaps(&self) -> impl Iterator<Item = String> {
         self.rows.iter().flat_map(|row| {
             let mirroring = row.topic.partitions.iter();

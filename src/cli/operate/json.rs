@@ -1,5 +1,5 @@
-//! The JSON of the operator's commands. `list` and `describe` begin with the fields of Kafka's own tool (KIP-1279). Must not compute
-//! anything.
+//! The JSON of the operator's commands. `list` and `describe` begin with the fields of Kafka's own
+//! tool (KIP-1279). Must not compute anything.
 
 use std::collections::BTreeMap;
 

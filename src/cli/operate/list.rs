@@ -1,4 +1,5 @@
-//! The output of `list`: the mirrors, with the number of their topics in each state. Must not send requests.
+//! The output of `list`: the mirrors, with the number of their topics in each state. Must not send
+//! requests.
 
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_wire::mirror_rpc::{DescribedMirror, DescribedMirrorTopic, ListedMirror};
@@ -26,7 +27,8 @@ pub(super) struct Summary {
     pub(super) states: Vec<(PartitionState, usize)>,
 }
 
-/// Summaries of the `listed` mirrors, sorted by name. The states come from the mirrors in `described`.
+/// Summaries of the `listed` mirrors, sorted by name. The states come from the mirrors in
+/// `described`.
 pub(super) fn summaries(listed: Vec<ListedMirror>, described: &[DescribedMirror]) -> Vec<Summary> {
     let summary = |mirror: ListedMirror| {
         let found = described.iter();

@@ -1,4 +1,5 @@
-//! Merges the responses of all processes: each process knows the offsets of the partitions that it owns. Must not print.
+//! Merges the responses of all processes: each process knows the offsets of the partitions that it
+//! owns. Must not print.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +35,8 @@ pub(super) struct Unresponsive {
 /// Time limit for the other processes: a hanging process must not delay the output.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Describes `mirror` (or all mirrors) at the server, and then at every process that the server names.
+/// Describes `mirror` (or all mirrors) at the server, and then at every process that the server
+/// names.
 ///
 /// # Errors
 /// The server does not respond, or refuses.
@@ -142,7 +144,8 @@ type KnownTopic = (
     BTreeMap<i32, DescribedMirrorPartition>,
 );
 
-/// Merges responses: keeps the most complete partition, the latest topic, and the errors of every response.
+/// Merges responses: keeps the most complete partition, the latest topic, and the errors of every
+/// response.
 pub(super) fn merge(responses: Vec<Vec<DescribedMirror>>) -> Vec<DescribedMirror> {
     let mut mirrors: BTreeMap<Arc<str>, Known> = BTreeMap::new();
     for mut mirror in responses.into_iter().flatten() {
@@ -212,7 +215,8 @@ fn merge_mirror(known: &mut DescribedMirror, other: DescribedMirror) {
     }
 }
 
-/// True if `one` is more complete than `other`: with offsets (from the owner), or with a later state.
+/// True if `one` is more complete than `other`: with offsets (from the owner), or with a later
+/// state.
 fn is_more_complete(one: &DescribedMirrorPartition, other: &DescribedMirrorPartition) -> bool {
     let weight = |partition: &DescribedMirrorPartition| {
         (

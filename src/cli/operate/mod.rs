@@ -1,5 +1,5 @@
-//! The operator's commands: they show and change mirrors through the listener of a running truemirror. Must not need a
-//! configuration, nor check if a call is allowed.
+//! The operator's commands: they show and change mirrors through the listener of a running
+//! truemirror. Must not need a configuration, nor check if a call is allowed.
 
 mod change;
 mod confirmation;
@@ -63,7 +63,8 @@ pub struct DescribeArgs {
     /// Only this mirror
     #[arg(long, short, value_name = "NAME")]
     pub mirror: Option<String>,
-    /// Only these topics: names, or regular expressions for whole names, separated by commas; repeatable
+    /// Only these topics: names, or regular expressions for whole names, separated by commas;
+    /// repeatable
     #[arg(long, short, value_name = "LIST", value_parser = topic_list)]
     pub topics: Vec<String>,
     /// Only FAILED partitions, with their errors and retries
@@ -126,7 +127,8 @@ pub struct StopArgs {
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub yes: bool,
-    /// Raise the leader epochs above those of the source before the topics are writable, for consumers that keep running
+    /// Raise the leader epochs above those of the source before the topics are writable, for
+    /// consumers that keep running
     #[arg(long)]
     pub raise_epochs: bool,
     /// End when the topics are writable, or with 1 after --timeout
@@ -172,7 +174,8 @@ pub async fn list(args: &ListArgs) -> Result<bool, OperateError> {
     write(host::stdout(), &text).map(|()| true)
 }
 
-/// Prints the partitions, with `--watch` until interrupted. A `verbose` output has the held configs.
+/// Prints the partitions, with `--watch` until interrupted. A `verbose` output has the held
+/// configs.
 pub async fn describe(args: &DescribeArgs, verbose: bool) -> Result<bool, OperateError> {
     match args.watch {
         true => watch::watch(async || description(args, verbose).await).await,
@@ -245,8 +248,8 @@ pub async fn resume(args: &ChangeArgs, flags: RemovalFlags) -> Result<bool, Oper
     args.prepare(Change::Resume).run_confirmed(flags).await
 }
 
-/// Stops topics, after a confirmation. A dry run also shows what a failover would lose if the source died now. True if no topic was
-/// refused.
+/// Stops topics, after a confirmation. A dry run also shows what a failover would lose if the
+/// source died now. True if no topic was refused.
 ///
 /// # Errors
 /// See [`OperateError`].

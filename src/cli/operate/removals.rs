@@ -1,5 +1,5 @@
-//! The records that `start`, `resume` or `recover` would remove at the destination: requests a preview and formats it. Must not
-//! compare logs.
+//! The records that `start`, `resume` or `recover` would remove at the destination: requests a
+//! preview and formats it. Must not compare logs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,8 @@ async fn send_query(
 }
 
 impl Previewer {
-    /// Finds such a process; `None` if the mirror removes nothing. `starts` is true if the command makes paused or stopped topics mirror.
+    /// Finds such a process; `None` if the mirror removes nothing. `starts` is true if the command
+    /// makes paused or stopped topics mirror.
     pub(super) async fn find(
         args: &ServerArgs,
         mirror: &str,
@@ -77,7 +78,8 @@ impl Previewer {
         }))
     }
 
-    /// The removals of these topics. If no topic of a request can be compared, no further request is sent.
+    /// The removals of these topics. If no topic of a request can be compared, no further request
+    /// is sent.
     pub(super) async fn removals(&self, topics: &[Arc<str>]) -> MirrorRemovals {
         let mut all = Vec::new();
         let mut failure: Option<Arc<str>> = None;

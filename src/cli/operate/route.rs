@@ -1,4 +1,5 @@
-//! Finds the mirror that a command means, and a process that has it, at either site. Must not change anything.
+//! Finds the mirror that a command means, and a process that has it, at either site. Must not
+//! change anything.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -26,7 +27,8 @@ pub(crate) enum Choice {
     Active,
     /// Only by name.
     Named,
-    /// By name or `--to`, for the command of this name. A repeated command must not move the clients back.
+    /// By name or `--to`, for the command of this name. A repeated command must not move the
+    /// clients back.
     Move(&'static str),
 }
 
@@ -286,7 +288,8 @@ impl RouteFlags {
         self.to.is_some()
     }
 
-    /// Sets the listener of a command that only reads. The command itself reports a listener that does not respond.
+    /// Sets the listener of a command that only reads. The command itself reports a listener that
+    /// does not respond.
     pub(crate) async fn find_listener(
         &self,
         server: &mut ServerArgs,

@@ -1,4 +1,5 @@
-//! The flags by which a command finds its mirror and its process. Must not send requests: `route` does.
+//! The flags by which a command finds its mirror and its process. Must not send requests: `route`
+//! does.
 
 use std::path::PathBuf;
 

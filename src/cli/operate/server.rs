@@ -32,8 +32,9 @@ pub struct ServerArgs {
         default_value = "127.0.0.1:9494"
     )]
     pub server: Address,
-    /// File with TLS and login settings for the listener: Kafka's client.properties, or TOML with the keys of [peers.security], such as
-    /// protocol, ca_file, username and password_file, without a table header
+    /// File with TLS and login settings for the listener: Kafka's client.properties, or TOML with
+    /// the keys of [peers.security], such as protocol, ca_file, username and password_file, without
+    /// a table header
     #[arg(long, value_name = "FILE", env = "TRUEMIRROR_COMMAND_CONFIG")]
     pub command_config: Option<PathBuf>,
     /// Time limit for an answer
@@ -171,7 +172,8 @@ impl OperateError {
         matches!(self, Self::NoConsent | Self::Choice(_))
     }
 
-    /// The message without its further lines, which are advice about `--server` or about commands that change something.
+    /// The message without its further lines, which are advice about `--server` or about commands
+    /// that change something.
     pub(super) fn first_line(&self) -> String {
         let message = self.to_string();
         message.lines().next().unwrap_or_default().to_owned()
@@ -247,7 +249,8 @@ impl Server {
         Ok(response)
     }
 
-    /// The response, also if it is an error. Retries until the time limit while the coordinator moves or loads.
+    /// The response, also if it is an error. Retries until the time limit while the coordinator
+    /// moves or loads.
     pub(super) async fn call<R: Request>(&self, request: &R) -> Result<R::Response, OperateError>
     where
         R::Response: MirrorResponse,

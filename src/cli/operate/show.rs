@@ -160,7 +160,8 @@ pub(super) fn restored(topic: &DescribedMirrorTopic) -> String {
     configs.collect::<Vec<_>>().join(", ")
 }
 
-/// Lines for each topic with held configs, an ACL that denies Write, writes after its stop, or a rescue topic.
+/// Lines for each topic with held configs, an ACL that denies Write, writes after its stop, or a
+/// rescue topic.
 fn held(rows: &[Row<'_>], verbose: bool) -> String {
     let mut out = String::new();
     let mut last = None;
@@ -248,7 +249,8 @@ fn summary(rows: &[Row<'_>]) -> String {
     format!("{partitions}: {}{}", counts.join(", "), lag(rows))
 }
 
-/// Total lag of all partitions that are not STOPPED. Operators move clients at lag 0, so an unknown lag must not read 0.
+/// Total lag of all partitions that are not STOPPED. Operators move clients at lag 0, so an unknown
+/// lag must not read 0.
 fn lag(rows: &[Row<'_>]) -> String {
     let is_mirrored = |row: &&Row<'_>| state_of(row.partition) != PartitionState::Stopped;
     let mirrored: Vec<_> = rows.iter().filter(is_mirrored).collect();

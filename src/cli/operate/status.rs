@@ -35,8 +35,8 @@ Exit codes: 0 a switch would work, 4 it would work but there are tasks, 1 it wou
 
 /// Show the active cluster, whether a switch would work, and all tasks
 ///
-/// Asks a running process of either site. If no process answers, reads both clusters and their state topics with the logins of the
-/// configuration.
+/// Asks a running process of either site. If no process answers, reads both clusters and their
+/// state topics with the logins of the configuration.
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub struct StatusArgs {

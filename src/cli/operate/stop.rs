@@ -1,4 +1,5 @@
-//! `truemirror stop`: names the loss, asks for confirmation and sends the call. Must not check if the stop is allowed: the server does.
+//! `truemirror stop`: names the loss, asks for confirmation and sends the call. Must not check if
+//! the stop is allowed: the server does.
 
 use std::sync::Arc;
 
@@ -22,7 +23,8 @@ const DEAD_SOURCE: &str = "WARNING: the source does not answer. The copy can lac
     applications.\n";
 
 impl TopicCommand<'_> {
-    /// Stops topics; true if no topic was refused. The server gets the patterns too: only it finds the newest topics of the source.
+    /// Stops topics; true if no topic was refused. The server gets the patterns too: only it finds
+    /// the newest topics of the source.
     pub(super) async fn stop(&self, consent: bool, wait: bool) -> Result<bool, OperateError> {
         let needs_consent = !self.dry_run && !consent;
 
@@ -69,7 +71,8 @@ impl TopicCommand<'_> {
         Ok(self.wait_for(wait, stopped).await? && all_accepted)
     }
 
-    /// Asks unless all topics are stopped already. Such a stop is still sent, because a pair records it.
+    /// Asks unless all topics are stopped already. Such a stop is still sent, because a pair
+    /// records it.
     async fn ask_for_consent(&self, resolved: &Resolved) -> Result<(), OperateError> {
         let (mut topics, loss) = self.expected_loss(&resolved.topics).await;
         if topics.is_empty() {
@@ -89,7 +92,8 @@ impl TopicCommand<'_> {
         ))
     }
 
-    /// With `wait`: true if the topics become writable in time. The stops of earlier commands count too.
+    /// With `wait`: true if the topics become writable in time. The stops of earlier commands count
+    /// too.
     async fn wait_for(&self, wait: bool, topics: Vec<Arc<str>>) -> Result<bool, OperateError> {
         if !wait || topics.is_empty() {
             return Ok(true);
@@ -113,7 +117,8 @@ impl TopicCommand<'_> {
         (topics, loss)
     }
 
-    /// Prints what a failover would lose if the source died now. Fails if the loss exceeds `limits`.
+    /// Prints what a failover would lose if the source died now. Fails if the loss exceeds
+    /// `limits`.
     pub(super) async fn check_forecast(&self, limits: &LimitArgs) -> Result<(), OperateError> {
         if self.raise_epochs {
             let text = Box::pin(epochs::forecast(self.server, self.mirror, &self.selection)).await;

@@ -1,4 +1,5 @@
-//! `truemirror switch`: asks for confirmation, begins the switch, and prints its steps. Must not do a step: the mirror's coordinator does.
+//! `truemirror switch`: asks for confirmation, begins the switch, and prints its steps. Must not do
+//! a step: the mirror's coordinator does.
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
@@ -41,7 +42,8 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 /// The pause before the next verdict, if the process has not read the end of a switch yet.
 const VERDICT_PAUSE: Duration = Duration::from_millis(250);
 
-/// The command ends if the record does not change for `--timeout` and this time. A new coordinator needs a session timeout.
+/// The command ends if the record does not change for `--timeout` and this time. A new coordinator
+/// needs a session timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const TIMEOUT_HELP: &str =
@@ -70,7 +72,8 @@ pub struct SwitchArgs {
     /// Deny writes at the source by ACL, instead of waiting until its producers have ended
     #[arg(long)]
     pub fence: bool,
-    /// Raise the leader epochs of the copies above those of the source, for consumers that keep running
+    /// Raise the leader epochs of the copies above those of the source, for consumers that keep
+    /// running
     #[arg(long)]
     pub raise_epochs: bool,
     /// Switch although applications lack their ACLs or SCRAM users at the destination
@@ -212,7 +215,8 @@ fn has_moved_all(
     write(host::stderr(), &line).map(|()| false)
 }
 
-/// The topics stand only in the field of the switch. A process that does not know switches therefore stops nothing.
+/// The topics stand only in the field of the switch. A process that does not know switches
+/// therefore stops nothing.
 async fn send(args: &SwitchArgs, dry_run: bool) -> Result<SwitchResult, OperateError> {
     let selection = Selection::new(&args.topics.topics, args.topics.all);
     let options = SwitchOptions {
@@ -359,7 +363,8 @@ async fn follow(args: &SwitchArgs, id: i32, due: BTreeSet<Arc<str>>) -> Result<b
     write(host::stderr(), &text).map(|()| false)
 }
 
-/// The lines of the steps that are newly complete, and of a new reason for a wait. `printed` counts the printed steps.
+/// The lines of the steps that are newly complete, and of a new reason for a wait. `printed` counts
+/// the printed steps.
 fn steps(found: &SwitchValue, known: &SwitchValue, printed: &mut usize) -> String {
     let mut text = String::new();
     if found.step > SwitchStep::Done {

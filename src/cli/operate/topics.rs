@@ -13,8 +13,8 @@ use crate::selection::{Selection, topic_list};
 pub struct TopicArgs {
     /// Names, or regular expressions for whole names, separated by commas; repeatable
     ///
-    /// A text with only the characters of topic names (a-z A-Z 0-9 . _ -) is a name. Any other text is a regular expression. An
-    /// expression skips topics that the command would not change.
+    /// A text with only the characters of topic names (a-z A-Z 0-9 . _ -) is a name. Any other text
+    /// is a regular expression. An expression skips topics that the command would not change.
     #[arg(long, short, value_name = "LIST", value_parser = topic_list)]
     pub topics: Vec<String>,
     /// All topics of the mirror that the command would change

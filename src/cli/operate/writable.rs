@@ -55,7 +55,8 @@ async fn ask(
         return Ok(Some(reason));
     }
 
-    // A process that has just started describes no topic at all. So only a description after its loading counts.
+    // A process that has just started describes no topic at all. So only a description after its
+    // loading counts.
     let request = Depth::Names.request(Some(mirror), server.timeout);
     if report(server, &request, server.timeout).await?.is_loading {
         return Ok(Some(

@@ -1,5 +1,5 @@
-//! Topics that exist at the destination before the mirror begins: `run` continues, refuses, truncates or deletes them. Must not compare
-//! records: [`truemirror_removal`] does.
+//! Topics that exist at the destination before the mirror begins: `run` continues, refuses,
+//! truncates or deletes them. Must not compare records: [`truemirror_removal`] does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +35,8 @@ pub(crate) struct Restarts {
     pub(crate) deleted: BTreeSet<Arc<str>>,
 }
 
-/// A row for each existing topic with a partition that is not being copied, or for each partition that `run` truncates.
+/// A row for each existing topic with a partition that is not being copied, or for each partition
+/// that `run` truncates.
 pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
     let settings = Settings::of(pair.mirror, pair.destination.timeout);
     let mirror = &settings.mirror;

@@ -1,4 +1,5 @@
-//! The rows of offsets without records that take `run` a notable time. Must not estimate: `survey::cost` does.
+//! The rows of offsets without records that take `run` a notable time. Must not estimate:
+//! `survey::cost` does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use crate::survey::topics::{MirrorTopics, to_be_copied};
 
 const WHAT: &str = "fill";
 
-/// `deleted` has the topics that `run` deletes and copies again. Only a refusal counts in the summary of the plan: a fill is part of the copy.
+/// `deleted` has the topics that `run` deletes and copies again. Only a refusal counts in the
+/// summary of the plan: a fill is part of the copy.
 pub(super) async fn rows(
     pair: &Pair<'_>,
     topics: &MirrorTopics,

@@ -1,5 +1,5 @@
-//! `truemirror plan`: lists the changes that `run` would make at the destination. Must not change a cluster, nor make decisions of its
-//! own: it uses the functions of `domain`, as `run` does.
+//! `truemirror plan`: lists the changes that `run` would make at the destination. Must not change a
+//! cluster, nor make decisions of its own: it uses the functions of `domain`, as `run` does.
 //!
 //! Each file handles one subject, and returns its rows.
 

@@ -1,5 +1,5 @@
-//! The ACLs that would deny Write to mirrored topics, and the commands that remove them. Must not create an ACL: `run` tests whether our
-//! principal is a super user.
+//! The ACLs that would deny Write to mirrored topics, and the commands that remove them. Must not
+//! create an ACL: `run` tests whether our principal is a super user.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

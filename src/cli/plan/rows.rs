@@ -205,7 +205,8 @@ impl Row {
 }
 
 impl Plan {
-    /// Equal rows of several topics or groups become one row, and so do all held configs. Each removal of records keeps its row.
+    /// Equal rows of several topics or groups become one row, and so do all held configs. Each
+    /// removal of records keeps its row.
     pub(crate) fn short(&self) -> String {
         let groups = grouped(&self.rows, |row| {
             let (subject, key) = row.subject();

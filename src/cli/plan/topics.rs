@@ -1,4 +1,5 @@
-//! The rows of topics that `run` would create, widen and hold, with their configs. Must not make these decisions: `domain::topics::desired` does.
+//! The rows of topics that `run` would create, widen and hold, with their configs. Must not make
+//! these decisions: `domain::topics::desired` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The rows of mirrored topics that `mirror.topics` does not select any more. Must not send requests.
+//! The rows of mirrored topics that `mirror.topics` does not select any more. Must not send
+//! requests.
 
 use truemirror_config::OnUnselected;
 use truemirror_domain::state_topic::state::DesiredState;

@@ -1,5 +1,5 @@
-//! SCRAM users that only the source has. Clusters do not show credentials, so truemirror cannot copy them: an operator creates the
-//! users. Must not create users.
+//! SCRAM users that only the source has. Clusters do not show credentials, so truemirror cannot
+//! copy them: an operator creates the users. Must not create users.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

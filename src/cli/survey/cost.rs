@@ -1,5 +1,6 @@
-//! The time and the disk space that offsets without records add to a copy, for each topic and in total, and the faster method if there is
-//! one. Must not choose a way: [`choose`] does, as in `run`.
+//! The time and the disk space that offsets without records add to a copy, for each topic and in
+//! total, and the faster method if there is one. Must not choose a way: [`choose`] does, as in
+//! `run`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -157,8 +158,8 @@ struct Setup {
 }
 
 impl Setup {
-    /// Takes for granted that the controllers admit truemirror, and that no group reads the copy of a gap. A bulk fill counts if it
-    /// takes most offsets.
+    /// Takes for granted that the controllers admit truemirror, and that no group reads the copy of
+    /// a gap. A bulk fill counts if it takes most offsets.
     fn way(&self, topic: &TopicStretches, part: &Part, method: Method) -> Way {
         let is_cleaned =
             part.is_cleanable && self.cleaner_obstacle.is_none() && topic.behind_horizon <= 50;
@@ -196,7 +197,8 @@ impl Setup {
             .saturating_add(led)
     }
 
-    /// The methods that take at most half the time of a slow copy. A method that needs no controllers comes first.
+    /// The methods that take at most half the time of a slow copy. A method that needs no
+    /// controllers comes first.
     fn faster(&self, topics: &[TopicStretches]) -> Vec<(Method, Duration)> {
         let mut to_beat = self.time(self.work(topics, self.fill.method));
         let mut faster = Vec::new();
@@ -454,7 +456,8 @@ mod tests {
 
     #[test]
     fn hosts_share_the_fills_and_every_replica_cleans() {
-        // The kind, the offsets of each partition, the partitions, the hosts, and the seconds with three replicas.
+        // The kind, the offsets of each partition, the partitions, the hosts, and the seconds with
+        // three replicas.
         for (kind, missing, partitions, hosts, wanted) in [
             (Kind::Prefix, 2_000_000_000, 1_000, 1, 400_000),
             (Kind::Prefix, 2_000_000_000, 1_000, 4, 100_000),

@@ -1,4 +1,5 @@
-//! Measures the round trip from this host to a source. Must not decide whether the memory is enough: `domain::throughput::memory_need` does.
+//! Measures the round trip from this host to a source. Must not decide whether the memory is
+//! enough: `domain::throughput::memory_need` does.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use truemirror_domain::throughput::memory_need::{MemoryNeed, memory_need};
 
 use super::Connected;
 
-/// Further measurements of a source that seems distant. A busy host or broker delays single responses.
+/// Further measurements of a source that seems distant. A busy host or broker delays single
+/// responses.
 const PINGS: usize = 5;
 
 /// `None` if `limits.memory` does not limit the mirror at the nearest broker of its `source`.

@@ -1,4 +1,5 @@
-//! Both clusters of a mirror, as `check`, `plan` and `init` see them. Must not change a cluster, nor print: each command shows what it needs.
+//! Both clusters of a mirror, as `check`, `plan` and `init` see them. Must not change a cluster,
+//! nor print: each command shows what it needs.
 
 pub(super) mod cost;
 pub(super) mod distance;
@@ -142,7 +143,8 @@ impl Connected {
         connection.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
     }
 
-    /// An error of the cluster, with the command that grants `operation` on it if this right is missing.
+    /// An error of the cluster, with the command that grants `operation` on it if this right is
+    /// missing.
     pub(super) fn refused(&self, error: &AdminError, operation: &str) -> SurveyError {
         let remedy = match error.code() {
             Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {

@@ -1,4 +1,5 @@
-//! Estimates the share of holes in source topics from a few small reads. Must not read a whole log, nor turn holes into time.
+//! Estimates the share of holes in source topics from a few small reads. Must not read a whole log,
+//! nor turn holes into time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,7 +25,8 @@ const LIMIT: Duration = Duration::from_secs(15);
 /// The partitions of a topic that are read, if its longest partition has a hole.
 const PARTITIONS: usize = 8;
 
-/// A log is divided into so many slices, and each slice is read at its start. Compaction leaves more holes in the older slices.
+/// A log is divided into so many slices, and each slice is read at its start. Compaction leaves
+/// more holes in the older slices.
 const SLICES: i64 = 8;
 
 /// The size of one read. It also limits the record of a control batch.
@@ -141,8 +143,8 @@ async fn read_at(
             let Some(slice) = slices.find(|slice| slice.partition == fetched.partition) else {
                 continue;
             };
-            // Only the first partition of a response gets a batch that is larger than the read. Without compaction, large batches
-            // leave room for few holes.
+            // Only the first partition of a response gets a batch that is larger than the read.
+            // Without compaction, large batches leave room for few holes.
             if fetched.batches.is_empty() && slice.is_compacted && request.len() > 1 {
                 requests.insert(0, vec![slice.clone()]);
             } else {
@@ -200,7 +202,8 @@ fn sample_of_response(slice: &Range<i64>, fetched: &Fetched) -> Sample {
     sample_of(slice, &batches.collect::<Vec<_>>(), aborted)
 }
 
-/// The whole slice, judged by the headers of its first batches. Without a batch it counts as full of records.
+/// The whole slice, judged by the headers of its first batches. Without a batch it counts as full
+/// of records.
 fn sample_of(slice: &Range<i64>, batches: &[Seen<'_>], aborted: Aborted) -> Sample {
     let (actions, _) = plan(slice.start, batches.iter().copied(), aborted);
     let (mut read, mut next) = (Sample::default(), slice.start);
@@ -222,7 +225,8 @@ fn sample_of(slice: &Range<i64>, batches: &[Seen<'_>], aborted: Aborted) -> Samp
                 let missing = offsets.saturating_sub(records);
                 read.add_records(records);
                 read.add_hole(missing);
-                // If the records are spread at random over the batch, this many of them have a hole in front.
+                // If the records are spread at random over the batch, this many of them have a hole
+                // in front.
                 let holes = records.saturating_mul(missing).checked_div(offsets);
                 let more = holes.unwrap_or(0).saturating_sub(1);
                 read.holes = read.holes.saturating_add(u64::try_from(more).unwrap_or(0));
@@ -270,7 +274,8 @@ mod tests {
             BatchHeader::TRANSACTIONAL,
             BatchHeader::TRANSACTIONAL | BatchHeader::CONTROL,
         );
-        // The batches, whether their transaction is aborted, and the missing offsets and holes in 10,000 offsets.
+        // The batches, whether their transaction is aborted, and the missing offsets and holes in
+        // 10,000 offsets.
         let cases: [(&[Batch], bool, (u64, u64)); 7] = [
             (&[], false, (0, 0)),
             (&[(0, 10, 10, 0)], false, (0, 0)),

@@ -1,4 +1,5 @@
-//! The state topic: its content, its errors, or the response to its creation. Must not create it: a creation is only validated.
+//! The state topic: its content, its errors, or the response to its creation. Must not create it: a
+//! creation is only validated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +41,8 @@ pub(crate) async fn read(
     ))
 }
 
-/// The state topic of a source. It has no model if the source has no such topic, or if the topic cannot be read.
+/// The state topic of a source. It has no model if the source has no such topic, or if the topic
+/// cannot be read.
 pub(crate) async fn of_source(state: &config::State, source: &Connected) -> Upstream {
     let upstream = Upstream::default();
     if let Ok(states) = read(state, source).await
@@ -51,7 +53,8 @@ pub(crate) async fn of_source(state: &config::State, source: &Connected) -> Upst
     upstream
 }
 
-/// The content of a cluster's state topic; empty if `metadata` has no such topic. `None` if it cannot be read in time.
+/// The content of a cluster's state topic; empty if `metadata` has no such topic. `None` if it
+/// cannot be read in time.
 pub(crate) async fn content(
     state: &config::State,
     cluster: &Cluster,
@@ -80,8 +83,8 @@ pub(crate) async fn content(
     model.is_loaded().then_some(model)
 }
 
-/// The errors of an existing topic with so many partitions, and its configs. Without the right to read configs there are none, as for
-/// `run`.
+/// The errors of an existing topic with so many partitions, and its configs. Without the right to
+/// read configs there are none, as for `run`.
 pub(crate) async fn errors(
     state: &config::State,
     partitions: usize,

@@ -1,4 +1,5 @@
-//! Finds the prefixes, gaps and holes that a mirror has still to pass. Must not turn them into time or words: `cost` does.
+//! Finds the prefixes, gaps and holes that a mirror has still to pass. Must not turn them into time
+//! or words: `cost` does.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -22,7 +23,8 @@ use super::samples::{self, Uncopied};
 use super::topics::configs;
 use super::{Connected, Pair, SurveyError};
 
-/// A topic with fewer offsets to copy is not sampled, because even holes alone would take about a second.
+/// A topic with fewer offsets to copy is not sampled, because even holes alone would take about a
+/// second.
 const SAMPLED_FROM: i64 = 2_000;
 
 const HORIZONS_AT_ONCE: usize = 16;
@@ -32,7 +34,8 @@ const HORIZONS_AT_ONCE: usize = 16;
 pub(super) struct Part {
     pub(super) partition: i32,
     pub(super) stretch: Stretch,
-    /// For holes: this is the first copy of a compacted topic, so the cleaner can remove bulk fillers.
+    /// For holes: this is the first copy of a compacted topic, so the cleaner can remove bulk
+    /// fillers.
     pub(super) is_cleanable: bool,
     /// The number of offsets that are left to copy.
     pub(super) source_offsets: i64,
@@ -46,7 +49,8 @@ pub(super) struct TopicStretches {
     /// The replication factor at the destination.
     pub(super) replicas: u32,
     pub(super) parts: Vec<Part>,
-    /// The percentage of the offsets in front of which a bulk fill would end, by the longest partition.
+    /// The percentage of the offsets in front of which a bulk fill would end, by the longest
+    /// partition.
     pub(super) behind_horizon: i64,
 }
 
@@ -62,7 +66,8 @@ pub(super) struct Stretches {
 
 type EndsOf = HashMap<TopicPartition, Result<Ends, String>>;
 
-/// Reads the ends of all partitions of `topics`, and samples of their records. The copies of `deleted` topics begin again.
+/// Reads the ends of all partitions of `topics`, and samples of their records. The copies of
+/// `deleted` topics begin again.
 pub(super) async fn read(
     pair: &Pair<'_>,
     topics: &[Arc<str>],

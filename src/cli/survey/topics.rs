@@ -1,5 +1,5 @@
-//! The topics of a mirror on both clusters, and what `run` would do with them. Must not decide: `domain::topics::desired` does. Must not create a
-//! topic: a creation is only validated.
+//! The topics of a mirror on both clusters, and what `run` would do with them. Must not decide:
+//! `domain::topics::desired` does. Must not create a topic: a creation is only validated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -18,7 +18,8 @@ use truemirror_readiness::{Depth, Finding, Inspector, Severity, Verdict};
 use super::state;
 use crate::mirrors::Endpoint;
 
-/// The verdicts on all mirrors of a file. A cluster that takes longer than `patience` counts as silent.
+/// The verdicts on all mirrors of a file. A cluster that takes longer than `patience` counts as
+/// silent.
 pub(crate) async fn of_file(config: &FullConfig, depth: Depth, patience: Duration) -> Vec<Verdict> {
     let each = config
         .mirrors

@@ -1,4 +1,5 @@
-//! `truemirror verify`: runs the comparison and prints progress and result. Must not compare records itself, nor change a cluster.
+//! `truemirror verify`: runs the comparison and prints progress and result. Must not compare
+//! records itself, nor change a cluster.
 
 mod json;
 mod text;
@@ -41,7 +42,8 @@ pub struct VerifyArgs {
     /// Only this mirror of the configuration
     #[arg(long, short, value_name = "NAME")]
     pub mirror: Option<String>,
-    /// Only these topics: names, or regular expressions for whole names, separated by commas; repeatable
+    /// Only these topics: names, or regular expressions for whole names, separated by commas;
+    /// repeatable
     #[arg(long, short, value_name = "LIST", value_parser = topic_list)]
     pub topics: Vec<String>,
     /// Only the last N offsets of each partition that both clusters have
@@ -104,7 +106,8 @@ struct Verified<'a> {
     report: VerifyReport,
 }
 
-/// Compares the mirrors and prints the result on standard output, progress on standard error. True if all is equal.
+/// Compares the mirrors and prints the result on standard output, progress on standard error. True
+/// if all is equal.
 ///
 /// # Errors
 /// See [`VerifyCommandError`].

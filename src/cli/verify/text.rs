@@ -1,4 +1,5 @@
-//! The result of `verify` as text: a table, the differences, and a summary. Must not compute more than sums.
+//! The result of `verify` as text: a table, the differences, and a summary. Must not compute more
+//! than sums.
 
 use comfy_table::ContentArrangement;
 use indicatif::{DecimalBytes, HumanCount};

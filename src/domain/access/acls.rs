@@ -1,13 +1,15 @@
-//! ACLs as values, and the ACLs to create and remove at the destination. Must not know the filter of a configuration, nor send requests.
+//! ACLs as values, and the ACLs to create and remove at the destination. Must not know the filter
+//! of a configuration, nor send requests.
 //!
-//! truemirror removes only ACLs that it created. The state topic records them: before the creation, only if the ACL does not exist yet,
-//! and until after the removal.
+//! truemirror removes only ACLs that it created. The state topic records them: before the creation,
+//! only if the ACL does not exist yet, and until after the removal.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-/// An enumeration with Kafka's numbers and names, without UNKNOWN (0) and the numbers for filters (ANY, MATCH).
+/// An enumeration with Kafka's numbers and names, without UNKNOWN (0) and the numbers for filters
+/// (ANY, MATCH).
 macro_rules! kafka_enum {
     ($(#[$meta:meta])* $name:ident { $($number:literal $variant:ident $words:literal,)+ }) => {
         $(#[$meta])*
@@ -58,7 +60,8 @@ macro_rules! kafka_enum {
 }
 
 kafka_enum! {
-    /// The kind of resource (`ResourceType`), without KIP-1279's `CLUSTER_MIRROR`: it is about mirrors of another program.
+    /// The kind of resource (`ResourceType`), without KIP-1279's `CLUSTER_MIRROR`: it is about
+    /// mirrors of another program.
     ResourceType {
         2 Topic "TOPIC",
         3 Group "GROUP",
@@ -168,8 +171,9 @@ pub struct AclChanges {
 }
 
 impl AclChanges {
-    /// The changes that copy the source ACLs selected by `is_meant`: create missing ACLs, and remove copied ACLs that the source no longer
-    /// has. Existing ACLs of other programs stay, and never become ours.
+    /// The changes that copy the source ACLs selected by `is_meant`: create missing ACLs, and
+    /// remove copied ACLs that the source no longer has. Existing ACLs of other programs stay, and
+    /// never become ours.
     pub fn between(
         source: &BTreeSet<AclRule>,
         destination: &BTreeSet<AclRule>,
@@ -227,7 +231,8 @@ mod tests {
 
     #[test]
     fn missing_acls_are_created_and_only_ours_are_removed() {
-        // (source, destination, ours; create, own before, remove, forget); rules on X are not meant by the configuration.
+        // (source, destination, ours; create, own before, remove, forget); rules on X are not meant
+        // by the configuration.
         for (source, destination, owned, create, own, remove, forget) in [
             ("", "", "", "", "", "", ""),
             ("ab", "", "", "ab", "ab", "", ""),

@@ -26,7 +26,8 @@ impl fmt::Display for QuotaValue {
     }
 }
 
-/// The entity of a quota: names by type (`user`, `client-id`, `ip`). `None` is the default quota of the type.
+/// The entity of a quota: names by type (`user`, `client-id`, `ip`). `None` is the default quota of
+/// the type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QuotaEntity(pub BTreeMap<Arc<str>, Option<Arc<str>>>);
 
@@ -42,8 +43,8 @@ impl fmt::Display for QuotaEntity {
     }
 }
 
-/// The quotas of a cluster: values by key (`producer_byte_rate`, `consumer_byte_rate`, `request_percentage`,
-/// `controller_mutation_rate`, `connection_creation_rate`), by entity.
+/// The quotas of a cluster: values by key (`producer_byte_rate`, `consumer_byte_rate`,
+/// `request_percentage`, `controller_mutation_rate`, `connection_creation_rate`), by entity.
 pub type Quotas = BTreeMap<QuotaEntity, BTreeMap<Arc<str>, QuotaValue>>;
 
 /// One value to set at the destination.
@@ -59,8 +60,10 @@ pub struct QuotaChange {
     pub to: QuotaValue,
 }
 
-/// The quotas to set at the destination, ordered by entity and key. Quotas that only the destination has stay, because nothing records their
-/// creator. Quotas of `own_client_id`, the client id of truemirror, are not copied: the operators of the destination limit truemirror there.
+/// The quotas to set at the destination, ordered by entity and key. Quotas that only the
+/// destination has stay, because nothing records their creator. Quotas of `own_client_id`, the
+/// client id of truemirror, are not copied: the operators of the destination limit truemirror
+/// there.
 pub fn quota_changes(
     source: &Quotas,
     destination: &Quotas,

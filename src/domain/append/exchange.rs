@@ -1,4 +1,5 @@
-//! The configuration, events and effects of the append machine, as values. Must not decide anything.
+//! The configuration, events and effects of the append machine, as values. Must not decide
+//! anything.
 
 use std::time::Duration;
 
@@ -6,16 +7,19 @@ use thiserror::Error;
 
 use crate::types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 
-/// For this long, requests may still arrive from a process that has ended or has lost its partitions.
+/// For this long, requests may still arrive from a process that has ended or has lost its
+/// partitions.
 pub const DRAIN: Duration = Duration::from_millis(500);
 
-/// The broker's default of `producer.id.expiration.ms`, for a destination that does not tell its value.
+/// The broker's default of `producer.id.expiration.ms`, for a destination that does not tell its
+/// value.
 pub const PRODUCER_EXPIRATION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Kafka's error code for a request that the broker does not support.
 const UNSUPPORTED_VERSION: i16 = 35;
 
-/// The highest [`AppendConfig::max_in_flight`]. A broker remembers the last five batches of a producer.
+/// The highest [`AppendConfig::max_in_flight`]. A broker remembers the last five batches of a
+/// producer.
 pub const MAX_IN_FLIGHT: usize = 5;
 
 /// The configuration of one partition's machine.
@@ -27,7 +31,8 @@ pub struct AppendConfig {
     pub max_in_flight: usize,
     /// How long the log end must stand still after requests may have been left behind.
     pub drain: Duration,
-    /// The first pause after a failed read or a temporary refusal. It doubles up to [`AppendConfig::max_pause`].
+    /// The first pause after a failed read or a temporary refusal. It doubles up to
+    /// [`AppendConfig::max_pause`].
     pub first_pause: Duration,
     /// Longest pause between attempts to resume.
     pub max_pause: Duration,
@@ -92,7 +97,8 @@ pub struct ProducerEntry {
     pub epoch: ProducerEpoch,
     /// Sequence of its last record; `None` right after a fence.
     pub last_sequence: Option<Sequence>,
-    /// The largest record timestamp of its last batch, in milliseconds. The broker forgets the producer by this time.
+    /// The largest record timestamp of its last batch, in milliseconds. The broker forgets the
+    /// producer by this time.
     pub last_timestamp: i64,
 }
 
@@ -117,7 +123,8 @@ pub enum Response {
         /// True if the response has a log-append time: the batch was already in the log.
         repeated: bool,
     },
-    /// A temporary error, or one that the machine resolves by reading the log (not leader, too few replicas, sequence, epoch).
+    /// A temporary error, or one that the machine resolves by reading the log (not leader, too few
+    /// replicas, sequence, epoch).
     Transient(i16),
     /// An error that this batch gets every time (too large, no key, time out of range).
     Refused(i16),
@@ -132,7 +139,8 @@ pub enum FillResponse {
     Written,
     /// Any error code. It does not say whether fillers were applied.
     Error(i16),
-    /// truemirror has no permission to write markers, or the broker does not support the request (UNSUPPORTED_VERSION).
+    /// truemirror has no permission to write markers, or the broker does not support the request
+    /// (UNSUPPORTED_VERSION).
     Denied(i16),
     /// No response.
     Lost,
@@ -141,7 +149,8 @@ pub enum FillResponse {
 /// The result of the comparison of both logs below the log end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Comparison {
-    /// Both logs have the same records at the same offsets, and adopted records are only below ours.
+    /// Both logs have the same records at the same offsets, and adopted records are only below
+    /// ours.
     Equal,
     /// They differ.
     Differs {
@@ -262,7 +271,8 @@ pub enum Effect {
     ReadProducer,
     /// Ask the leader for log end and high watermark, then call `end_read` or `read_failed`.
     ReadEnd,
-    /// Wait for this time, then call `waited` with the same id. A later wait replaces an earlier one.
+    /// Wait for this time, then call `waited` with the same id. A later wait replaces an earlier
+    /// one.
     Wait {
         /// The time to wait.
         pause: Duration,
@@ -274,7 +284,8 @@ pub enum Effect {
         /// Next offset of the destination.
         log_end_offset: i64,
     },
-    /// The machine is ready to append at `cursor`. If the driver's queue starts elsewhere, the driver must fetch again.
+    /// The machine is ready to append at `cursor`. If the driver's queue starts elsewhere, the
+    /// driver must fetch again.
     Ready {
         /// Next offset to append.
         cursor: i64,

@@ -1,10 +1,12 @@
 //! Fills a hole in steps: silence, the fence, and the fillers behind it. Must not append batches.
 //!
-//! Control batches have no sequence, so the broker cannot refuse a late or repeated one. That is why only the owner of a partition fills,
-//! no other request of the partition is in flight meanwhile, and the result is read from the log.
+//! Control batches have no sequence, so the broker cannot refuse a late or repeated one. That is
+//! why only the owner of a partition fills, no other request of the partition is in flight
+//! meanwhile, and the result is read from the log.
 //!
-//! With acks=1 a leader can lose acknowledged records, and fillers would take their offsets. So fillers wait until the log in front of
-//! them is replicated. The response to a batch with acks=all proves this, or the high watermark does.
+//! With acks=1 a leader can lose acknowledged records, and fillers would take their offsets. So
+//! fillers wait until the log in front of them is replicated. The response to a batch with acks=all
+//! proves this, or the high watermark does.
 
 use std::time::Duration;
 
@@ -13,7 +15,8 @@ use super::{
     Sequence,
 };
 
-/// The last producer epoch. Epochs are int16 and rise by one for each fence; before they run out, the partition takes another producer id.
+/// The last producer epoch. Epochs are int16 and rise by one for each fence; before they run out,
+/// the partition takes another producer id.
 const LAST_PRODUCER_EPOCH: i16 = 32_000;
 
 /// Fillers in one request. A broker needs about 0.2 s for this many.
@@ -21,8 +24,8 @@ const FILLERS_PER_REQUEST: i64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FillStep {
-    /// Checks that the log ends at the cursor, before (`false`) and after (`true`) the silence. The second check also waits for the
-    /// followers.
+    /// Checks that the log ends at the cursor, before (`false`) and after (`true`) the silence. The
+    /// second check also waits for the followers.
     Checking { silent: bool },
     /// Waits for the end of the silence, in which late requests may arrive.
     Silence,
@@ -33,9 +36,10 @@ pub(super) enum FillStep {
 }
 
 impl AppendMachine {
-    /// Fills the hole from the cursor up to `hole_end` with control batches. Only the owner of a partition may call this. Returns `None` if
-    /// a batch is in flight, or the machine is not ready. Behind a fence, the machine reads the log first only if it `must_check`, or if
-    /// the last batch may not be replicated.
+    /// Fills the hole from the cursor up to `hole_end` with control batches. Only the owner of a
+    /// partition may call this. Returns `None` if a batch is in flight, or the machine is not
+    /// ready. Behind a fence, the machine reads the log first only if it `must_check`, or if the
+    /// last batch may not be replicated.
     pub fn fill(&mut self, hole_end: i64, must_check: bool) -> Effect {
         if self.phase != Phase::Ready || !self.in_flight.is_empty() || hole_end <= self.cursor {
             return Effect::None;
@@ -53,15 +57,17 @@ impl AppendMachine {
         Effect::ReadEnd
     }
 
-    /// Fills one offset with the next producer epoch, even if this run has already written a fence. The broker then refuses everything that
-    /// was sent before. Returns `None` as [`AppendMachine::fill`] does.
+    /// Fills one offset with the next producer epoch, even if this run has already written a fence.
+    /// The broker then refuses everything that was sent before. Returns `None` as
+    /// [`AppendMachine::fill`] does.
     pub fn fence(&mut self) -> Effect {
         self.fenced = false;
         self.fill(self.cursor.saturating_add(1), true)
     }
 
-    /// Checks that the log ends at the cursor and is replicated, and reports the cursor as acknowledged. Writes nothing. If the log ends
-    /// elsewhere, the machine resumes. Returns `None` if a batch is in flight, or the machine is not ready.
+    /// Checks that the log ends at the cursor and is replicated, and reports the cursor as
+    /// acknowledged. Writes nothing. If the log ends elsewhere, the machine resumes. Returns `None`
+    /// if a batch is in flight, or the machine is not ready.
     #[doc(hidden)]
     pub fn check_end(&mut self) -> Effect {
         if self.phase != Phase::Ready || !self.in_flight.is_empty() {
@@ -75,7 +81,8 @@ impl AppendMachine {
         Effect::ReadEnd
     }
 
-    /// Ends the filling of a hole early. Fillers in flight are still counted, and reported as acknowledged, even if there are none.
+    /// Ends the filling of a hole early. Fillers in flight are still counted, and reported as
+    /// acknowledged, even if there are none.
     pub fn end_fill(&mut self) {
         if let Phase::Filling { ends, .. } = &mut self.phase {
             *ends = true;
@@ -121,7 +128,8 @@ impl AppendMachine {
         }
     }
 
-    /// Resumes after a doubt about fillers. No batches are in flight with them, so there are no responses to await.
+    /// Resumes after a doubt about fillers. No batches are in flight with them, so there are no
+    /// responses to await.
     pub(super) fn resume_after_fill(&mut self) -> Effect {
         self.cause = ResumeCause::FillDoubt;
         self.pause()
@@ -202,14 +210,16 @@ impl AppendMachine {
                     count: 1,
                 }
             }
-            // If the log has fewer fillers than sent, the broker refused some. If it reaches beyond the hole, an earlier process may have
-            // sent fillers for a larger hole. The comparison tells whether the log still equals the source's.
+            // If the log has fewer fillers than sent, the broker refused some. If it reaches beyond
+            // the hole, an earlier process may have sent fillers for a larger hole. The comparison
+            // tells whether the log still equals the source's.
             FillStep::Counting { sent, .. }
                 if found < self.cursor.saturating_add(sent) || found > hole_end =>
             {
                 self.resume_after_fill()
             }
-            // A success can hide that some fillers are not replicated. No sequence would show their loss.
+            // A success can hide that some fillers are not replicated. No sequence would show their
+            // loss.
             FillStep::Counting { .. } if end.high_watermark < found => self.resume_after_fill(),
             FillStep::Counting { fence, .. } => {
                 self.replicated_end = found;

@@ -1,8 +1,10 @@
-//! Compare-and-append: *append these bytes only if the log is where I think it is*, as a state machine for one partition
-//! of the destination. Must not know sockets, clocks or Kafka's error numbers; it holds no record bytes.
+//! Compare-and-append: *append these bytes only if the log is where I think it is*, as a state
+//! machine for one partition of the destination. Must not know sockets, clocks or Kafka's error
+//! numbers; it holds no record bytes.
 //!
-//! The driver calls a method for each event and carries out the returned [`Effect`]. While a partition resumes, exactly one effect is
-//! outstanding at a time. While it is ready, effects are reports, and the driver offers batches.
+//! The driver calls a method for each event and carries out the returned [`Effect`]. While a
+//! partition resumes, exactly one effect is outstanding at a time. While it is ready, effects are
+//! reports, and the driver offers batches.
 //!
 //! ```text
 //!            start / resume                            admits + append
@@ -15,32 +17,46 @@
 //! ```
 //!
 //! These rules make it safe (measured on Kafka 4.4.0, 4.0.0 and 3.9.1):
-//! - The first sequence of a batch is *last sequence + 1*, and the last sequence is read *before* the log end. If another program appends
-//!   in between, the broker refuses the next batch (error 45) or takes it for a repetition, but never appends it at a wrong offset.
-//! - Both are read under one leader epoch, confirmed before and after. An election can remove the tail of a log, and a late request can
-//!   grow it again: a last sequence from the removed tail would then fit by chance.
-//! - If the broker does not know our producer, the first sequence is the offset itself (modulo 2^31). Sequences that began at 0 again would
-//!   repeat those from before the producer expired. A leader that rebuilds its memory from the log would then take the new batch for the
-//!   old one, forever.
-//! - A log-append time in the response shows a repetition (on a CreateTime topic, -1 means "appended now"). It is checked before the base
-//!   offset, because the base offset of a repetition is an old one.
-//! - The first batch after a resume goes alone. A late request can slip in between the two reads and have the same sequences as our batch.
-//!   The broker then takes our batch for a repetition, and would accept a second batch in its place.
-//! - A broker that does not know the producer accepts any sequence. So the first batch after "unknown producer" also asks for acks=all:
-//!   until it is replicated, another leader may not know the producer either.
-//! - After a truncation, a broker knows only the producers with a batch above the log start. So a replicated batch of ours stays in front
-//!   of all batches that an election can remove. After a resume, or the removal of the whole log, the next batch goes alone with acks=all.
-//! - A broker forgets a producer by the *record* time of its last batch. If that time is older than half of the expiration, the next batch
-//!   goes alone, as after "unknown producer". This happens with old records, and after a long pause.
-//! - Control batches (fillers) have no sequence. So nothing else is in flight during a filler request, and the first filler after a doubt
-//!   goes alone with the next producer epoch, which fences everything earlier.
-//! - Fillers are sent only when all offsets in front of them are replicated. With acks=1 a leader can lose acknowledged records and lead
-//!   again, and a filler that has waited meanwhile would take their offsets.
-//! - Only the log end tells how many fillers were applied: the broker gives one result for several, which can hide a refusal. A single
-//!   filler behind the fence is the exception. Its success means that it is replicated, and no second one was sent.
-//! - After a doubt, nothing is sent until the high watermark has reached the log end. Records below it can no longer be lost.
-//! - A sequence belongs to an offset, not to a batch. So the driver may join or cut batches in another way after a resume.
-//! - A refusal of a joined batch does not tell the record at fault. Its batches are then appended one by one.
+//! - The first sequence of a batch is *last sequence + 1*, and the last sequence is read *before*
+//!   the log end. If another program appends in between, the broker refuses the next batch (error
+//!   45) or takes it for a repetition, but never appends it at a wrong offset.
+//! - Both are read under one leader epoch, confirmed before and after. An election can remove the
+//!   tail of a log, and a late request can grow it again: a last sequence from the removed tail
+//!   would then fit by chance.
+//! - If the broker does not know our producer, the first sequence is the offset itself (modulo
+//!   2^31). Sequences that began at 0 again would repeat those from before the producer expired. A
+//!   leader that rebuilds its memory from the log would then take the new batch for the old one,
+//!   forever.
+//! - A log-append time in the response shows a repetition (on a CreateTime topic, -1 means
+//!   "appended now"). It is checked before the base offset, because the base offset of a repetition
+//!   is an old one.
+//! - The first batch after a resume goes alone. A late request can slip in between the two reads
+//!   and have the same sequences as our batch. The broker then takes our batch for a repetition,
+//!   and would accept a second batch in its place.
+//! - A broker that does not know the producer accepts any sequence. So the first batch after
+//!   "unknown producer" also asks for acks=all: until it is replicated, another leader may not know
+//!   the producer either.
+//! - After a truncation, a broker knows only the producers with a batch above the log start. So a
+//!   replicated batch of ours stays in front of all batches that an election can remove. After a
+//!   resume, or the removal of the whole log, the next batch goes alone with acks=all.
+//! - A broker forgets a producer by the *record* time of its last batch. If that time is older than
+//!   half of the expiration, the next batch goes alone, as after "unknown producer". This happens
+//!   with old records, and after a long pause.
+//! - Control batches (fillers) have no sequence. So nothing else is in flight during a filler
+//!   request, and the first filler after a doubt goes alone with the next producer epoch, which
+//!   fences everything earlier.
+//! - Fillers are sent only when all offsets in front of them are replicated. With acks=1 a leader
+//!   can lose acknowledged records and lead again, and a filler that has waited meanwhile would
+//!   take their offsets.
+//! - Only the log end tells how many fillers were applied: the broker gives one result for several,
+//!   which can hide a refusal. A single filler behind the fence is the exception. Its success means
+//!   that it is replicated, and no second one was sent.
+//! - After a doubt, nothing is sent until the high watermark has reached the log end. Records below
+//!   it can no longer be lost.
+//! - A sequence belongs to an offset, not to a batch. So the driver may join or cut batches in
+//!   another way after a resume.
+//! - A refusal of a joined batch does not tell the record at fault. Its batches are then appended
+//!   one by one.
 
 mod exchange;
 mod filling;
@@ -66,12 +82,14 @@ enum Phase {
     Draining,
     /// A pause before the next attempt.
     Pausing,
-    /// Reads the leader epoch and the log end. If requests may have been left behind, the log end must stand still.
+    /// Reads the leader epoch and the log end. If requests may have been left behind, the log end
+    /// must stand still.
     Settling {
         last_end: Option<i64>,
         waiting: bool,
     },
-    /// A DescribeProducers request is in flight. The leader epoch must not change before the log end is read.
+    /// A DescribeProducers request is in flight. The leader epoch must not change before the log
+    /// end is read.
     ReadingProducer { leader_epoch: LeaderEpoch },
     /// A ListOffsets request is in flight.
     ReadingEnd {
@@ -85,7 +103,8 @@ enum Phase {
     },
     /// The driver may offer batches.
     Ready,
-    /// A hole is being filled up to `hole_end`. If it `ends` early, only the fillers in flight are counted.
+    /// A hole is being filled up to `hole_end`. If it `ends` early, only the fillers in flight are
+    /// counted.
     Filling {
         hole_end: i64,
         step: FillStep,
@@ -117,9 +136,11 @@ pub struct AppendMachine {
     next_sequence: Sequence,
     /// The broker has an entry for our producer id.
     known: bool,
-    /// Since the last resume, a batch or a fence had the expected outcome, so the sequence belongs to the offset.
+    /// Since the last resume, a batch or a fence had the expected outcome, so the sequence belongs
+    /// to the offset.
     confirmed: bool,
-    /// The largest record timestamp of the last batch that was sent, but never in the future. The broker forgets the producer by this time.
+    /// The largest record timestamp of the last batch that was sent, but never in the future. The
+    /// broker forgets the producer by this time.
     last_timestamp: i64,
     /// A control batch with the current epoch was written since the last resume.
     fenced: bool,
@@ -252,13 +273,15 @@ impl AppendMachine {
         !alone && self.in_flight.len() < self.config.max_in_flight
     }
 
-    /// True if the broker knows our producer, and does not forget it soon. It then refuses every batch that does not follow.
+    /// True if the broker knows our producer, and does not forget it soon. It then refuses every
+    /// batch that does not follow.
     #[doc(hidden)]
     pub fn is_producer_known(&self, now_ms: i64) -> bool {
         self.known && !self.is_old(self.last_timestamp, now_ms)
     }
 
-    /// True if the next batch goes alone and follows an append of this machine. The broker refuses it if another process has appended since.
+    /// True if the next batch goes alone and follows an append of this machine. The broker refuses
+    /// it if another process has appended since.
     #[doc(hidden)]
     pub fn continues_own_append(&self, now_ms: i64) -> bool {
         self.confirmed && self.in_flight.is_empty() && self.is_producer_known(now_ms)
@@ -267,7 +290,8 @@ impl AppendMachine {
     /// Takes a batch that [`AppendMachine::admits`] allows, and returns how to send it.
     ///
     /// # Errors
-    /// The effect to carry out instead, if the batch does not fit the destination (or `admits` does not hold).
+    /// The effect to carry out instead, if the batch does not fit the destination (or `admits` does
+    /// not hold).
     pub fn append(&mut self, batch: &Span, now_ms: i64) -> Result<Send, Effect> {
         if !self.admits(batch, now_ms) {
             return Err(Effect::None);
@@ -283,7 +307,8 @@ impl AppendMachine {
         }
         if self.is_old(self.last_timestamp, now_ms) {
             self.confirmed = false;
-            // The next batch after an old one goes alone in any case. So an old batch need not be replicated before the response.
+            // The next batch after an old one goes alone in any case. So an old batch need not be
+            // replicated before the response.
             self.known &= self.is_old(batch.max_timestamp, now_ms);
         }
         self.last_timestamp = batch.max_timestamp.min(now_ms);
@@ -302,7 +327,8 @@ impl AppendMachine {
         Ok(send)
     }
 
-    /// As [`AppendMachine::append`], but the batch is sent with acks=all. A hole behind it then needs no check of the log.
+    /// As [`AppendMachine::append`], but the batch is sent with acks=all. A hole behind it then
+    /// needs no check of the log.
     #[doc(hidden)]
     pub fn append_replicated(&mut self, batch: &Span, now_ms: i64) -> Result<Send, Effect> {
         let send = self.append(batch, now_ms)?;
@@ -315,8 +341,9 @@ impl AppendMachine {
         })
     }
 
-    /// Call this before DeleteRecords raises the log start. Returns the offset for the request: `wanted`, or less while the batches above
-    /// the high watermark need a replicated batch in front of them.
+    /// Call this before DeleteRecords raises the log start. Returns the offset for the request:
+    /// `wanted`, or less while the batches above the high watermark need a replicated batch in
+    /// front of them.
     #[doc(hidden)]
     pub fn raise_start(&mut self, wanted: i64, high_watermark: i64) -> i64 {
         if wanted < self.cursor {
@@ -374,8 +401,8 @@ impl AppendMachine {
         }
     }
 
-    /// The partition has another leader, or a new connection to its leader. Responses from the old leader or connection do not hold for
-    /// the new one, so the machine resumes.
+    /// The partition has another leader, or a new connection to its leader. Responses from the old
+    /// leader or connection do not hold for the new one, so the machine resumes.
     pub fn leader_moved(&mut self) -> Effect {
         // Long pauses were meant for the old leader.
         self.attempts = self.attempts.min(1);
@@ -433,7 +460,8 @@ impl AppendMachine {
                 leader_epoch,
                 entry,
             } => {
-                // After a change of leaders, or above the high watermark, the producer entry and the log end may belong to different logs.
+                // After a change of leaders, or above the high watermark, the producer entry and
+                // the log end may belong to different logs.
                 if end.leader_epoch != leader_epoch || end.high_watermark < end.log_end_offset {
                     return self.pause();
                 }
@@ -478,7 +506,8 @@ impl AppendMachine {
         }
     }
 
-    /// The [`Effect::Wait`] with this id is over. Does nothing if there was a later wait, or if the machine no longer waits.
+    /// The [`Effect::Wait`] with this id is over. Does nothing if there was a later wait, or if the
+    /// machine no longer waits.
     pub fn waited(&mut self, id: u64) -> Effect {
         if id != self.waits {
             return Effect::None;
@@ -562,7 +591,8 @@ impl AppendMachine {
         now_ms.saturating_sub(timestamp) > half
     }
 
-    /// Advances over the batches that are acknowledged in order. After a doubt, resumes once all responses have arrived.
+    /// Advances over the batches that are acknowledged in order. After a doubt, resumes once all
+    /// responses have arrived.
     fn acknowledge(&mut self) -> Effect {
         let before = self.acknowledged_end;
         while let Some(first) = self.in_flight.front().filter(|sent| sent.acknowledged) {
@@ -607,8 +637,8 @@ impl AppendMachine {
         }
         self.in_flight.clear();
         match self.refused.take() {
-            // The refused batch may have followed a lost one. Then the log is read first; if the batch is at fault, the broker refuses it
-            // again.
+            // The refused batch may have followed a lost one. Then the log is read first; if the
+            // batch is at fault, the broker refuses it again.
             Some(failure) if !self.left_behind => self.fail(failure),
             Some(_) | None => self.pause(),
         }

@@ -1,13 +1,16 @@
-//! Tests the append machine against a model of a broker partition, over many random schedules. The log must never differ from the source,
-//! unless the partition is FAILED. Must not know anything that a real broker would not tell.
+//! Tests the append machine against a model of a broker partition, over many random schedules. The
+//! log must never differ from the source, unless the partition is FAILED. Must not know anything
+//! that a real broker would not tell.
 //!
-//! The model has the window of five batches for each producer, unknown and expired producers, epochs, control batches without sequence,
-//! transient refusals, elections that lose the tail above the high watermark, also unnoticed by the writer, lost connections, killed processes whose requests arrive
-//! late, two writers at once, a foreign writer, and a log start that rises. Writers join and cut the source's batches at random.
+//! The model has the window of five batches for each producer, unknown and expired producers,
+//! epochs, control batches without sequence, transient refusals, elections that lose the tail above
+//! the high watermark, also unnoticed by the writer, lost connections, killed processes whose
+//! requests arrive late, two writers at once, a foreign writer, and a log start that rises. Writers
+//! join and cut the source's batches at random.
 //!
 //! No schedule has these combinations:
-//! - holes with several writers, or with requests that arrive late after an election: fillers have no sequence, so the broker cannot
-//!   refuse them;
+//! - holes with several writers, or with requests that arrive late after an election: fillers have
+//!   no sequence, so the broker cannot refuse them;
 //! - holes with a foreign writer or a refused batch;
 //! - a foreign writer with several writers or a refused batch;
 //! - old records with late requests, several writers, a foreign writer or a refused batch;
@@ -120,7 +123,8 @@ struct Faults {
     late: bool,
     /// ... also after an election.
     late_after_election: bool,
-    /// A leader is deposed and elected again. Its connections stay open, and their requests wait meanwhile.
+    /// A leader is deposed and elected again. Its connections stay open, and their requests wait
+    /// meanwhile.
     returning_leaders: bool,
     /// Writers delete the replicated records.
     deletions: bool,
@@ -146,7 +150,8 @@ struct World {
     foreign_at: Option<i64>,
     /// The log has grown since it was last looked at.
     grown: bool,
-    /// The log has differed from the source. An election may have removed the difference, but the writer that saw it has failed.
+    /// The log has differed from the source. An election may have removed the difference, but the
+    /// writer that saw it has failed.
     differed: bool,
 }
 
@@ -296,7 +301,8 @@ impl World {
         }
     }
 
-    /// `UnifiedLog.append` for a client's batch, `ProducerAppendInfo.checkSequence` and the duplicate window included.
+    /// `UnifiedLog.append` for a client's batch, `ProducerAppendInfo.checkSequence` and the
+    /// duplicate window included.
     fn produce(&mut self, span: Span, send: Send) -> Response {
         let (first, count) = (send.base_sequence.0, span.count());
         let last = send.base_sequence.plus(count - 1).0;
@@ -386,7 +392,8 @@ impl World {
                     });
                     return;
                 }
-                // One result for all: a refusal may be hidden behind a success, but not where there was one only.
+                // One result for all: a refusal may be hidden behind a success, but not where there
+                // was one only.
                 let answer = if refused && (single || self.rng.chance(50)) {
                     FillResponse::Error(47)
                 } else {
@@ -458,7 +465,8 @@ impl World {
         }
     }
 
-    /// A deposed leader answers the requests that wait for its followers with NOT_LEADER_OR_FOLLOWER.
+    /// A deposed leader answers the requests that wait for its followers with
+    /// NOT_LEADER_OR_FOLLOWER.
     fn refuse_replicating(&mut self) {
         for request in self
             .connections
@@ -475,7 +483,8 @@ impl World {
         }
     }
 
-    /// The broker looks for producers of which it has heard nothing new for a day. Where nothing is on its way, a day may have gone by.
+    /// The broker looks for producers of which it has heard nothing new for a day. Where nothing is
+    /// on its way, a day may have gone by.
     fn forget_producers(&mut self) {
         let idle = self
             .connections
@@ -491,7 +500,8 @@ impl World {
 
     // ---- connections and processes
 
-    /// The owner hears "lost" for all that is out; what the broker has not handled yet may still come.
+    /// The owner hears "lost" for all that is out; what the broker has not handled yet may still
+    /// come.
     fn lose_connection(&mut self, at: usize, late: bool) {
         self.connections[at].responses.clear();
         if !(late && self.rng.chance(60)) {
@@ -753,7 +763,8 @@ fn run(seed: u64, faults: Faults) -> bool {
             world.source, world.log, world.writers
         )
     };
-    // A filler that arrives between the last look and the fence can overfill a hole; it is found, not prevented.
+    // A filler that arrives between the last look and the fence can overfill a hole; it is found,
+    // not prevented.
     let overfill_possible = faults.holes && faults.late;
     for step in 0..600 {
         world.step(true);

@@ -10,9 +10,10 @@ pub fn is_of_truemirror(producer_id: ProducerId) -> bool {
     producer_id.0 >= FIRST_ID
 }
 
-/// Our producer id for a partition. It is the same in every process and after every restart, and far above the ids that brokers give out.
-/// It is an FNV-1a hash of `owner` (the mirror's name), topic, partition and, except for the first, the generation, in the upper half of
-/// the positive range. When an id has no epochs left, the next generation gives another id.
+/// Our producer id for a partition. It is the same in every process and after every restart, and
+/// far above the ids that brokers give out. It is an FNV-1a hash of `owner` (the mirror's name),
+/// topic, partition and, except for the first, the generation, in the upper half of the positive
+/// range. When an id has no epochs left, the next generation gives another id.
 pub fn producer_id(owner: &str, partition: &TopicPartition, generation: i32) -> ProducerId {
     let number = partition.partition.to_be_bytes();
     let generation = match generation {
@@ -48,7 +49,8 @@ mod tests {
             id,
             producer_id("eu-to-us", &TopicPartition::new("orders", 3), 0)
         );
-        // If this number changed, every mirror would take its own batches for those of another writer.
+        // If this number changed, every mirror would take its own batches for those of another
+        // writer.
         assert_eq!(id, ProducerId(PINNED));
         assert!(id.0 >= 1 << 62);
         for other in [

@@ -1,4 +1,5 @@
-//! The steps after an error: pause, read the log again, or fail. Must not append batches or fill holes.
+//! The steps after an error: pause, read the log again, or fail. Must not append batches or fill
+//! holes.
 
 use std::time::Duration;
 

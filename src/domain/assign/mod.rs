@@ -1,13 +1,17 @@
-//! Assigns partitions to the members of the group. A pure function, so that every member computes the same assignment. Must not know the
-//! group protocol, or the kind of work.
+//! Assigns partitions to the members of the group. A pure function, so that every member computes
+//! the same assignment. Must not know the group protocol, or the kind of work.
 //!
-//! There are two kinds of partitions, mirrored partitions and partitions of the state topic. Each kind is balanced separately. A partition
-//! goes to a member on the host of its leader. Several members on one host share the partitions evenly. Partitions without such a member go
-//! to the members with the fewest partitions, so that totals differ by at most one. Within these rules partitions do not move without need.
+//! There are two kinds of partitions, mirrored partitions and partitions of the state topic. Each
+//! kind is balanced separately. A partition goes to a member on the host of its leader. Several
+//! members on one host share the partitions evenly. Partitions without such a member go to the
+//! members with the fewest partitions, so that totals differ by at most one. Within these rules
+//! partitions do not move without need.
 //!
-//! Moves are cooperative (KIP-429): a partition that moves has no owner while a member still claims it. First its old owner learns of the
-//! move, releases the partition and joins again without it. Then the same rules assign it to the new owner. The second computation has the
-//! same result as the first, because the choice of partitions that a member keeps depends only on the partition itself.
+//! Moves are cooperative (KIP-429): a partition that moves has no owner while a member still claims
+//! it. First its old owner learns of the move, releases the partition and joins again without it.
+//! Then the same rules assign it to the new owner. The second computation has the same result as
+//! the first, because the choice of partitions that a member keeps depends only on the partition
+//! itself.
 
 pub mod offers;
 pub mod paths;
@@ -26,7 +30,8 @@ pub const STATE_TOPIC: &str = "__mirror_state";
 pub struct Work {
     /// A mirrored partition at the destination, or a partition of [`STATE_TOPIC`].
     pub partition: TopicPartition,
-    /// The destination broker that leads the partition. During an election, pass the last leader to avoid a move.
+    /// The destination broker that leads the partition. During an election, pass the last leader to
+    /// avoid a move.
     pub leader: Option<BrokerId>,
 }
 
@@ -51,7 +56,8 @@ pub type Shares = BTreeMap<Arc<str>, Vec<TopicPartition>>;
 pub struct Assignment {
     /// The final assignment, with all partitions.
     pub target: Shares,
-    /// The assignment of this generation: the target without partitions that another member still claims.
+    /// The assignment of this generation: the target without partitions that another member still
+    /// claims.
     pub now: Shares,
 }
 
@@ -98,8 +104,9 @@ impl<'a> Slot<'a> {
         }
     }
 
-    /// Members keep the partitions with the lowest rank. It is a hash, so that they keep a mixture of topics. It depends only on the
-    /// partition, so that the choice stays the same while partitions move.
+    /// Members keep the partitions with the lowest rank. It is a hash, so that they keep a mixture
+    /// of topics. It depends only on the partition, so that the choice stays the same while
+    /// partitions move.
     fn rank(&self) -> (u64, &'a TopicPartition) {
         let tp = &self.work.partition;
         let mut hash = Fnv::default();
@@ -114,8 +121,8 @@ pub fn assign(members: &[Member], work: &[Work]) -> Assignment {
     assign_within(members, work, &BTreeMap::new())
 }
 
-/// Like [`assign`], but a partition in `allowed` goes only to the members with these ids. Partitions with the same members are balanced
-/// together.
+/// Like [`assign`], but a partition in `allowed` goes only to the members with these ids.
+/// Partitions with the same members are balanced together.
 fn assign_within(
     members: &[Member],
     work: &[Work],
@@ -225,7 +232,8 @@ fn in_order(members: &[Member]) -> Vec<&Member> {
     members
 }
 
-/// `work` in its order, each with its valid claim. Ignores claims on partitions that are not in `work`.
+/// `work` in its order, each with its valid claim. Ignores claims on partitions that are not in
+/// `work`.
 fn with_claims<'a>(members: &[&Member], work: Vec<&'a Work>) -> Vec<Slot<'a>> {
     let mut claims: HashMap<&TopicPartition, Claim> = HashMap::with_capacity(work.len());
     for (place, member) in members.iter().enumerate() {
@@ -287,8 +295,9 @@ fn place(members: &[(usize, &Member)], slots: Vec<&mut Slot<'_>>) {
     }
 }
 
-/// Distributes slots among members that already have other partitions: members with the fewest partitions get slots first. Members keep
-/// their own partitions up to their share. The rest is dealt in turn, which spreads each topic. Returns the number of slots of each member.
+/// Distributes slots among members that already have other partitions: members with the fewest
+/// partitions get slots first. Members keep their own partitions up to their share. The rest is
+/// dealt in turn, which spreads each topic. Returns the number of slots of each member.
 fn share(
     kind: Kind,
     already: &BTreeMap<usize, usize>,
@@ -326,8 +335,9 @@ fn share(
     quotas
 }
 
-/// The number of slots of each member. All members reach the same total, as far as `count` allows. Remaining slots go first to members that
-/// own more than their share, because each of these slots saves a move. The choice stays the same after they release the rest.
+/// The number of slots of each member. All members reach the same total, as far as `count` allows.
+/// Remaining slots go first to members that own more than their share, because each of these slots
+/// saves a move. The choice stays the same after they release the rest.
 fn quotas(
     kind: Kind,
     already: &BTreeMap<usize, usize>,
@@ -349,7 +359,8 @@ fn quotas(
         return quotas;
     }
     let (level, extra) = ((below + count) / wet, (below + count) % wet);
-    // The two kinds start at opposite ends, so that the remaining slots of both do not go to the same members.
+    // The two kinds start at opposite ends, so that the remaining slots of both do not go to the
+    // same members.
     let turn = |member: usize| match kind {
         Kind::Mirror => member,
         Kind::State => usize::MAX - member,
@@ -428,7 +439,8 @@ mod tests {
         &*tp.topic == STATE_TOPIC
     }
 
-    /// The rules that `target` breaks. It must be complete. Members beside a partition's leader come first, and shares must be even.
+    /// The rules that `target` breaks. It must be complete. Members beside a partition's leader
+    /// come first, and shares must be even.
     fn faults(members: &[Member], work: &[Work], target: &Shares) -> Vec<String> {
         let owners = owner_of(target);
         let wanted: BTreeSet<_> = work.iter().map(|w| &w.partition).collect();
@@ -504,7 +516,8 @@ mod tests {
     }
 
     prop_compose! {
-        /// Members with claims of all kinds: right, on what is no work, and, with `rivals`, outdated and contested.
+        /// Members with claims of all kinds: right, on what is no work, and, with `rivals`,
+        /// outdated and contested.
         fn groups(rivals: bool)(
             work in topics(0..12),
             brokers in prop::collection::vec((brokers(), 0..3), 0..6),
@@ -601,7 +614,8 @@ mod tests {
             owners in prop::collection::vec(0..4_usize, 6),
         ) {
             let work: Vec<_> = (0..).zip(leaders).map(|(n, leader)| piece("t", n, leader)).collect();
-            // Of several beside one broker, who gets the odd one is decided without a look at what else they have.
+            // Of several beside one broker, who gets the odd one is decided without a look at what
+            // else they have.
             let mut seen = BTreeSet::new();
             let alone = |broker: &&Option<i32>| broker.is_none() || seen.insert(**broker);
             let members: Vec<_> = brokers.iter().filter(alone).enumerate().map(|(place, broker)| {
@@ -703,7 +717,8 @@ mod tests {
                     let lost = before.owned.into_iter().filter(|tp| !now.contains(tp));
                     sidecar.revoking = lost.collect();
                     if stale {
-                        // It was out of contact: another may have these, and it has not decided since.
+                        // It was out of contact: another may have these, and it has not decided
+                        // since.
                         sidecar.revoking.clear();
                     }
                     sidecar.member.owned = now;

@@ -1,8 +1,10 @@
-//! The mirrors that each member of the group has, and the assignment that follows from them. Deployments with different mirrors can share
-//! a group. Must not balance partitions: `domain::assign` does.
+//! The mirrors that each member of the group has, and the assignment that follows from them.
+//! Deployments with different mirrors can share a group. Must not balance partitions:
+//! `domain::assign` does.
 //!
-//! The partitions of a mirror, and the state partition with the record of the mirror, go only to members that have the mirror. The
-//! leader of the group may lack a mirror. So the first member of such a mirror sends its topics when it joins.
+//! The partitions of a mirror, and the state partition with the record of the mirror, go only to
+//! members that have the mirror. The leader of the group may lack a mirror. So the first member of
+//! such a mirror sends its topics when it joins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,8 +62,8 @@ impl Offer {
         route::of_mirror(mirror, self.state_partitions)
     }
 
-    /// The part of this offer that member `id` sends. A group whose members have the same mirrors needs no topics. Leaders matter only if a
-    /// member runs beside a broker.
+    /// The part of this offer that member `id` sends. A group whose members have the same mirrors
+    /// needs no topics. Leaders matter only if a member runs beside a broker.
     pub fn sent(&self, id: &str, group: &Offers, needs_leaders: bool) -> Self {
         let others = || group.iter().filter(|(other, _)| ***other != *id);
         let mirrors = self.mirrors.iter().map(|(name, topics)| {
@@ -82,8 +84,8 @@ impl Offer {
         }
     }
 
-    /// A mirror of this offer and another mirror that need the same state partition, although no member has both. Only one of them gets a
-    /// coordinator.
+    /// A mirror of this offer and another mirror that need the same state partition, although no
+    /// member has both. Only one of them gets a coordinator.
     pub fn clash(&self, group: &Offers) -> Option<(Arc<str>, Arc<str>)> {
         let topic = &self.state_topic;
         let sharing = || group.values().filter(|offer| offer.state_topic == *topic);
@@ -283,7 +285,8 @@ mod tests {
     use super::*;
     use crate::assign::STATE_TOPIC;
 
-    /// The offer of a process with one mirror, which has a topic of its own name with two partitions.
+    /// The offer of a process with one mirror, which has a topic of its own name with two
+    /// partitions.
     fn offer(mirror: &str, state_topic: &str, state_partitions: i32) -> Offer {
         let topic = OfferedTopic {
             name: mirror.into(),

@@ -1,7 +1,9 @@
-//! The network paths of the members, and the work that a member leaves to others because of them. Must not probe a path.
+//! The network paths of the members, and the work that a member leaves to others because of them.
+//! Must not probe a path.
 //!
-//! Each member reports its broken paths with its offer. It withdraws from a duty only if another member has had better paths for a
-//! while. So a cluster that is dead for all members moves no work.
+//! Each member reports its broken paths with its offer. It withdraws from a duty only if another
+//! member has had better paths for a while. So a cluster that is dead for all members moves no
+//! work.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -12,7 +14,8 @@ use super::offers::{Duty, Offer, Offers, Paths, Target};
 
 /// So many equal probes in a row change the state of a path.
 const PROBES: u8 = 3;
-/// A member returns to a duty after this time without a broken path. The time doubles with each withdrawal within `MEMORY` of the last.
+/// A member returns to a duty after this time without a broken path. The time doubles with each
+/// withdrawal within `MEMORY` of the last.
 const FIRST_REST: Duration = Duration::from_secs(30);
 const LONGEST_REST: Duration = Duration::from_secs(960);
 const MEMORY: Duration = Duration::from_secs(3_600);
@@ -38,7 +41,8 @@ pub fn is_broken_for_all(group: &Offers, target: &Target) -> bool {
             .all(|offer| offer.broken().any(|one| one == target))
 }
 
-/// A member with the mirror, if the member `id` reaches no such member. It cannot forward a command then, and no work will move.
+/// A member with the mirror, if the member `id` reaches no such member. It cannot forward a command
+/// then, and no work will move.
 pub fn unreached_owner<'g>(group: &'g Offers, id: &str, mirror: &str) -> Option<&'g Arc<str>> {
     let own = group.get(id)?;
     let mut owners = group
@@ -73,7 +77,8 @@ fn unreached_coordinators<'g>(
     })
 }
 
-/// The broken paths that hinder a duty, the worst kind first. Members that cannot reach each other are ordered by their ids.
+/// The broken paths that hinder a duty, the worst kind first. Members that cannot reach each other
+/// are ordered by their ids.
 type Handicap<'g> = (usize, usize, usize, Option<&'g Arc<str>>);
 
 fn handicap<'g>(
@@ -158,8 +163,8 @@ impl PathWatch {
         }
     }
 
-    /// Withdraws from duties and returns to them, by the reports that the group has. Members of older versions report nothing, so
-    /// they do not count as better.
+    /// Withdraws from duties and returns to them, by the reports that the group has. Members of
+    /// older versions report nothing, so they do not count as better.
     pub fn decide(
         &mut self,
         id: &Arc<str>,
@@ -184,7 +189,8 @@ impl PathWatch {
                 self.times.entry(duty.clone()).or_default(),
                 self.paths.withdrawn.contains(duty),
             );
-            // Longer than members need to report the same fault. State partitions move first, because that repairs the paths to them.
+            // Longer than members need to report the same fault. State partitions move first,
+            // because that repairs the paths to them.
             let patience = Duration::from_secs(if *duty == Duty::States { 8 } else { 16 });
             let wait = match best {
                 None => is_withdrawn.then_some(Duration::ZERO),
@@ -218,7 +224,8 @@ mod tests {
     use super::*;
     use crate::types::BrokerId;
 
-    /// Runs three members for an hour. Returns their last withdrawals, and the number of changed offers.
+    /// Runs three members for an hour. Returns their last withdrawals, and the number of changed
+    /// offers.
     fn run(is_cut: impl Fn(u64, &str, &Target) -> bool) -> (Vec<String>, usize) {
         let mut watches = ["1", "2", "3"].map(|id| (Arc::<str>::from(id), PathWatch::default()));
         let (mut group, mut moves) = (Offers::new(), 0);

@@ -10,8 +10,8 @@ const SHORTEST: Duration = Duration::from_millis(20);
 /// Each generation sends and assigns all partitions again.
 const PER_PARTITION: Duration = Duration::from_micros(100);
 
-/// The shortest time between two checks. New partitions have no owner until the next check. A member that is alone disturbs no other member,
-/// so only the number of its `partitions` limits it.
+/// The shortest time between two checks. New partitions have no owner until the next check. A
+/// member that is alone disturbs no other member, so only the number of its `partitions` limits it.
 pub fn check_spacing(members: usize, partitions: usize) -> Duration {
     if members != 1 {
         return LONGEST;

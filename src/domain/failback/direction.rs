@@ -1,8 +1,9 @@
-//! Finds out from the records of both sites which command was the last one, and makes the record of a new command. Must not look at the
-//! content of a log, nor choose an act: `planner` does.
+//! Finds out from the records of both sites which command was the last one, and makes the record of
+//! a new command. Must not look at the content of a log, nor choose an act: `planner` does.
 //!
-//! A command is later than another command only if its site had accepted that command. If neither site had, there is a conflict. Version
-//! 0.3.0 records no commands, so the numbers of the turns order its stops.
+//! A command is later than another command only if its site had accepted that command. If neither
+//! site had, there is a conflict. Version 0.3.0 records no commands, so the numbers of the turns
+//! order its stops.
 
 use std::cmp::Ordering;
 
@@ -127,7 +128,8 @@ impl Position {
         }
     }
 
-    /// A command also names topics that no mirror has copied into this cluster. Its record counts as long as that topic exists.
+    /// A command also names topics that no mirror has copied into this cluster. Its record counts
+    /// as long as that topic exists.
     fn without_turn(site: &Site) -> Self {
         let counts =
             |commands: &Commands| commands.own.is_some() && !site.has_lost(commands.topic_id);
@@ -137,7 +139,8 @@ impl Position {
         }
     }
 
-    /// New topics have no record of a topic. Their record of commands without an own command stands for a copy.
+    /// New topics have no record of a topic. Their record of commands without an own command stands
+    /// for a copy.
     fn of_new_topics(commands: Option<Commands>) -> Self {
         let is_standby = commands.is_some_and(|commands| commands.own.is_none());
         Self {
@@ -177,7 +180,8 @@ impl Position {
         self.own().is_some() && self.commands.is_some_and(|commands| commands.is_released)
     }
 
-    /// True if this site had accepted the last command of the `other` site before its own last command.
+    /// True if this site had accepted the last command of the `other` site before its own last
+    /// command.
     fn knew(&self, other: &Self) -> bool {
         if self.is_released() {
             return false;
@@ -191,7 +195,8 @@ impl Position {
         }
     }
 
-    /// `Greater` if this turn is the later one. A turn without a number is older than the pair, or was started without it.
+    /// `Greater` if this turn is the later one. A turn without a number is older than the pair, or
+    /// was started without it.
     fn order_of_turns(&self, other: &Self) -> Ordering {
         if !self.phase.has_turn() || !other.phase.has_turn() {
             return self.phase.has_turn().cmp(&other.phase.has_turn());
@@ -201,7 +206,8 @@ impl Position {
             return by_number;
         }
 
-        // A way back that has recreated the topic counts its rounds anew. Only the later mirror has read the copy of the other.
+        // A way back that has recreated the topic counts its rounds anew. Only the later mirror has
+        // read the copy of the other.
         let has_read = |one: &Self, other: &Self| {
             !one.copied_from.is_zero() && one.copied_from == other.copied_into
         };
@@ -231,7 +237,8 @@ impl Positions {
     pub(super) fn of_topic(link: Link, facts: &TopicFacts) -> Self {
         let mut theirs = Position::of_topic(&facts.source, facts.destination.log);
 
-        // A deleted pair has left a stopped topic for this way back. A pair that runs again after its deletion has lost its turns.
+        // A deleted pair has left a stopped topic for this way back. A pair that runs again after
+        // its deletion has lost its turns.
         if let Some(topic_id) = facts.source.stopped_before_deletion
             && facts.source.record.is_none()
             && link != Link::Mutual
@@ -258,7 +265,8 @@ impl Positions {
     fn new(link: Link, ours: Position, theirs: Position) -> Self {
         let theirs = match link {
             Link::Unreadable => Position::default(),
-            // Its turns are with another cluster, such as this one before it was built anew. Its command still says where clients are.
+            // Its turns are with another cluster, such as this one before it was built anew. Its
+            // command still says where clients are.
             Link::OtherCluster => Position {
                 commands: theirs.own().and(theirs.commands),
                 ..Position::default()
@@ -268,8 +276,9 @@ impl Positions {
         Self { link, ours, theirs }
     }
 
-    /// Drops a command for a topic that no mirror has had, if the other site has accepted it before its own command for `all` topics.
-    /// That site has no record of its command for this name, because it did not have the topic.
+    /// Drops a command for a topic that no mirror has had, if the other site has accepted it before
+    /// its own command for `all` topics. That site has no record of its command for this name,
+    /// because it did not have the topic.
     pub(super) fn overridden_by(mut self, all: &Self) -> Self {
         for (position, later) in [(&mut self.ours, all.theirs), (&mut self.theirs, all.ours)] {
             let accepted_ms = later.seen_ms().filter(|_| later.own().is_some());
@@ -283,7 +292,8 @@ impl Positions {
         self
     }
 
-    /// The cluster of the last command. Without the records of the pair, it is the last command that this site knows.
+    /// The cluster of the last command. Without the records of the pair, it is the last command
+    /// that this site knows.
     pub(super) fn direction(&self) -> Direction {
         let Self { ours, theirs, .. } = self;
 
@@ -318,7 +328,8 @@ impl Positions {
         let Self { ours, theirs, .. } = self;
         let direction = self.direction();
 
-        // In a conflict each site has read the command of the other. To accept it here would choose a side without a dry run.
+        // In a conflict each site has read the command of the other. To accept it here would choose
+        // a side without a dry run.
         let seen_ms = match direction {
             Direction::Conflict => ours.seen_ms(),
             _ => ours.seen_ms().max(theirs.own().map(|last| last.time_ms)),

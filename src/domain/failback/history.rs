@@ -1,7 +1,9 @@
-//! The history of a partition: who wrote which offsets, and how far a mirror copied. Must not read logs or state topics.
+//! The history of a partition: who wrote which offsets, and how far a mirror copied. Must not read
+//! logs or state topics.
 //!
-//! A *round* is the work of one mirror on a partition, from the comparison of both logs to the stop. The owner records it in the state topic
-//! of its destination. The newest round in the state topics of both clusters says which records both logs have.
+//! A *round* is the work of one mirror on a partition, from the comparison of both logs to the
+//! stop. The owner records it in the state topic of its destination. The newest round in the state
+//! topics of both clusters says which records both logs have.
 //!
 //! ```text
 //!  log start        written_from              copied_end     log_end
@@ -18,7 +20,8 @@ use crate::state_topic::values::{LastMirrorEpochsValue, PartitionValue};
 use crate::types::{LeaderEpoch, TopicId};
 
 impl History {
-    /// The round of a version that recorded only the log end of its stop. That version ended the log with one control record.
+    /// The round of a version that recorded only the log end of its stop. That version ended the
+    /// log with one control record.
     pub fn of_last_mirror(ids: (TopicId, TopicId), last: LastMirrorEpochsValue) -> Self {
         let log_end = last.last_mirror_offset.max(0);
         Self {
@@ -31,7 +34,8 @@ impl History {
 }
 
 impl Shared {
-    /// Takes the newest of these rounds. Two rounds have the same number if a mirror could not read the other state topic.
+    /// Takes the newest of these rounds. Two rounds have the same number if a mirror could not read
+    /// the other state topic.
     pub fn of(facts: impl IntoIterator<Item = Fact>) -> Self {
         let order = |fact: &Fact| (fact.history.round, fact.goes_on(), fact.history.copied_end);
         let fact = facts.into_iter().max_by_key(order);
@@ -43,7 +47,8 @@ impl Shared {
         }
     }
 
-    /// Adds the adopted offset of the partition's state, unless it is about an earlier round or another topic.
+    /// Adds the adopted offset of the partition's state, unless it is about an earlier round or
+    /// another topic.
     pub fn with_state(self, state: &PartitionValue) -> Self {
         let is_compared = match state.state {
             PartitionState::Stopped => false,
@@ -61,8 +66,8 @@ impl Shared {
         self.fact.filter(Fact::goes_on).map(|fact| fact.history)
     }
 
-    /// The destination's log may start up to this offset, although the source's starts lower. The destination had its own retention between
-    /// two rounds.
+    /// The destination's log may start up to this offset, although the source's starts lower. The
+    /// destination had its own retention between two rounds.
     pub fn removable_below(self) -> i64 {
         match self.running() {
             Some(running) if running.round > 1 => running.written_from.min(running.copied_end),
@@ -71,7 +76,8 @@ impl Shared {
         }
     }
 
-    /// Below this offset clients wrote to the destination, so its log may have aborted transactions.
+    /// Below this offset clients wrote to the destination, so its log may have aborted
+    /// transactions.
     pub fn written_by_clients_below(self) -> i64 {
         match (self.running(), self.fact) {
             (Some(running), _) => running.written_from,
@@ -80,15 +86,17 @@ impl Shared {
         }
     }
 
-    /// True if a control record at `offset`, in the log that the round wrote, is no copy. So the other log may have a record there.
+    /// True if a control record at `offset`, in the log that the round wrote, is no copy. So the
+    /// other log may have a record there.
     pub fn is_of_stop(self, offset: i64) -> bool {
         self.fact.is_some_and(|Fact { history, .. }| {
             (history.copied_end..history.log_end.unwrap_or(history.written_from)).contains(&offset)
         })
     }
 
-    /// True if the newest round copied the destination to the source, and was stopped before `offset`. The source's cleaner may have
-    /// removed the control record of this stop, or the first records of its clients.
+    /// True if the newest round copied the destination to the source, and was stopped before
+    /// `offset`. The source's cleaner may have removed the control record of this stop, or the
+    /// first records of its clients.
     #[doc(hidden)]
     pub fn is_behind_reverse_stop(self, offset: i64) -> bool {
         let fact = self.fact.filter(|_| self.from_destination);
@@ -103,15 +111,17 @@ impl Shared {
     }
 }
 
-/// The partitions of a topic that were stopped at the destination, with their log ends at that time. `None` if the policy removes the
-/// control records of a stop at once: a later deletion would come without a warning.
+/// The partitions of a topic that were stopped at the destination, with their log ends at that
+/// time. `None` if the policy removes the control records of a stop at once: a later deletion would
+/// come without a warning.
 pub fn stopped_ends(topic: &[Shared], policy: OnDivergence) -> Option<Vec<(i32, i64)>> {
     let ends = (0..).zip(topic);
     let ends = ends.filter_map(|(index, shared)| Some((index, shared.stopped_end()?)));
     (policy == OnDivergence::Fail).then(|| ends.collect())
 }
 
-/// The warning for a partition whose source ends at `offset`, where the destination has the control record of a stop.
+/// The warning for a partition whose source ends at `offset`, where the destination has the control
+/// record of a stop.
 pub fn behind_stop(offset: i64) -> String {
     format!(
         "the source ends at offset {offset}, where the destination has the control record of a stop; the partition becomes FAILED when the \
@@ -157,7 +167,8 @@ impl OwnRound {
         });
     }
 
-    /// The destination has acknowledged the offsets below `end`. Without new offsets, the epoch of the comparison still holds.
+    /// The destination has acknowledged the offsets below `end`. Without new offsets, the epoch of
+    /// the comparison still holds.
     pub fn acknowledged(&mut self, end: i64, source_epoch: LeaderEpoch) {
         let round = self.round.as_mut().filter(|_| !self.is_final);
         if let Some(round) = round.filter(|round| round.copied_end != end) {
@@ -165,7 +176,8 @@ impl OwnRound {
         }
     }
 
-    /// The next offsets may lack records of the source: a stop leaves out open transactions, or writes its control record.
+    /// The next offsets may lack records of the source: a stop leaves out open transactions, or
+    /// writes its control record.
     pub fn finish(&mut self) {
         self.is_final = true;
     }
@@ -189,8 +201,8 @@ impl OwnRound {
         self.round.filter(|round| round.ids() == ids)
     }
 
-    /// The round after a stop at `log_end`. `recorded` is the last round of this mirror in the state topic. `was_copying` is true if the stop
-    /// began in MIRRORING.
+    /// The round after a stop at `log_end`. `recorded` is the last round of this mirror in the
+    /// state topic. `was_copying` is true if the stop began in MIRRORING.
     pub fn stopped(
         &self,
         ids: (TopicId, TopicId),
@@ -204,7 +216,8 @@ impl OwnRound {
             match self.end_before_stop {
                 // Nothing was appended since the round was recorded, so its epoch still holds.
                 Some(end) if end == recorded.copied_end => recorded,
-                // An earlier owner copied up to here. Without the epoch, a later comparison must prove it.
+                // An earlier owner copied up to here. Without the epoch, a later comparison must
+                // prove it.
                 Some(end) if was_copying && end > recorded.written_from => History {
                     copied_end: end,
                     source_epoch: LeaderEpoch::NONE,

@@ -1,5 +1,5 @@
-//! The way back to a cluster that has an older copy: the direction of a pair, who wrote which offsets, and the steps of `on_divergence`.
-//! Must not change a cluster.
+//! The way back to a cluster that has an older copy: the direction of a pair, who wrote which
+//! offsets, and the steps of `on_divergence`. Must not change a cluster.
 
 pub mod direction;
 pub mod history;

@@ -1,4 +1,5 @@
-//! The sentences about a pair: the active cluster, and why a topic waits. Must not decide: `planner` does.
+//! The sentences about a pair: the active cluster, and why a topic waits. Must not decide:
+//! `planner` does.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
 //! The ACLs of a pair: the active side of a topic decides about them. Must not send requests.
 //!
-//! The mirrors record each selected ACL that both clusters have. So a recorded ACL that an active cluster lacks was revoked there.
+//! The mirrors record each selected ACL that both clusters have. So a recorded ACL that an active
+//! cluster lacks was revoked there.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ impl PairedAcls {
         }
     }
 
-    /// Whether the source and the destination decide about an ACL. Each active cluster decides about an ACL without a topic of the pair.
+    /// Whether the source and the destination decide about an ACL. Each active cluster decides
+    /// about an ACL without a topic of the pair.
     fn deciders(&self, rule: &AclRule) -> [bool; 2] {
         let is_for_all = (rule.pattern_type, &*rule.resource_name) == (PatternType::Literal, "*");
         let found = self.sides.each_ref().map(|topics| {
@@ -91,7 +93,8 @@ mod tests {
 
     #[test]
     fn the_active_side_of_a_topic_grants_and_revokes() {
-        // At the source, at the destination, recorded by the pair; and the change for our topic, their topic and all topics.
+        // At the source, at the destination, recorded by the pair; and the change for our topic,
+        // their topic and all topics.
         for (facts, wanted) in [
             ([true, false, false], ["create own", "", "create"]),
             ([true, false, true], ["create own", "", ""]),

@@ -1,5 +1,6 @@
-//! Decides the steps to delete a destination topic that differs from its source, and to copy it again from the beginning; or to remove only
-//! the records that the source does not have. Must not delete anything.
+//! Decides the steps to delete a destination topic that differs from its source, and to copy it
+//! again from the beginning; or to remove only the records that the source does not have. Must not
+//! delete anything.
 //!
 //! ```text
 //!  an owner: FAILED, "topic X differs at offset n"
@@ -11,12 +12,13 @@
 //!                                              all owners: my record is about X, so LOG_TRUNCATION ◄──┘
 //! ```
 //!
-//! The mark has the topic id. truemirror writes the mark first, and deletes only the topic with this id. So a new coordinator can continue
-//! at any step, and never deletes the new topic. Before the deletion all owners must stop their appends, because brokers accept a batch of an
-//! unknown producer for any topic of the same name.
+//! The mark has the topic id. truemirror writes the mark first, and deletes only the topic with
+//! this id. So a new coordinator can continue at any step, and never deletes the new topic. Before
+//! the deletion all owners must stop their appends, because brokers accept a batch of an unknown
+//! producer for any topic of the same name.
 //!
-//! A truncation uses the same mark. The topic keeps its id. When the records are removed, the coordinator removes the mark, and all
-//! owners compare both logs again.
+//! A truncation uses the same mark. The topic keeps its id. When the records are removed, the
+//! coordinator removes the mark, and all owners compare both logs again.
 
 use crate::reasons::{Code, Reason};
 use crate::state_topic::state::{DesiredState, PartitionState};
@@ -24,7 +26,8 @@ use crate::state_topic::values::{Divergence, PartitionValue};
 use crate::status::with_command;
 use crate::types::TopicId;
 
-/// Reaction to a destination topic that is ahead of its source or differs from it (`mirror.policy.on_divergence`).
+/// Reaction to a destination topic that is ahead of its source or differs from it
+/// (`mirror.policy.on_divergence`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnDivergence {
     /// Its partitions become FAILED until an operator acts.
@@ -32,7 +35,8 @@ pub enum OnDivergence {
     Fail,
     /// truemirror deletes the topic and copies it from the beginning.
     Recreate,
-    /// truemirror removes the records behind the last common offset, and goes on from there. See [`takeover`](crate::takeover).
+    /// truemirror removes the records behind the last common offset, and goes on from there. See
+    /// [`takeover`](crate::takeover).
     Truncate,
 }
 
@@ -89,8 +93,8 @@ pub enum Repair<'a> {
     GivenUp(&'a str),
 }
 
-/// The reason of a partition with a divergence, as it must read now: the recorded difference, the remedy of the present policy, and the
-/// present obstacle.
+/// The reason of a partition with a divergence, as it must read now: the recorded difference, the
+/// remedy of the present policy, and the present obstacle.
 pub fn present_reason(
     value: &PartitionValue,
     policy: OnDivergence,
@@ -222,8 +226,9 @@ pub fn divergence(value: &PartitionValue) -> Option<Divergence> {
         .filter(|_| value.state == PartitionState::Failed)
 }
 
-/// True if a failed or waiting partition must start again, because the topic was recreated, or is no longer marked.
-/// `destination_topic_id` is the current id, and `remembered` is the id in the coordinator's record.
+/// True if a failed or waiting partition must start again, because the topic was recreated, or is
+/// no longer marked. `destination_topic_id` is the current id, and `remembered` is the id in the
+/// coordinator's record.
 pub fn begins_anew(
     value: &PartitionValue,
     destination_topic_id: TopicId,
@@ -395,7 +400,8 @@ mod tests {
                 aside(),
                 Next::Withdraw { topic_id: X },
             ),
-            // The topic is deleted. Its creation must follow, even if the desired state has changed.
+            // The topic is deleted. Its creation must follow, even if the desired state has
+            // changed.
             (Recreate, Mirroring, Some(X), None, aside(), Next::Create),
             (Recreate, Paused, Some(X), None, aside(), Next::Create),
             (Fail, Stopped, Some(X), None, aside(), Next::Create),
@@ -452,8 +458,8 @@ mod tests {
         }
     }
 
-    /// The coordinator crashes between any two steps, and owners react late. In the end there is a new topic, the old one was deleted once,
-    /// and no owner had requests in flight at that time.
+    /// The coordinator crashes between any two steps, and owners react late. In the end there is a
+    /// new topic, the old one was deleted once, and no owner had requests in flight at that time.
     #[test]
     fn a_new_coordinator_finishes_a_begun_recreation() {
         for crash_before in 0..6 {

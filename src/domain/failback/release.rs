@@ -1,7 +1,9 @@
-//! Tells whether somebody has made a copy writable without truemirror, by the last resort of the runbook. Must not read configs.
+//! Tells whether somebody has made a copy writable without truemirror, by the last resort of the
+//! runbook. Must not read configs.
 //!
-//! That procedure removes all held configs. A mirror of a pair therefore sets three of them on the topic itself, also where the default of
-//! the brokers has the same value. An administrator who changes a single config does not remove all three.
+//! That procedure removes all held configs. A mirror of a pair therefore sets three of them on the
+//! topic itself, also where the default of the brokers has the same value. An administrator who
+//! changes a single config does not remove all three.
 
 use std::sync::Arc;
 
@@ -25,8 +27,8 @@ pub fn missing_signs(own: &Values) -> impl Iterator<Item = (Arc<str>, Arc<str>)>
     missing.map(|(key, value)| (key.into(), value.into()))
 }
 
-/// True if a copy that had the signs has lost them. `restored` are the values that a stop would give it. The procedure sets these values
-/// too, so a sign with such a value says nothing.
+/// True if a copy that had the signs has lost them. `restored` are the values that a stop would
+/// give it. The procedure sets these values too, so a sign with such a value says nothing.
 pub fn is_released(own: &Values, restored: &[Wanted]) -> bool {
     let is_restored = |key: &str, value: &str| {
         let mut all = restored.iter();

@@ -1,4 +1,5 @@
-//! Decides whether truemirror may remove records by itself: only those of a stale standby, and only once. Must not read a log.
+//! Decides whether truemirror may remove records by itself: only those of a stale standby, and only
+//! once. Must not read a log.
 
 /// The facts about a destination topic that differs from its source.
 #[derive(Clone, Copy, Debug, Default)]
@@ -7,7 +8,8 @@ pub struct Difference {
     pub offset: i64,
     /// A client has written the record at this offset.
     pub is_of_client: bool,
-    /// The end of the partition when the copy began; `None` if the logs have differed from the start.
+    /// The end of the partition when the copy began; `None` if the logs have differed from the
+    /// start.
     pub adopted_below: Option<i64>,
     /// The end of the partition after an earlier repair in this turn.
     pub repaired_end: Option<i64>,

@@ -1,7 +1,8 @@
-//! The facts about both sites of a pair at one moment, as they were read. Must not interpret them: `planner` does.
+//! The facts about both sites of a pair at one moment, as they were read. Must not interpret them:
+//! `planner` does.
 //!
-//! A snapshot is taken for one mirror. The state topic at its destination has the records of this mirror, and the state topic at its
-//! source has the records of its pair.
+//! A snapshot is taken for one mirror. The state topic at its destination has the records of this
+//! mirror, and the state topic at its source has the records of its pair.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ pub enum Link {
 }
 
 impl Link {
-    /// The link of `mirror` to a pair with this record. `destination` is the cluster id of the mirror's destination.
+    /// The link of `mirror` to a pair with this record. `destination` is the cluster id of the
+    /// mirror's destination.
     pub fn of(mirror: &str, destination: Option<&str>, pair: Option<&MirrorValue>) -> Self {
         let Some(pair) = pair else {
             return Self::NeverRan;
@@ -99,7 +101,8 @@ pub struct Site {
 }
 
 impl Site {
-    /// True if the record belongs to an earlier topic of this name, or does not know the listed one. It cannot carry a command then.
+    /// True if the record belongs to an earlier topic of this name, or does not know the listed
+    /// one. It cannot carry a command then.
     pub fn has_unrecorded_topic(&self) -> bool {
         let listed = self.log.id().filter(|id| !id.is_zero());
         let recorded = self

@@ -1,7 +1,9 @@
-//! Decides whether the transactions at the destination allow a repair of a topic. Must not send a request.
+//! Decides whether the transactions at the destination allow a repair of a topic. Must not send a
+//! request.
 //!
-//! A coordinator ends a transaction by writing a marker into each partition that the producer has added, also if the producer wrote no
-//! record there. It addresses the partition by name. After a recreation or a cut the marker would take an offset of the new copy.
+//! A coordinator ends a transaction by writing a marker into each partition that the producer has
+//! added, also if the producer wrote no record there. It addresses the partition by name. After a
+//! recreation or a cut the marker would take an offset of the new copy.
 
 use std::sync::Arc;
 
@@ -43,7 +45,8 @@ pub fn judge(
     pending: &[PendingMarker],
     undecided: &[UndecidedRecords],
 ) -> Transactions {
-    // The coordinator can know the producer by a later transaction, which ends only the partitions that it has added.
+    // The coordinator can know the producer by a later transaction, which ends only the partitions
+    // that it has added.
     let gets_marker = |records: &UndecidedRecords| {
         pending.iter().any(|marker| {
             marker.producer_id == records.producer_id && marker.partition == records.partition
@@ -57,7 +60,8 @@ pub fn judge(
         return Transactions::Unlisted(unlisted);
     }
 
-    // Brokers list in any order. The lowest keeps the reason in the state topic the same from one try to the next.
+    // Brokers list in any order. The lowest keeps the reason in the state topic the same from one
+    // try to the next.
     let of_topic = pending
         .iter()
         .filter(|marker| *marker.partition.topic == *topic);
@@ -77,7 +81,8 @@ pub struct RecordedFailure {
 }
 
 impl RecordedFailure {
-    /// If the policy repairs, an open transaction goes to the repair too: it waits for the end, and then compares both logs again.
+    /// If the policy repairs, an open transaction goes to the repair too: it waits for the end, and
+    /// then compares both logs again.
     pub fn of(failure: &AlignFailure, policy: OnDivergence) -> Self {
         match *failure {
             AlignFailure::Undecided { last_stable_offset } if policy != OnDivergence::Fail => Self {

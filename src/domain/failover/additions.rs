@@ -1,5 +1,5 @@
-//! Topics and partitions that the source added shortly before a stop: decides whether the stop waits for them, and how long. Must not
-//! list a cluster.
+//! Topics and partitions that the source added shortly before a stop: decides whether the stop
+//! waits for them, and how long. Must not list a cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ pub enum Listing {
 }
 
 impl Listing {
-    /// The additions that the stop of a recorded topic must copy first. `state` gives the recorded state of a partition.
+    /// The additions that the stop of a recorded topic must copy first. `state` gives the recorded
+    /// state of a partition.
     pub fn addition(&self, topic: &str, state: impl Fn(i32) -> PartitionState) -> Option<Addition> {
         let waits = match self {
             Self::Topics(topics) => {
@@ -58,7 +59,8 @@ pub struct Wait {
 }
 
 impl Wait {
-    /// Why the stop must go on without the new partitions; `None` while it waits. A single failed request proves nothing.
+    /// Why the stop must go on without the new partitions; `None` while it waits. A single failed
+    /// request proves nothing.
     pub fn is_over(self) -> Option<&'static str> {
         let unheard = self.unheard.unwrap_or(Duration::MAX).min(self.lasted);
         if unheard > SILENT || (self.failed_listings > 1 && unheard > UNHEARD) {

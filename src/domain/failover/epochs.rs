@@ -1,19 +1,23 @@
-//! Raises the leader epoch of a copy above that of its source: the epoch that is needed, and the next election. Must not send requests.
+//! Raises the leader epoch of a copy above that of its source: the epoch that is needed, and the
+//! next election. Must not send requests.
 //!
-//! A consumer that meets a new leader sends the epoch of its last record, and goes back to the offset at which the next higher epoch
-//! begins (KIP-320). If the leader has no higher epoch, the consumer stays ahead of the copy and skips new records, or resets its offset.
-//! An epoch above the source's that begins at the end of the copy sends it there. It goes back further if the copy has a record with a
-//! higher epoch than the consumer's: then it repeats records, but skips none.
+//! A consumer that meets a new leader sends the epoch of its last record, and goes back to the
+//! offset at which the next higher epoch begins (KIP-320). If the leader has no higher epoch, the
+//! consumer stays ahead of the copy and skips new records, or resets its offset. An epoch above the
+//! source's that begins at the end of the copy sends it there. It goes back further if the copy has
+//! a record with a higher epoch than the consumer's: then it repeats records, but skips none.
 //!
-//! A KRaft controller raises an epoch only for a new leader or a removed replica, and elects only the first replica on request. So
-//! another replica comes first, is elected, and gives the partition back.
+//! A KRaft controller raises an epoch only for a new leader or a removed replica, and elects only
+//! the first replica on request. So another replica comes first, is elected, and gives the
+//! partition back.
 
 use std::time::Duration;
 
 use crate::state_topic::leader_epochs::Origin;
 use crate::types::{BrokerId, LeaderEpoch};
 
-/// Elections that a silent source may have had after its last response. Each dying broker causes one.
+/// Elections that a silent source may have had after its last response. Each dying broker causes
+/// one.
 const UNSEEN: i32 = 4;
 
 /// No epoch rises by more. Each step is a record in the metadata log of the destination.
@@ -89,7 +93,8 @@ impl Leadership {
             && origin.replicas.iter().all(|id| self.replicas.contains(id))
     }
 
-    /// The next election on the way to the `needed` epoch and back to the first leader. Without `needed`, only the way back.
+    /// The next election on the way to the `needed` epoch and back to the first leader. Without
+    /// `needed`, only the way back.
     pub fn next(&self, origin: &Origin, needed: Option<LeaderEpoch>) -> Option<Election> {
         let leader = self.leader.filter(|_| self.has_brokers_of(origin))?;
         let needed = needed.filter(|needed| self.obstacle(*needed).is_none());
@@ -111,8 +116,9 @@ impl Leadership {
 }
 
 impl Election {
-    /// How often a request names the partition, in a round of so many `elections`. A KRaft controller decides all entries of a request
-    /// from the state before it, so each entry raises the epoch. A controller that counts them once needs more rounds.
+    /// How often a request names the partition, in a round of so many `elections`. A KRaft
+    /// controller decides all entries of a request from the state before it, so each entry raises
+    /// the epoch. A controller that counts them once needs more rounds.
     pub fn entries(&self, elections: usize) -> usize {
         let share = STEPS_OF_A_ROUND.checked_div(elections).unwrap_or(1);
         let steps = usize::try_from(self.steps).unwrap_or(1);
@@ -120,7 +126,8 @@ impl Election {
     }
 }
 
-/// The epochs of a source topic for its record. `seen` has an entry for each partition, negative if the source did not show it.
+/// The epochs of a source topic for its record. `seen` has an entry for each partition, negative if
+/// the source did not show it.
 pub fn to_record(
     recorded: &[LeaderEpoch],
     seen: impl Iterator<Item = LeaderEpoch>,
@@ -137,7 +144,8 @@ pub fn to_record(
     epochs
 }
 
-/// The epoch that a consumer at the end of the copy sends. `before` is the source's last epoch before its `current` one, with its end.
+/// The epoch that a consumer at the end of the copy sends. `before` is the source's last epoch
+/// before its `current` one, with its end.
 pub fn of_consumer(
     current: LeaderEpoch,
     before: Option<(LeaderEpoch, i64)>,

@@ -1,4 +1,5 @@
-//! Forecasts the loss of a failover if the source died now: counts the records that only the source has. Must not send requests.
+//! Forecasts the loss of a failover if the source died now: counts the records that only the source
+//! has. Must not send requests.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,7 +23,8 @@ pub struct Forecast {
     pub long_poll: Duration,
 }
 
-/// The estimated time from `stop` until all copies are writable, if the source is dead and the destination is healthy.
+/// The estimated time from `stop` until all copies are writable, if the source is dead and the
+/// destination is healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StopTime {
     /// If the hosts of the source refuse connections.
@@ -32,14 +34,16 @@ pub struct StopTime {
 }
 
 impl StopTime {
-    /// The waits follow from the rules of a stop. The work is an allowance, not a measurement of this destination.
+    /// The waits follow from the rules of a stop. The work is an allowance, not a measurement of
+    /// this destination.
     pub fn of(partitions: usize, long_poll: Duration) -> Self {
         const WORK: Duration = Duration::from_secs(1);
         const WORK_OF_PARTITION: Duration = Duration::from_micros(500);
         // The stop gives up a silent source only at the end of a request.
         const LAST_REQUEST: Duration = Duration::from_secs(2);
         let work = WORK_OF_PARTITION.saturating_mul(u32::try_from(partitions).unwrap_or(u32::MAX));
-        // The listing and the last round of groups wait for a new connection, also if the source has refused the last one.
+        // The listing and the last round of groups wait for a new connection, also if the source
+        // has refused the last one.
         let always = long_poll
             .saturating_add(LISTING_WAIT + GROUPS_WAIT + WORK)
             .saturating_add(work);
@@ -53,11 +57,13 @@ impl StopTime {
 /// The records of one partition that only the source has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Loss {
-    /// Records that consumers of the source see, or will see when the open transactions before them end.
+    /// Records that consumers of the source see, or will see when the open transactions before them
+    /// end.
     pub records: Count,
     /// Timestamp of the oldest of them behind an open transaction, in milliseconds since 1970.
     pub waiting_since_ms: Option<i64>,
-    /// The open transactions; `None` if unknown. Their own records are not part of `records`: nobody has committed them.
+    /// The open transactions; `None` if unknown. Their own records are not part of `records`:
+    /// nobody has committed them.
     pub open: Option<Vec<Open>>,
 }
 
@@ -79,7 +85,8 @@ pub struct Repeat {
     pub group: Arc<str>,
     /// The number of offsets that it would read again in all partitions.
     pub records: i64,
-    /// Partitions in which the destination has no offset of the group. There `auto.offset.reset` decides.
+    /// Partitions in which the destination has no offset of the group. There `auto.offset.reset`
+    /// decides.
     pub without_offset: i32,
 }
 
@@ -145,8 +152,9 @@ impl fmt::Display for Count {
     }
 }
 
-/// The number of offsets that a group would read again after a failover. `source` and `destination` are its committed offsets there, and
-/// `destination_end` is the end of the copy: records behind it are missing and not repeated.
+/// The number of offsets that a group would read again after a failover. `source` and `destination`
+/// are its committed offsets there, and `destination_end` is the end of the copy: records behind it
+/// are missing and not repeated.
 pub fn repeated(source: i64, destination: i64, destination_end: i64) -> i64 {
     source
         .min(destination_end)

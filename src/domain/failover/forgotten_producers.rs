@@ -1,7 +1,9 @@
-//! Decides which records at the source of a stopped topic come from forgotten producers. Must not send requests.
+//! Decides which records at the source of a stopped topic come from forgotten producers. Must not
+//! send requests.
 //!
-//! The ends of the logs at the first look after the stop are the baseline. So records that the stop left behind are no alarm. Behind the
-//! baseline every record counts, unless its batch has a producer id of truemirror. A transaction marker is no record.
+//! The ends of the logs at the first look after the stop are the baseline. So records that the stop
+//! left behind are no alarm. Behind the baseline every record counts, unless its batch has a
+//! producer id of truemirror. A transaction marker is no record.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -36,7 +38,8 @@ pub fn aged(known: Option<&SourceWatch>, now_ms: i64, watched: Duration) -> Sour
     watch
 }
 
-/// The source lists the topic with this id and so many partitions. All records of a new partition or a new topic came after the stop.
+/// The source lists the topic with this id and so many partitions. All records of a new partition
+/// or a new topic came after the stop.
 pub fn listed(watch: &mut SourceWatch, topic_id: TopicId, partitions: usize) {
     let is_first = watch.partitions.is_empty();
     if sight(watch.topic_id, Some(topic_id), 0) != TopicIdentity::Same {
@@ -48,14 +51,16 @@ pub fn listed(watch: &mut SourceWatch, topic_id: TopicId, partitions: usize) {
     watch.partitions.resize(count, new);
 }
 
-/// The source topic is deleted, and its records with it. The watch goes on: a producer can create the topic again.
+/// The source topic is deleted, and its records with it. The watch goes on: a producer can create
+/// the topic again.
 pub fn deleted(watch: &mut SourceWatch) {
     for partition in &mut watch.partitions {
         *partition = WatchedPartition::at(partition.end);
     }
 }
 
-/// Rotates sorted `logs` so that they begin at `first`. Rounds with a time limit then reach every log.
+/// Rotates sorted `logs` so that they begin at `first`. Rounds with a time limit then reach every
+/// log.
 pub fn go_on_at<T, K: Ord>(logs: &mut [T], first: Option<&K>, name: impl Fn(&T) -> &K) {
     let before = logs.partition_point(|log| Some(name(log)) < first);
     logs.rotate_left(before);
@@ -66,16 +71,19 @@ pub fn go_on_at<T, K: Ord>(logs: &mut [T], first: Option<&K>, name: impl Fn(&T) 
 pub enum Successor {
     /// The state topics show none. A way back can exist all the same.
     Unseen,
-    /// A way back has compared both logs and copies. It notices a record of another writer only at its next append.
+    /// A way back has compared both logs and copies. It notices a record of another writer only at
+    /// its next append.
     Mirrors,
     /// A way back does not copy now. Both logs are equal below this offset.
     Stands(i64),
-    /// Producers belong at the source again: a way back was stopped there, or another mirror copies from there.
+    /// Producers belong at the source again: a way back was stopped there, or another mirror copies
+    /// from there.
     HasReturned,
 }
 
 impl Successor {
-    /// `newest` is the newest round in both state topics. `state` is the partition in the state topic of the source.
+    /// `newest` is the newest round in both state topics. `state` is the partition in the state
+    /// topic of the source.
     pub fn of(newest: Option<Fact>, state: Option<&PartitionValue>) -> Self {
         let Some(Fact { history, author }) = newest else {
             return Self::Unseen;
@@ -107,12 +115,14 @@ pub struct Look {
     pub range: Range<i64>,
     /// The range lies below the baseline, so its records are no alarm.
     pub is_old_tail: bool,
-    /// A way back copies, and no record is counted. If the last batch of the range is a copy, the range needs no further read.
+    /// A way back copies, and no record is counted. If the last batch of the range is a copy, the
+    /// range needs no further read.
     pub expects_copies: bool,
 }
 
 impl Look {
-    /// The look at a log that ends at `end`. `tail_start` is the end of the copy, if the source was silent at the stop.
+    /// The look at a log that ends at `end`. `tail_start` is the end of the copy, if the source was
+    /// silent at the stop.
     pub fn new(
         known: WatchedPartition,
         end: i64,
@@ -141,7 +151,8 @@ impl Look {
         }
     }
 
-    /// The offsets from the first counted record on. If a copy stands at their start, a way back has removed the counted records.
+    /// The offsets from the first counted record on. If a copy stands at their start, a way back
+    /// has removed the counted records.
     pub fn counted(&self) -> Option<Range<i64>> {
         (self.next.records > 0).then_some(self.next.first_offset..self.next.end)
     }
@@ -149,7 +160,8 @@ impl Look {
     /// The partition after the reads.
     pub fn result(&self, sample: &Sample) -> WatchedPartition {
         if self.expects_copies && sample.late().next().is_none() {
-            // The end stays, because this view of the way back can be older than a record of another writer below the last copy.
+            // The end stays, because this view of the way back can be older than a record of
+            // another writer below the last copy.
             return WatchedPartition::at(self.range.start);
         }
         let mut next = self.next;
@@ -206,7 +218,8 @@ impl Sample {
     }
 }
 
-/// Adds the producers of a sample to the watch, and returns the ids whose `transactional.id` is missing.
+/// Adds the producers of a sample to the watch, and returns the ids whose `transactional.id` is
+/// missing.
 pub fn add_producers(watch: &mut SourceWatch, sample: &Sample) -> Vec<ProducerId> {
     let mut unnamed = Vec::new();
     for batch in sample.late().filter(|batch| batch.producer_id.0 >= 0) {

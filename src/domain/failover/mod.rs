@@ -1,4 +1,5 @@
-//! The decisions of `stop`: new partitions, a dead source, and the forecast of the loss. Must not send requests.
+//! The decisions of `stop`: new partitions, a dead source, and the forecast of the loss. Must not
+//! send requests.
 
 pub mod additions;
 pub mod epochs;

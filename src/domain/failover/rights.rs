@@ -1,4 +1,5 @@
-//! Compares the rights of applications at both clusters. Must not send requests. Hosts and super users are not known here.
+//! Compares the rights of applications at both clusters. Must not send requests. Hosts and super
+//! users are not known here.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -72,7 +73,8 @@ impl<'r> Rights<'r> {
             .any(|rule| rule.resource_type == kind && covers(rule, name))
     }
 
-    /// The principals that use `topics` by these rights. `destination` is `None` without an authorizer.
+    /// The principals that use `topics` by these rights. `destination` is `None` without an
+    /// authorizer.
     pub fn clients(
         &self,
         destination: Option<&Self>,

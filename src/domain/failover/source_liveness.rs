@@ -1,11 +1,13 @@
-//! Decides during a stop whether the source is gone, so that the stop goes on without its last records. Must not ask the source.
+//! Decides during a stop whether the source is gone, so that the stop goes on without its last
+//! records. Must not ask the source.
 
 use std::time::Duration;
 
 /// A source whose brokers refuse connections is gone after this time.
 pub const REFUSED: Duration = Duration::from_millis(500);
 
-/// A source that says nothing is gone after this time. A busy source answers late, and its last records must not be lost.
+/// A source that says nothing is gone after this time. A busy source answers late, and its last
+/// records must not be lost.
 pub const SILENT: Duration = Duration::from_secs(10);
 
 /// A living source has this long to name a leader for the partition, or to send its records.
@@ -14,14 +16,16 @@ pub const RECORDS: Duration = Duration::from_secs(60);
 /// The report for the verdict of a `stop` command waits this long for the source.
 pub const VERDICT_WAIT: Duration = Duration::from_millis(1_500);
 
-/// The stop of recorded topics waits this long for the listing. After that the stop begins, and the mirror's coordinator goes on listing.
+/// The stop of recorded topics waits this long for the listing. After that the stop begins, and the
+/// mirror's coordinator goes on listing.
 pub const LISTING_WAIT: Duration = Duration::from_millis(500);
 
 /// The last round of groups waits this long for a source that has been silent.
 pub const GROUPS_WAIT: Duration = Duration::from_millis(500);
 
-/// True if the source counted as dead before the stop. `has_failed` says that the last request to the cluster failed. This alone proves
-/// nothing: a single connection can hang while fetches get their responses. The source may also be back by now, so a stop still asks it once.
+/// True if the source counted as dead before the stop. `has_failed` says that the last request to
+/// the cluster failed. This alone proves nothing: a single connection can hang while fetches get
+/// their responses. The source may also be back by now, so a stop still asks it once.
 pub fn is_known_dead(has_failed: bool, silent_for: Option<Duration>, long_poll: Duration) -> bool {
     has_failed && silent_for.is_some_and(|silent_for| silent_for > long_poll + REFUSED)
 }
@@ -40,7 +44,8 @@ pub struct Silence {
 }
 
 impl Silence {
-    /// True if the stop must go on without the source. One dead broker is not enough: its partitions get another leader.
+    /// True if the stop must go on without the source. One dead broker is not enough: its
+    /// partitions get another leader.
     pub fn is_gone(&self) -> bool {
         let cluster = self
             .cluster
@@ -48,7 +53,8 @@ impl Silence {
         cluster || self.partition > self.long_poll + RECORDS
     }
 
-    /// The same for a source that [is known to be dead](is_known_dead): its silence before the stop counts too.
+    /// The same for a source that [is known to be dead](is_known_dead): its silence before the stop
+    /// counts too.
     #[doc(hidden)]
     pub fn is_still_gone(&self) -> bool {
         self.cluster > Some(self.patience()) || self.is_gone()

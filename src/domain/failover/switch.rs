@@ -1,11 +1,13 @@
-//! The way of a switch to its stop: decides from the ends of both logs when the copy has every record. Must not send requests.
+//! The way of a switch to its stop: decides from the ends of both logs when the copy has every
+//! record. Must not send requests.
 //!
 //! ```text
 //! Check ──► Quiet ──► Records ──► Commits ──► Compare ──► Stop
 //!             ▲──────────┴───────────────────────┘ an end of the source has moved
 //! ```
 //!
-//! The proof is kept in memory. A new coordinator therefore goes back to `Quiet`, and sets the write fence again.
+//! The proof is kept in memory. A new coordinator therefore goes back to `Quiet`, and sets the
+//! write fence again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +22,8 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 /// Without a write fence, the source is quiet when no end has moved for this time.
 const QUIET: Duration = Duration::from_secs(3);
 
-/// The same behind a write fence. A request that was authorized just before the ACL can still be appended.
+/// The same behind a write fence. A request that was authorized just before the ACL can still be
+/// appended.
 const SETTLE: Duration = Duration::from_millis(250);
 
 /// The time for the owners to record their rounds. The owner of an earlier version never does.
@@ -50,7 +53,8 @@ pub enum Event {
     Allowed,
     /// Every broker of the source denies writes.
     Fenced,
-    /// The destination has the last commits, and the source's coordinators have no open transaction in the topics.
+    /// The destination has the last commits, and the source's coordinators have no open transaction
+    /// in the topics.
     Committed,
     /// Further topics have joined the switch.
     Added,
@@ -200,7 +204,8 @@ impl Progress {
         Task::ReadLater
     }
 
-    /// A busy source always has young transactions and some lag. So only the records at the start of the check count.
+    /// A busy source always has young transactions and some lag. So only the records at the start
+    /// of the check count.
     fn check(&mut self, asked_at: Duration, logs: &Logs, now: Duration) -> Task {
         let (since, before) = &*self.before.get_or_insert_with(|| (now, logs.clone()));
         let is_late = asked_at.saturating_sub(*since) >= CATCH_UP;
@@ -271,8 +276,9 @@ impl Progress {
         Task::CopyCommits
     }
 
-    /// The way back needs the end of each copy. If an owner and the source die at the stop, only the state topic has this end.
-    /// The wait begins after the first copy of the commits: most owners have recorded their ends by then.
+    /// The way back needs the end of each copy. If an owner and the source die at the stop, only
+    /// the state topic has this end. The wait begins after the first copy of the commits: most
+    /// owners have recorded their ends by then.
     fn awaits_rounds(&mut self, now: Duration) -> bool {
         if self.step == SwitchStep::Compare {
             // This wait must not make the switch give up.
@@ -396,7 +402,8 @@ mod tests {
         }
     }
 
-    /// A change of the step is a write to the state topic, and removes the reason that the command shows.
+    /// A change of the step is a write to the state topic, and removes the reason that the command
+    /// shows.
     #[test]
     fn the_wait_for_the_recorded_end_keeps_its_step_and_its_reason() {
         let mut switch = at_compare();

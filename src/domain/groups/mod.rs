@@ -1,4 +1,5 @@
-//! Decides which committed offsets and configs of source groups to copy to the destination. Must not read or change them.
+//! Decides which committed offsets and configs of source groups to copy to the destination. Must
+//! not read or change them.
 
 pub mod own_commits;
 
@@ -11,7 +12,8 @@ use crate::topics::desired::{Values, Wanted};
 /// The kind of a group, for the sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupKind {
-    /// Consumers of both protocols, streams groups (KIP-1071), and groups without members: syncs committed offsets.
+    /// Consumers of both protocols, streams groups (KIP-1071), and groups without members: syncs
+    /// committed offsets.
     Consumer,
     /// Share groups (KIP-932): syncs start offsets.
     Share,
@@ -40,7 +42,8 @@ pub enum OffsetVerdict {
     Commit {
         /// The offset: the next one that the group reads.
         offset: i64,
-        /// False if the destination log does not contain the source's offset yet: check again later.
+        /// False if the destination log does not contain the source's offset yet: check again
+        /// later.
         exact: bool,
     },
     /// The destination already has the offset.
@@ -49,8 +52,9 @@ pub enum OffsetVerdict {
     Ahead,
 }
 
-/// Decides about an offset that a group committed at the source. `here` is the group's offset at the destination, and `ours` is an offset
-/// there that truemirror may lower. `log` is the destination log from its start to its high watermark. An offset within it, or at its end, causes
+/// Decides about an offset that a group committed at the source. `here` is the group's offset at
+/// the destination, and `ours` is an offset there that truemirror may lower. `log` is the
+/// destination log from its start to its high watermark. An offset within it, or at its end, causes
 /// neither a reset nor a negative lag.
 pub fn offset_verdict(
     source: i64,
@@ -61,7 +65,8 @@ pub fn offset_verdict(
     let offset = source.min(*log.end()).max(*log.start());
     match here {
         Some(here) if here == offset => OffsetVerdict::Equal,
-        // Our own commit follows a reset at the source. No client has read up to an offset behind the end of the log.
+        // Our own commit follows a reset at the source. No client has read up to an offset behind
+        // the end of the log.
         Some(here) if here > offset && here <= *log.end() && ours != Some(here) => {
             OffsetVerdict::Ahead
         }
@@ -72,7 +77,8 @@ pub fn offset_verdict(
     }
 }
 
-/// The changes of a group's configs `here`, at the destination. Of the keys that the source does not have, only `copied` keys are removed.
+/// The changes of a group's configs `here`, at the destination. Of the keys that the source does
+/// not have, only `copied` keys are removed.
 pub fn config_changes(source: &Values, here: &Values, copied: &BTreeSet<Arc<str>>) -> Vec<Wanted> {
     let set = source
         .iter()
@@ -84,8 +90,9 @@ pub fn config_changes(source: &Values, here: &Values, copied: &BTreeSet<Arc<str>
         .collect()
 }
 
-/// True if a stop moves a copied group to the `start` of a log. With a lower offset `here`, or with none, its consumers would apply
-/// `auto.offset.reset`. If the last commits `are_copied`, a group without an offset has none at the source either.
+/// True if a stop moves a copied group to the `start` of a log. With a lower offset `here`, or with
+/// none, its consumers would apply `auto.offset.reset`. If the last commits `are_copied`, a group
+/// without an offset has none at the source either.
 pub fn goes_to_start(here: Option<i64>, start: i64, are_copied: bool) -> bool {
     here.map_or(!are_copied, |offset| offset < start)
 }

@@ -1,10 +1,11 @@
-//! Tells truemirror's commits of a group from the commits of other clients, and decides when the state topic must hear of them. Must not
-//! decide which offsets are committed.
+//! Tells truemirror's commits of a group from the commits of other clients, and decides when the
+//! state topic must hear of them. Must not decide which offsets are committed.
 //!
-//! A record precedes each commit, so that the next process knows the commit. A record for every commit of a busy group would flood the
-//! state topic. The record of such a group says that every offset in its partitions is truemirror's, until the group rests or another
-//! client commits. A process that starts from this record can take another client's commit for its own. The group then reads records
-//! again, and skips none.
+//! A record precedes each commit, so that the next process knows the commit. A record for every
+//! commit of a busy group would flood the state topic. The record of such a group says that every
+//! offset in its partitions is truemirror's, until the group rests or another client commits. A
+//! process that starts from this record can take another client's commit for its own. The group
+//! then reads records again, and skips none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -57,8 +58,9 @@ impl Tracker {
         self.ours.contains(&(partition, offset))
     }
 
-    /// Takes the offsets that the destination has `here`, and the offsets that truemirror is about to commit. Returns the record that
-    /// must be written before the commit, if the present record does not do.
+    /// Takes the offsets that the destination has `here`, and the offsets that truemirror is about
+    /// to commit. Returns the record that must be written before the commit, if the present record
+    /// does not do.
     pub fn intend(
         &mut self,
         here: &TopicOffsets,

@@ -1,9 +1,11 @@
-//! Where the copy of a partition begins: with a prefix, with a gap, or with the next record. Must not fill or remove offsets.
+//! Where the copy of a partition begins: with a prefix, with a gap, or with the next record. Must
+//! not fill or remove offsets.
 
 use super::{Logs, State, TimePoint};
 use crate::state_topic::state::PartitionState;
 
-/// A prefix is removed in steps of this many offsets, which take 6 MB. Brokers free only whole segments, so smaller steps would not help.
+/// A prefix is removed in steps of this many offsets, which take 6 MB. Brokers free only whole
+/// segments, so smaller steps would not help.
 const TRIM_EVERY: i64 = 10_000_000;
 
 /// Offsets in front of a log that begins above 0. They are filled, and then removed.
@@ -37,8 +39,9 @@ pub enum Beginning {
 }
 
 impl<T: TimePoint> State<T> {
-    /// Decides how a partition goes on after a comparison. Both logs agree up to `cursor`, but the source's log may begin above it. A
-    /// partition that `is_new` was never mirrored in this topic, so nobody expects its records there yet.
+    /// Decides how a partition goes on after a comparison. Both logs agree up to `cursor`, but the
+    /// source's log may begin above it. A partition that `is_new` was never mirrored in this topic,
+    /// so nobody expects its records there yet.
     pub fn beginning(&self, cursor: i64, logs: &Logs, is_new: bool) -> Beginning {
         let Some(end_offset) = logs.source_start.filter(|_| self.works()) else {
             return Beginning::Record;
@@ -63,7 +66,8 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// Like [`State::beginning`], if the state topic says that a gap is filled as a prefix. No group reads the records in front of it.
+    /// Like [`State::beginning`], if the state topic says that a gap is filled as a prefix. No
+    /// group reads the records in front of it.
     #[doc(hidden)]
     pub fn beginning_in_gap(&self, cursor: i64, logs: &Logs) -> Beginning {
         let mut state = self.clone();
@@ -73,7 +77,8 @@ impl<T: TimePoint> State<T> {
         state.beginning(cursor, logs, true)
     }
 
-    /// The offset at which the destination's log should start by now, if it starts lower. `recorded` is the state in the state topic.
+    /// The offset at which the destination's log should start by now, if it starts lower.
+    /// `recorded` is the state in the state topic.
     pub fn wanted_start(&self, logs: &Logs, recorded: PartitionState) -> Option<i64> {
         let (start, replicated) = (logs.destination_start?, logs.destination_high_watermark?);
         let wanted = match self {
@@ -85,7 +90,8 @@ impl<T: TimePoint> State<T> {
                 _ if replicated.saturating_sub(start) >= TRIM_EVERY => replicated,
                 _ => return None,
             },
-            // Never above the high watermark: offsets that are not copied yet would count as removed.
+            // Never above the high watermark: offsets that are not copied yet would count as
+            // removed.
             Self::Copying { .. } if recorded == PartitionState::Mirroring => {
                 logs.source_start?.min(replicated)
             }
@@ -127,7 +133,8 @@ mod tests {
             end_offset,
         };
         let gap = |end_offset| Beginning::Gap { end_offset };
-        // The current, whether the partition is new, the cursor, the starts of both logs, and what comes next.
+        // The current, whether the partition is new, the cursor, the starts of both logs, and what
+        // comes next.
         for (current, is_new, cursor, source, destination, next) in [
             (aligning(true, None), true, 0, 0, 0, Beginning::Record),
             (aligning(true, None), true, 0, 50, 0, prefix(50, 50)),
@@ -188,7 +195,8 @@ mod tests {
             trim: Trim::Idle,
         };
         let far = TRIM_EVERY * 3;
-        // The current, the recorded state, the source's start, the destination's high watermark, and the wanted start.
+        // The current, the recorded state, the source's start, the destination's high watermark,
+        // and the wanted start.
         for (current, recorded, source, replicated, wanted) in [
             (State::aligning().copying(), Mirroring, 0, 40, None),
             (State::aligning().copying(), Mirroring, 30, 40, Some(30)),

@@ -1,14 +1,17 @@
-//! The bulk fill of a compacted partition in its owner: the next task, from the recorded [`FillStage`] and the facts. Must not do the tasks.
+//! The bulk fill of a compacted partition in its owner: the next task, from the recorded
+//! [`FillStage`] and the facts. Must not do the tasks.
 //!
 //! ```text
 //! None ──first response──► Filling ─horizon─► Closing ──an append──► Cleaning ──no replica has a filler──► None
 //!   └──► MIRRORING            a stop: Closing, and its control record is the append                 with MIRRORING
 //! ```
 //!
-//! Only batches up to a time, the *horizon*, go into segments with fillers. The source has a later batch, which rolls the last of these
-//! segments, and `min.compaction.lag.ms` keeps none of them from the cleaner.
+//! Only batches up to a time, the *horizon*, go into segments with fillers. The source has a later
+//! batch, which rolls the last of these segments, and `min.compaction.lag.ms` keeps none of them
+//! from the cleaner.
 //!
-//! The recorded stage is the truth. Everything here is forgotten with the append machine, and found again.
+//! The recorded stage is the truth. Everything here is forgotten with the append machine, and found
+//! again.
 
 use std::ops::{Range, Sub};
 use std::time::Duration;
@@ -35,7 +38,8 @@ const REFUSALS: u32 = 3;
 /// The closing append and a stop wait this long for a replica that is not in sync.
 const REPLICA_LIMIT: Duration = Duration::from_secs(30);
 
-/// Under `segment.ms=1` a broker rolls a segment for a batch that is this much later than its first batch.
+/// Under `segment.ms=1` a broker rolls a segment for a batch that is this much later than its first
+/// batch.
 pub const ROLL_MS: i64 = 2;
 
 /// Why the holes behind the horizon get control records.
@@ -109,7 +113,8 @@ pub struct BulkInputs<'a, T> {
     /// No response of the destination is awaited.
     pub is_drained: bool,
     pub is_replicated: bool,
-    /// The end of the log, once a stop has written its control record or the destination has refused it.
+    /// The end of the log, once a stop has written its control record or the destination has
+    /// refused it.
     pub stopped_end: Option<i64>,
     /// The source's last stable offset.
     pub source_end: Option<i64>,
@@ -189,7 +194,8 @@ struct Run<T> {
     absent: Option<(BrokerId, T)>,
     /// A batch of this time or a later time surely rolls the segment.
     rolling_time: Option<i64>,
-    /// The offset of the append that rolls the segment, or that follows the first control record of a stop.
+    /// The offset of the append that rolls the segment, or that follows the first control record of
+    /// a stop.
     closing_offset: Option<i64>,
     scans: Option<Scans<T>>,
 }
@@ -319,7 +325,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         run.is_declined
     }
 
-    /// Takes the response to [`BulkTask::Observe`]: `min.compaction.lag.ms`, if the brokers show the configs of the stage.
+    /// Takes the response to [`BulkTask::Observe`]: `min.compaction.lag.ms`, if the brokers show
+    /// the configs of the stage.
     pub fn observed(&mut self, stage: FillStage, lag_ms: Result<Option<i64>, String>, now: T) {
         if let Some(run) = self.run.as_mut().filter(|run| run.stage == stage) {
             run.has_compaction_lag |= matches!(lag_ms, Ok(Some(1..)));
@@ -339,7 +346,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         scans.is_some_and(|scans| scans.scanned(broker, clean_below, is_cleaning_off, now))
     }
 
-    /// The destination has refused a batch. The topic may be compacted again, so its config is observed anew. True for the last try.
+    /// The destination has refused a batch. The topic may be compacted again, so its config is
+    /// observed anew. True for the last try.
     pub fn refused(&mut self, message: &str) -> bool {
         let Some(run) = self.run.as_mut() else {
             return false;
@@ -455,15 +463,17 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
         })
     }
 
-    /// A stop can come in the middle of a hole. kafka-go misreads a segment whose last batch the cleaner has emptied, so a control record
-    /// follows the fillers. With a compaction lag, its time would keep the cleaner from the segment.
+    /// A stop can come in the middle of a hole. kafka-go misreads a segment whose last batch the
+    /// cleaner has emptied, so a control record follows the fillers. With a compaction lag, its
+    /// time would keep the cleaner from the segment.
     fn lacks_last_record(&self) -> bool {
         self.stage == FillStage::Filling
             && !self.has_compaction_lag
             && self.closing_offset.is_none()
     }
 
-    /// Every replica rolls by itself. A replica that misses the config needs a batch that is a minute later.
+    /// Every replica rolls by itself. A replica that misses the config needs a batch that is a
+    /// minute later.
     fn observe_closing(&mut self, now: T) -> BulkTask {
         match self.awaits_replica(now) && !self.is_confirmed {
             true => BulkTask::Wait,
@@ -570,8 +580,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
         BulkTask::Wait
     }
 
-    /// Appends single entries until an entry has rolled the segment. A follower rolls only in front of a whole response, so it must have
-    /// all fillers first.
+    /// Appends single entries until an entry has rolled the segment. A follower rolls only in front
+    /// of a whole response, so it must have all fillers first.
     fn close(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
         let copied = self.copied;
         if !(inputs.is_drained && inputs.is_replicated) {
@@ -588,7 +598,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
                 .next_batch
                 .filter(|next| next.first_offset == copied)
                 .is_none_or(|next| {
-                    // A new owner knows only that its first batch and the present lie behind the horizon.
+                    // A new owner knows only that its first batch and the present lie behind the
+                    // horizon.
                     let later = next.max_timestamp.min(inputs.now_ms).saturating_add(1);
                     next.max_timestamp >= *self.rolling_time.get_or_insert(later)
                 });
@@ -599,7 +610,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
         self.observe_closing(inputs.now)
     }
 
-    /// Returns `last` when no replica has a filler. Only a stop gives up a replica that is not in sync, because clients wait for it.
+    /// Returns `last` when no replica has a filler. Only a stop gives up a replica that is not in
+    /// sync, because clients wait for it.
     fn clean(&mut self, end: i64, last: BulkTask, inputs: &BulkInputs<'_, T>) -> BulkTask {
         let waits = match self.work {
             Work::Stops => self.awaits_replica(inputs.now),
@@ -615,7 +627,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
         }
     }
 
-    /// A stop needs no source: its control record rolls the segment, also if an earlier append has failed to.
+    /// A stop needs no source: its control record rolls the segment, also if an earlier append has
+    /// failed to.
     fn stop(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
         match (self.stage, inputs.stopped_end) {
             _ if !inputs.is_same_topic => BulkTask::Write(FillStage::None),

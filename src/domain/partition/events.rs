@@ -19,7 +19,8 @@ use crate::types::{TopicId, TopicPartition};
 /// A cause for a change of a partition's state. `T` is a point in time.
 #[derive(Clone, Debug)]
 pub enum Event<T> {
-    /// The partition belongs to this process. Its topic may have failed, recovered or been replaced.
+    /// The partition belongs to this process. Its topic may have failed, recovered or been
+    /// replaced.
     Assigned { is_replaced: bool },
     /// The group gives the partition to another process.
     Revoked,
@@ -64,7 +65,8 @@ pub enum Event<T> {
     Trim(Trim<T>),
     /// The destination's log starts at this offset now.
     Trimmed(i64),
-    /// The partition no longer waits for a takeover, and real brokers lead it. Its log may have grown.
+    /// The partition no longer waits for a takeover, and real brokers lead it. Its log may have
+    /// grown.
     TakeoverEnded,
 
     /// The partition awaits no response of the destination.

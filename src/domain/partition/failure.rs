@@ -23,7 +23,8 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// Both logs differ. `offset` is the first different offset, if another destination topic would help.
+    /// Both logs differ. `offset` is the first different offset, if another destination topic would
+    /// help.
     pub fn of_difference(offset: Option<i64>) -> Self {
         offset.map_or(Self::Permanent, |offset| Self::Diverged { offset })
     }
@@ -75,7 +76,8 @@ impl<T: TimePoint> Recovery<T> {
         }
     }
 
-    /// The recovery from a failure of an earlier owner, who recorded this number of failures in a row; -1 if an operator has to act.
+    /// The recovery from a failure of an earlier owner, who recorded this number of failures in a
+    /// row; -1 if an operator has to act.
     pub fn of_recorded(attempts: i16, policy: &RetryPolicy, now: T, jitter: f64) -> Self {
         match u32::try_from(attempts) {
             Ok(attempts) if !policy.exhausted(attempts) => {

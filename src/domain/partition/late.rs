@@ -1,19 +1,23 @@
-//! Decides whether a request can still land behind the end of a stopped log. Only then a stop writes its fence. Must not write it.
+//! Decides whether a request can still land behind the end of a stopped log. Only then a stop
+//! writes its fence. Must not write it.
 //!
-//! A batch fits only at its own offset, as long as the broker remembers our producer. So a late batch is harmless once the log has passed
-//! its offset. An earlier owner has sent only offsets that the source had when this owner took the partition over.
+//! A batch fits only at its own offset, as long as the broker remembers our producer. So a late
+//! batch is harmless once the log has passed its offset. An earlier owner has sent only offsets
+//! that the source had when this owner took the partition over.
 //!
-//! A former owner that still runs can fetch newer records. Without its lease it only continues its own appends, for [`LEASE_GRACE`]. One
-//! append of this owner ends that.
+//! A former owner that still runs can fetch newer records. Without its lease it only continues its
+//! own appends, for [`LEASE_GRACE`]. One append of this owner ends that.
 
 use std::time::Duration;
 
 use super::stop::TimePoint;
 
-/// After the end of its lease, a process continues its own appends for this time. A group coordinator moves to another broker within it.
+/// After the end of its lease, a process continues its own appends for this time. A group
+/// coordinator moves to another broker within it.
 pub const LEASE_GRACE: Duration = Duration::from_secs(60);
 
-/// No request arrives later than this after the event that left it behind. It includes [`LEASE_GRACE`].
+/// No request arrives later than this after the event that left it behind. It includes
+/// [`LEASE_GRACE`].
 const LATEST_ARRIVAL: Duration = Duration::from_secs(120);
 
 /// The requests for a partition that may still be under way. `T` is a point in time.
@@ -23,7 +27,8 @@ pub struct LateRequests<T> {
     taken_over_at: Option<T>,
     /// The first high watermark that the source has named since.
     source_end: Option<i64>,
-    /// The end of the offsets that this owner has sent and the log is not known to have, and the time of the last request.
+    /// The end of the offsets that this owner has sent and the log is not known to have, and the
+    /// time of the last request.
     unacknowledged: Option<(i64, T)>,
     /// The destination has acknowledged a request of this owner.
     has_appended: bool,
@@ -39,7 +44,8 @@ pub struct LogAtStop<T> {
     pub now: T,
     /// The end of the destination's log.
     pub end: i64,
-    /// The broker checks the sequence of our producer's next batch, and does not forget the producer soon.
+    /// The broker checks the sequence of our producer's next batch, and does not forget the
+    /// producer soon.
     pub is_producer_known: bool,
     /// When a process last vanished from the group. It may be frozen or cut off.
     pub member_lost_at: Option<T>,
@@ -98,7 +104,8 @@ impl<T: TimePoint> LateRequests<T> {
             .unacknowledged
             .is_some_and(|(sent, at)| log.end < sent && is_recent(Some(at)));
         let earlier_batch_fits = is_new_owner && self.source_end.is_none_or(|end| log.end < end);
-        // A broker takes any sequence from a producer that it has forgotten, also a batch that this owner has sent again.
+        // A broker takes any sequence from a producer that it has forgotten, also a batch that this
+        // owner has sent again.
         let repeated_batch_fits = !log.is_producer_known
             && (is_new_owner && self.has_appended || is_recent(self.batch_lost_at));
         let former_owner_continues = !self.has_appended
@@ -129,7 +136,8 @@ mod tests {
         late.acknowledged(10);
     }
 
-    /// Runs each story for a log that ends at offset 10. The request can land, or not; after [`LATEST_ARRIVAL`] it never can.
+    /// Runs each story for a log that ends at offset 10. The request can land, or not; after
+    /// [`LATEST_ARRIVAL`] it never can.
     fn check(start: LateRequests<Duration>, table: &[(&str, Story, bool)]) {
         for (name, story, wanted) in table {
             let mut late = start;

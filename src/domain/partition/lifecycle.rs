@@ -1,4 +1,5 @@
-//! The only code that changes the state of a partition: [`Lifecycle::on`]. Must not carry out an effect.
+//! The only code that changes the state of a partition: [`Lifecycle::on`]. Must not carry out an
+//! effect.
 
 use super::events::{Effect, Event, FailureReport, Now, Report, Shortfall};
 use super::failure::{Cause, Failure, Recovery};
@@ -16,7 +17,8 @@ use crate::state_topic::values::Divergence;
 use crate::status::with_command;
 use crate::topics::desired::TopicGate;
 
-/// The reason of a partition whose topic truemirror recreates because another partition of the topic differs.
+/// The reason of a partition whose topic truemirror recreates because another partition of the
+/// topic differs.
 const WAITS_FOR_RECREATION: &str = "the destination topic is being deleted and created anew, because another partition of the topic differs \
                                     from the source; truemirror then continues by itself";
 
@@ -135,7 +137,8 @@ impl<T: TimePoint> Lifecycle<T> {
                 self.attempts = 0;
                 if let Some(stop) = state.stop_mut() {
                     stop.acknowledged(end);
-                    // The report about the last records can come late, while the machine checks the log or writes the fence.
+                    // The report about the last records can come late, while the machine checks the
+                    // log or writes the fence.
                     if now.machine.cursor() == Some(end) {
                         stop.checked(end);
                     }
@@ -205,7 +208,8 @@ impl<T: TimePoint> Lifecycle<T> {
 
     fn assigned(&mut self, is_replaced: bool, now: &Now<'_, T>) -> Effects<T> {
         if self.state.leaves() {
-            // The partition came back before its last responses. It takes its next step like a new partition.
+            // The partition came back before its last responses. It takes its next step like a new
+            // partition.
             (self.state, self.desired) = (State::Unknown, None);
         }
         if let Some(TopicGate::Failed { reason, permanent }) = now.topic.map(|topic| &topic.gate) {
@@ -258,7 +262,8 @@ impl<T: TimePoint> Lifecycle<T> {
     fn start(&mut self, now: &Now<'_, T>) -> Effects<T> {
         match now.topic.filter(|_| now.may_start).map(|topic| &topic.gate) {
             None => Vec::new(),
-            // The topic may have failed while the partition was stopped, so the failure is new for the partition.
+            // The topic may have failed while the partition was stopped, so the failure is new for
+            // the partition.
             Some(TopicGate::Failed { reason, permanent }) => {
                 self.fail_with_topic(reason, *permanent, now)
             }
@@ -274,7 +279,8 @@ impl<T: TimePoint> Lifecycle<T> {
             return Vec::new();
         };
         if !now.is_held() {
-            // This write tells the mirror's coordinator that the topic is a copy of the source's, so that it holds the topic's configs.
+            // This write tells the mirror's coordinator that the topic is a copy of the source's,
+            // so that it holds the topic's configs.
             let adopt = (recorded.adopted_below < 0 && now.recorded.is_settled()).then(|| {
                 Effect::Write(PartitionWrite {
                     adopted_below: Some(offset),
@@ -321,7 +327,8 @@ impl<T: TimePoint> Lifecycle<T> {
         }
     }
 
-    /// The partition starts again when the state topic has the new producer id, because later comparisons of the logs must know it.
+    /// The partition starts again when the state topic has the new producer id, because later
+    /// comparisons of the logs must know it.
     fn take_next_producer_id(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let generation = now.recorded.value().producer_generation.saturating_add(1);
         self.state = State::Resting;
@@ -355,7 +362,8 @@ impl<T: TimePoint> Lifecycle<T> {
 
     // ---- failures
 
-    /// True if a recover is newer than the failure of the topic. `sync` then checks the topic again, and FAILED would undo the recover.
+    /// True if a recover is newer than the failure of the topic. `sync` then checks the topic
+    /// again, and FAILED would undo the recover.
     fn is_recovered(&self, now: &Now<'_, T>) -> bool {
         let (partition, recorded) = (now.name.partition, now.recorded.value());
         !self.state.works()
@@ -492,7 +500,8 @@ impl<T: TimePoint> Lifecycle<T> {
         [Effect::EndWork].into_iter().chain(retry).collect()
     }
 
-    /// FAILED tells the mirror's coordinator that this partition sends nothing more, so that it may delete or truncate the topic.
+    /// FAILED tells the mirror's coordinator that this partition sends nothing more, so that it may
+    /// delete or truncate the topic.
     fn wait_for_repair(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let Some(destination_topic_id) = self.desired.and_then(|desired| desired.recreating) else {
             return Vec::new();
@@ -543,7 +552,8 @@ impl<T: TimePoint> Lifecycle<T> {
             }
             (None, _) => Shortfall::Other(format!("the partition was {before}")),
         };
-        // STOPPING has replaced the record of an earlier owner's failure, which may have been a difference.
+        // STOPPING has replaced the record of an earlier owner's failure, which may have been a
+        // difference.
         let knows_failure = match &self.state {
             State::Unknown
             | State::Draining {
@@ -557,7 +567,8 @@ impl<T: TimePoint> Lifecycle<T> {
             before != PartitionState::Failed || knows_failure || self.differs_from.is_some();
         let has_fillers = now.recorded.value().fill_stage.needs_cleaner();
         let is_aligned = now.machine.is_positioned() && now.is_held() && !has_fillers;
-        // Only a request during the stop shows that the source is gone. A log with visible fillers takes no further record.
+        // Only a request during the stop shows that the source is gone. A log with visible fillers
+        // takes no further record.
         let may_catch_up = now.recorded.value().fill_stage == FillStage::None;
         self.state = self
             .state

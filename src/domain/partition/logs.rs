@@ -24,7 +24,8 @@ pub struct Logs {
     pub destination_start: Option<i64>,
     /// All records of the destination below this offset are replicated.
     pub destination_high_watermark: Option<i64>,
-    /// The highest known and expected start of the destination's log. A higher start can mean that another program removed records.
+    /// The highest known and expected start of the destination's log. A higher start can mean that
+    /// another program removed records.
     pub removed_below: Option<i64>,
 }
 
@@ -32,8 +33,8 @@ impl Logs {
     /// The source has answered a fetch.
     pub fn fetched(&mut self, start: i64, ends: SourceEnds) {
         self.source_ends = Some(ends);
-        // For a moment, a leader can report a log start above its end. It is ignored, because the destination's records are deleted up to
-        // the log start.
+        // For a moment, a leader can report a log start above its end. It is ignored, because the
+        // destination's records are deleted up to the log start.
         if start <= ends.last_stable_offset {
             self.source_start = Some(start);
         }
@@ -51,14 +52,16 @@ impl Logs {
         self.removed_below = self.removed_below.max(Some(start));
     }
 
-    /// True if [`Logs::found_start`] would fail. The source's start may have risen since its last answer, so it must be read again first.
+    /// True if [`Logs::found_start`] would fail. The source's start may have risen since its last
+    /// answer, so it must be read again first.
     #[doc(hidden)]
     pub fn seems_cut(&self, start: i64) -> bool {
         let mut logs = *self;
         logs.found_start(start).is_err()
     }
 
-    /// The destination's log starts at `start`. An error if another program has removed records that the source still has.
+    /// The destination's log starts at `start`. An error if another program has removed records
+    /// that the source still has.
     pub fn found_start(&mut self, start: i64) -> Result<(), AlignFailure> {
         let Some(source_start) = self.source_start else {
             return Ok(());

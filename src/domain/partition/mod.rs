@@ -1,4 +1,5 @@
-//! The state of a partition in the process that owns it. `Lifecycle::on` makes every change. Must not carry out an effect.
+//! The state of a partition in the process that owns it. `Lifecycle::on` makes every change. Must
+//! not carry out an effect.
 //!
 //! ```text
 //! Unknown ──► Aligning ──► Copying ──► Draining ──► Resting (PAUSED)
@@ -7,8 +8,9 @@
 //!             Failed ◄─ any step
 //! ```
 //!
-//! A state is written before its effect: copying begins when the state topic has MIRRORING, and ends when it has PAUSING or STOPPING.
-//! FAILED is the exception: the partition stands still first. A bulk fill (`bulk.rs`) copies while the state topic has LOG_TRUNCATION.
+//! A state is written before its effect: copying begins when the state topic has MIRRORING, and
+//! ends when it has PAUSING or STOPPING. FAILED is the exception: the partition stands still first.
+//! A bulk fill (`bulk.rs`) copies while the state topic has LOG_TRUNCATION.
 
 mod beginning;
 mod bulk;

@@ -1,4 +1,5 @@
-//! Decides when a partition that waits counts as standing still. Must not depend on the cause of the wait.
+//! Decides when a partition that waits counts as standing still. Must not depend on the cause of
+//! the wait.
 
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use crate::types::LeaderEpoch;
 
-/// From this many consecutive responses without a batch on, something is wrong. Fewer can happen when other partitions take all the room of a
-/// response.
+/// From this many consecutive responses without a batch on, something is wrong. Fewer can happen
+/// when other partitions take all the room of a response.
 const EMPTY_RESPONSES: u32 = 3;
 
 /// Damaged responses in a row before the partition is FAILED.
@@ -55,8 +55,8 @@ impl Reading {
         }
     }
 
-    /// The source has answered without a batch, although it has offsets there. True if it must be found out whether a batch of an open
-    /// transaction comes next.
+    /// The source has answered without a batch, although it has offsets there. True if it must be
+    /// found out whether a batch of an open transaction comes next.
     pub fn is_silent(&mut self, has_open_transactions: bool) -> bool {
         let before = match self.problem {
             Problem::None => 0,
@@ -124,7 +124,8 @@ impl Reading {
         self.problem == Problem::UnknownEpoch
     }
 
-    /// The batch there cannot be copied. The partition fails once everything in front of it is appended.
+    /// The batch there cannot be copied. The partition fails once everything in front of it is
+    /// appended.
     pub fn block(&mut self, kind: &'static str, reason: String) {
         self.problem = Problem::Batch { kind, reason };
     }

@@ -1,4 +1,5 @@
-//! A partition in the state topic: its desired state, its recorded state, and the next write. Must not send the write.
+//! A partition in the state topic: its desired state, its recorded state, and the next write. Must
+//! not send the write.
 
 use crate::shard::PartitionWrite;
 use crate::state_topic::state::{DesiredState, PartitionState};
@@ -56,7 +57,8 @@ impl Recorded {
         self.value.state == state && self.is_settled()
     }
 
-    /// True if the partition has never been mirrored in this topic, so that no consumer expects its records there yet.
+    /// True if the partition has never been mirrored in this topic, so that no consumer expects its
+    /// records there yet.
     pub fn is_new(&self) -> bool {
         let state = match self.value.state {
             PartitionState::Failed => self.value.previous_state,
@@ -84,7 +86,8 @@ impl Recorded {
         self.queued = Some(write.in_place_of(self.queued.take().unwrap_or_default()));
     }
 
-    /// False for known losses. If they were written again, a loss would return that an operator has just acknowledged.
+    /// False for known losses. If they were written again, a loss would return that an operator has
+    /// just acknowledged.
     pub fn queue_data_loss(&mut self, all: DataLoss) -> bool {
         let is_new = all != self.data_loss();
         if is_new {
@@ -113,7 +116,8 @@ impl Recorded {
         }
     }
 
-    /// Only the losses of a refused write are written again, on top of the state that is [read](Self::read) next.
+    /// Only the losses of a refused write are written again, on top of the state that is
+    /// [read](Self::read) next.
     pub fn refused(&mut self, write: &PartitionWrite) {
         let later = self.queued.take().and_then(|later| later.doubts);
         self.queued = later.or(write.doubts).map(|doubts| PartitionWrite {

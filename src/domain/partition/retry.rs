@@ -14,8 +14,9 @@ pub struct RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// The wait before retry number `attempt` (from 0). Starts with `initial` and doubles up to `max`. `jitter`, from 0 to 1, changes the wait
-    /// by up to 20 %, so that partitions do not retry together.
+    /// The wait before retry number `attempt` (from 0). Starts with `initial` and doubles up to
+    /// `max`. `jitter`, from 0 to 1, changes the wait by up to 20 %, so that partitions do not
+    /// retry together.
     pub fn delay(&self, attempt: u32, jitter: f64) -> Duration {
         let factor = 1_u32.checked_shl(attempt.min(31)).unwrap_or(u32::MAX);
         let wait = self.initial.saturating_mul(factor).min(self.max);

@@ -1,6 +1,8 @@
-//! The wait for the cleaners after a bulk fill: how far each replica is known to have no filler. Must not read a replica.
+//! The wait for the cleaners after a bulk fill: how far each replica is known to have no filler.
+//! Must not read a replica.
 //!
-//! Every replica cleans by itself, and no request tells how far it is. A follower with fillers shows them when it becomes the leader.
+//! Every replica cleans by itself, and no request tells how far it is. A follower with fillers
+//! shows them when it becomes the leader.
 
 use std::ops::{Range, Sub};
 use std::time::Duration;
@@ -85,8 +87,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
         self.clean_since.is_some_and(|at| at + DELETE_DELAY <= now)
     }
 
-    /// A scan has found no filler below an offset, or has failed. True if the replica is stuck from now on. A cleaner is not at fault while
-    /// `is_cleaning_off` for the topic.
+    /// A scan has found no filler below an offset, or has failed. True if the replica is stuck from
+    /// now on. A cleaner is not at fault while `is_cleaning_off` for the topic.
     pub(super) fn scanned(
         &mut self,
         broker: BrokerId,
@@ -189,7 +191,8 @@ mod tests {
     fn a_replica_without_progress_is_stuck_once() {
         let mut scans = Scans::new(0..100, at(0));
         scans.due(&[ONE], at(0));
-        // The second, the first filler, and whether the topic is not compacted; then the result and the state.
+        // The second, the first filler, and whether the topic is not compacted; then the result and
+        // the state.
         for (second, filler, is_off, is_new, is_stuck) in [
             (599, 0, false, false, false),
             (600, 0, true, false, false),

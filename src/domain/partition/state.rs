@@ -1,4 +1,5 @@
-//! The states of a partition in the process that owns it, and the next step towards its desired state. Must not take the step.
+//! The states of a partition in the process that owns it, and the next step towards its desired
+//! state. Must not take the step.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ const FENCING_LASTS: Duration = Duration::from_secs(1);
 pub enum State<T> {
     /// The process has not begun anything yet. It must know the state in the state topic first.
     Unknown,
-    /// The process does nothing for the partition until operators want something, or until the state topic has a new state.
+    /// The process does nothing for the partition until operators want something, or until the
+    /// state topic has a new state.
     Resting,
     /// Both logs are compared before the first record is copied.
     Aligning {
@@ -49,7 +51,8 @@ pub enum State<T> {
     Stopping {
         /// The current step.
         stop: Stop<T>,
-        /// The destination has nothing but the beginning of a prefix. Consumers should not see it, so it is removed.
+        /// The destination has nothing but the beginning of a prefix. Consumers should not see it,
+        /// so it is removed.
         only_prefix: bool,
         /// Why both logs cannot be compared now.
         incomparable: Option<Incomparable<T>>,
@@ -198,8 +201,8 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// The state to write while records are copied. A new leader of the source has not confirmed since `unconfirmed_since` that it has the
-    /// copied records; `None` if it has.
+    /// The state to write while records are copied. A new leader of the source has not confirmed
+    /// since `unconfirmed_since` that it has the copied records; `None` if it has.
     pub fn fencing(
         &self,
         recorded: PartitionState,
@@ -219,8 +222,8 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// The first step of a stop. `before` is the state before STOPPING. `is_aligned` tells whether records may be appended behind the copy, and
-    /// `source_answers` whether more records can come.
+    /// The first step of a stop. `before` is the state before STOPPING. `is_aligned` tells whether
+    /// records may be appended behind the copy, and `source_answers` whether more records can come.
     pub fn stopping(
         &self,
         before: PartitionState,
@@ -267,7 +270,8 @@ impl<T: TimePoint> State<T> {
             (DesiredState::Mirroring, S::Failed) if matches!(self, Self::Aligning { .. }) => {
                 Next::GoOn
             }
-            // Also while copying: a slow write of FAILED can arrive after its retry, and only a retry writes MIRRORING again.
+            // Also while copying: a slow write of FAILED can arrive after its retry, and only a
+            // retry writes MIRRORING again.
             (DesiredState::Mirroring, S::Failed) => Next::Retry,
             (DesiredState::Mirroring, S::Paused) => Next::Write(S::Mirroring),
             (DesiredState::Mirroring, S::Unknown | S::Stopped) => Next::Write(S::LogTruncation),
@@ -407,7 +411,8 @@ mod tests {
         use PartitionState::{EpochFencing, Failed, LogTruncation, Mirroring};
         let retry = Recovery::Retry(Duration::from_secs(1));
         let topic = |is_permanent| Recovery::Topic { is_permanent };
-        // The state, the step if no write is on its way, the step otherwise, and whether a recorded failure is retried.
+        // The state, the step if no write is on its way, the step otherwise, and whether a recorded
+        // failure is retried.
         for (current, settled, unsettled, retries) in [
             (State::aligning(), Next::GoOn, Next::GoOn, false),
             (State::aligning().copying(), Next::GoOn, Next::GoOn, true),
@@ -488,7 +493,8 @@ mod tests {
             incomparable: None,
             trim: Trim::Idle,
         };
-        // The state, the state before STOPPING, whether the last records are copied, and whether the destination has only a prefix.
+        // The state, the state before STOPPING, whether the last records are copied, and whether
+        // the destination has only a prefix.
         for (current, before, copies, only_prefix) in [
             (State::aligning().copying(), Mirroring, true, false),
             (State::aligning().copying(), EpochFencing, true, false),

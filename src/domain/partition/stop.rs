@@ -1,7 +1,8 @@
-//! The way of a partition to STOPPED: the last records, the last responses, the fence and its replication. Must not do the tasks.
+//! The way of a partition to STOPPED: the last records, the last responses, the fence and its
+//! replication. Must not do the tasks.
 //!
-//! The fence is a control record behind which the broker refuses late appends. If no append can be late (`late.rs`), the step `Fence`
-//! writes nothing, and only checks where the log ends.
+//! The fence is a control record behind which the broker refuses late appends. If no append can be
+//! late (`late.rs`), the step `Fence` writes nothing, and only checks where the log ends.
 //!
 //! ```text
 //! CatchUp ──► AskUndecided ──► CatchUp ──► Drain ──► Fence ──► Replicate ──► End
@@ -28,7 +29,8 @@ impl<T: Copy + Ord + Add<Duration, Output = T>> TimePoint for T {}
 pub enum Stop<T> {
     /// The last records are copied.
     CatchUp(CatchUp<T>),
-    /// All decided records are copied. After the last responses, the source is asked for its undecided offsets.
+    /// All decided records are copied. After the last responses, the source is asked for its
+    /// undecided offsets.
     AskUndecided {
         /// The source had undecided offsets up to this one, exclusive.
         end: i64,
@@ -104,16 +106,19 @@ pub struct StopInputs<T> {
     pub source_is_silent: bool,
     /// The destination's high watermark.
     pub high_watermark: Option<i64>,
-    /// This process is surely the owner. A fence has no sequence, so the broker cannot refuse one of a former owner.
+    /// This process is surely the owner. A fence has no sequence, so the broker cannot refuse one
+    /// of a former owner.
     pub may_decide: bool,
-    /// The destination topic is still the mirrored topic. A replaced topic needs no fence, because truemirror writes nothing to it.
+    /// The destination topic is still the mirrored topic. A replaced topic needs no fence, because
+    /// truemirror writes nothing to it.
     pub is_same_topic: bool,
     /// The state topic has STOPPING, and no write of the partition's state is waiting or in flight.
     pub may_write: bool,
 }
 
 impl<T> StopInputs<T> {
-    /// The end of the records that no election can remove. With acks=1 an acknowledged record can still be lost.
+    /// The end of the records that no election can remove. With acks=1 an acknowledged record can
+    /// still be lost.
     fn replicated(&self) -> i64 {
         self.copied.min(self.high_watermark.unwrap_or(0))
     }
@@ -225,7 +230,8 @@ impl<T: TimePoint> Stop<T> {
                 let end = *end;
                 self.end(end, true)
             }
-            // The write of STOPPED may have been refused because another process wrote at that moment.
+            // The write of STOPPED may have been refused because another process wrote at that
+            // moment.
             Self::End { end } if inputs.may_write => Task::Write { end: *end },
             Self::Drain
             | Self::Fence { .. }
@@ -274,7 +280,8 @@ impl<T: TimePoint> Stop<T> {
         }
     }
 
-    /// The source has said where its log ends. Before the end of the destination's log is known, this only shows that the source answers.
+    /// The source has said where its log ends. Before the end of the destination's log is known,
+    /// this only shows that the source answers.
     pub fn source_answered(&mut self, ends: SourceEnds, is_positioned: bool, now: T) {
         if let Self::CatchUp(last) = self {
             last.ask_at = Some(now);
@@ -294,7 +301,8 @@ impl<T: TimePoint> Stop<T> {
         }
     }
 
-    /// The append machine has read the end of the destination's log again, so the fence may not be there.
+    /// The append machine has read the end of the destination's log again, so the fence may not be
+    /// there.
     pub fn resumed(&mut self) {
         if let Self::Fence { offset } = self {
             *offset = None;
@@ -312,7 +320,8 @@ impl<T: TimePoint> Stop<T> {
         }
     }
 
-    /// The append machine has finished all its work at `end`. If the fence has this offset, the machine has only checked the log.
+    /// The append machine has finished all its work at `end`. If the fence has this offset, the
+    /// machine has only checked the log.
     #[doc(hidden)]
     pub fn checked(&mut self, end: i64) {
         if *self == (Self::Fence { offset: Some(end) }) {
@@ -339,8 +348,8 @@ impl<T: TimePoint> CatchUp<T> {
         self.ask_at.is_none()
     }
 
-    /// The goal is not reached. A partition is not fetched while the destination is slow, and then hears nothing from the source. So a
-    /// silent source is asked before it counts as gone.
+    /// The goal is not reached. A partition is not fetched while the destination is slow, and then
+    /// hears nothing from the source. So a silent source is asked before it counts as gone.
     fn wait(&mut self, inputs: &StopInputs<T>) -> Task {
         let before = self.starved.filter(|(_, copied)| *copied == inputs.copied);
         let is_starved = inputs.lacks_records && self.goal.reached(inputs.copied).is_none();
@@ -375,7 +384,8 @@ mod tests {
         }
     }
 
-    /// A copy that ends at offset 10. The source and the destination answer, and nothing is awaited.
+    /// A copy that ends at offset 10. The source and the destination answer, and nothing is
+    /// awaited.
     fn quiet() -> StopInputs<Duration> {
         StopInputs {
             now: Duration::from_secs(100),

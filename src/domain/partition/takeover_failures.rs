@@ -15,7 +15,8 @@ const PAUSE: Duration = Duration::from_secs(60);
 pub enum TakeoverResult {
     /// The log has grown, or has jumped.
     Advanced,
-    /// The takeover says nothing about the next takeover: another process had the broker id, or the owner had other plans.
+    /// The takeover says nothing about the next takeover: another process had the broker id, or the
+    /// owner had other plans.
     Void,
     /// A retry may succeed.
     Retriable,

@@ -1,4 +1,5 @@
-//! The transactions behind a source's last stable offset that a stop does not copy. Must not read logs.
+//! The transactions behind a source's last stable offset that a stop does not copy. Must not read
+//! logs.
 
 use std::collections::HashMap;
 
@@ -25,7 +26,8 @@ pub struct Undecided {
 }
 
 impl Undecided {
-    /// The transactions that reach behind `offset`, in the form of a broker's list of aborted transactions.
+    /// The transactions that reach behind `offset`, in the form of a broker's list of aborted
+    /// transactions.
     pub fn aborted_from(&self, offset: i64) -> Vec<(ProducerId, i64)> {
         let reaching = self
             .hidden
@@ -51,13 +53,15 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Takes one batch. `aborts` is set for the batch that ends a transaction: true if it is aborted.
+    /// Takes one batch. `aborts` is set for the batch that ends a transaction: true if it is
+    /// aborted.
     pub fn see(&mut self, producer_id: ProducerId, base: i64, end: i64, aborts: Option<bool>) {
         let Some(aborts) = aborts else {
             self.open.entry(producer_id).or_insert(base);
             return;
         };
-        // A transaction can have begun before the range. If it has no record here, its end marker counts as its beginning.
+        // A transaction can have begun before the range. If it has no record here, its end marker
+        // counts as its beginning.
         let first_offset = self.open.remove(&producer_id).unwrap_or(base);
         if aborts {
             self.aborted.push(Hidden {

@@ -1,4 +1,5 @@
-//! The waits that only some states of a partition have: for a comparison, a removal or a transaction. Must not ask brokers.
+//! The waits that only some states of a partition have: for a comparison, a removal or a
+//! transaction. Must not ask brokers.
 
 use super::{State, TimePoint};
 use crate::status::OpenTransaction;

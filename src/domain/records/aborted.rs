@@ -1,5 +1,6 @@
-//! Finds the batches of aborted transactions in a Fetch response, like a read_committed consumer (`CompletedFetch` of Kafka's consumer).
-//! Must not read records: the caller knows the abort markers.
+//! Finds the batches of aborted transactions in a Fetch response, like a read_committed consumer
+//! (`CompletedFetch` of Kafka's consumer). Must not read records: the caller knows the abort
+//! markers.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -15,7 +16,8 @@ pub struct Aborted {
 }
 
 impl Aborted {
-    /// Takes the list of the response: producers and the first offsets of their aborted transactions.
+    /// Takes the list of the response: producers and the first offsets of their aborted
+    /// transactions.
     pub fn new(list: impl IntoIterator<Item = (ProducerId, i64)>) -> Self {
         let mut ahead: Vec<_> = list.into_iter().collect();
         ahead.sort_by_key(|(_, first_offset)| Reverse(*first_offset));
@@ -25,7 +27,8 @@ impl Aborted {
         }
     }
 
-    /// True if the batch belongs to an aborted transaction. Call this for every batch of the response, in order.
+    /// True if the batch belongs to an aborted transaction. Call this for every batch of the
+    /// response, in order.
     pub fn hides(&mut self, header: &BatchHeader, abort_marker: bool) -> bool {
         while let Some((producer_id, _)) = self
             .ahead

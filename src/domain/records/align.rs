@@ -1,4 +1,5 @@
-//! Decides whether the copy can continue from the source, by the ends and records of both logs. Must not read logs.
+//! Decides whether the copy can continue from the source, by the ends and records of both logs.
+//! Must not read logs.
 
 use std::time::Duration;
 
@@ -26,8 +27,8 @@ pub struct Ends {
     pub destination_last_stable_offset: i64,
 }
 
-/// Records that both logs have, because truemirror copied one log from the other before. They are not compared again, except for the last
-/// [`COMPARED_OFFSETS`].
+/// Records that both logs have, because truemirror copied one log from the other before. They are
+/// not compared again, except for the last [`COMPARED_OFFSETS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Shared {
     /// Both logs have the same records below this offset; 0 if unknown.
@@ -36,12 +37,14 @@ pub struct Shared {
     pub from_destination: bool,
     /// The newest round between both topics. See [`history`](crate::failback::history).
     pub fact: Option<Fact>,
-    /// The mirror has compared the destination's log up to this offset, and is its only writer from there on.
+    /// The mirror has compared the destination's log up to this offset, and is its only writer from
+    /// there on.
     pub adopted_below: Option<i64>,
 }
 
 impl Shared {
-    /// The ends without the first records of the source, if only the destination's own retention has removed them.
+    /// The ends without the first records of the source, if only the destination's own retention
+    /// has removed them.
     pub fn without_removed(self, ends: Ends) -> Ends {
         let start = ends.destination_log_start_offset;
         if start > self.removable_below() {
@@ -99,7 +102,8 @@ pub enum AlignFailure {
         /// Next offset of the destination.
         destination_end: i64,
     },
-    /// The destination has records that were not copied, and the source no longer has these offsets.
+    /// The destination has records that were not copied, and the source no longer has these
+    /// offsets.
     #[error(
         "the destination has records from offset {offset} on that are not known to be copied, and the source starts at offset \
          {source_start}, so they cannot be compared"
@@ -185,8 +189,8 @@ pub enum AlignFailure {
     },
 }
 
-/// After an election, a source can show records again that the previous leader had removed. Followers learn of a new log start with
-/// their next fetch, so this passes within this time.
+/// After an election, a source can show records again that the previous leader had removed.
+/// Followers learn of a new log start with their next fetch, so this passes within this time.
 const REMOVED_AGAIN_WITHIN: Duration = Duration::from_secs(60);
 
 impl AlignFailure {
@@ -206,15 +210,17 @@ impl AlignFailure {
         code.with(self)
     }
 
-    /// True if the failure may pass by itself: a new source leader shows records that the previous leader had removed, and that truemirror
-    /// then removed from the copy. Only for a log that was `mirrored_before`. `lasted` is the duration of the failure.
+    /// True if the failure may pass by itself: a new source leader shows records that the previous
+    /// leader had removed, and that truemirror then removed from the copy. Only for a log that was
+    /// `mirrored_before`. `lasted` is the duration of the failure.
     pub fn may_pass(&self, mirrored_before: bool, lasted: Duration) -> bool {
         matches!(self, Self::BeginningMissing { .. })
             && mirrored_before
             && lasted < REMOVED_AGAIN_WITHIN
     }
 
-    /// The first different offset, if recreating the destination topic would help; `None` if the cause is at the source or temporary.
+    /// The first different offset, if recreating the destination topic would help; `None` if the
+    /// cause is at the source or temporary.
     pub fn diverged_at(&self) -> Option<i64> {
         match self {
             Self::Ahead { source_end, .. } | Self::AheadByStop { source_end } => Some(*source_end),
@@ -227,7 +233,8 @@ impl AlignFailure {
     }
 }
 
-/// Judges the ends of both logs. `ahead_by` is the producer of the destination's batch at the source's end, if the destination is ahead.
+/// Judges the ends of both logs. `ahead_by` is the producer of the destination's batch at the
+/// source's end, if the destination is ahead.
 pub fn first_look(ends: &Ends, ahead_by: ProducerId) -> InitialCheck {
     let Ends {
         source_log_start_offset: source_start,
@@ -265,7 +272,8 @@ pub fn first_look(ends: &Ends, ahead_by: ProducerId) -> InitialCheck {
     }
 }
 
-/// Checks the producers of destination batches, in log order. Adopted batches existed before the mirror, and only their content matters.
+/// Checks the producers of destination batches, in log order. Adopted batches existed before the
+/// mirror, and only their content matters.
 #[derive(Clone, Debug)]
 pub struct Ownership {
     ours: Vec<ProducerId>,
@@ -275,7 +283,8 @@ pub struct Ownership {
 }
 
 impl Ownership {
-    /// `ours` has all generations of our producer id. Batches below our first batch count as adopted.
+    /// `ours` has all generations of our producer id. Batches below our first batch count as
+    /// adopted.
     pub fn new(ours: Vec<ProducerId>) -> Self {
         Self {
             ours,

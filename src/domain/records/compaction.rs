@@ -1,8 +1,9 @@
 //! The offsets of a topic that a cleaner may have worked on. Must not read configs or logs.
 //!
-//! Kafka keeps the holes of a log when `cleanup.policy` changes from `compact` to `delete`, and each replica has cleaned at its own times.
-//! So the present policy does not explain them, and a note remembers the earlier one. The note is *open* while the topic is compacted. After
-//! the change it is *closed*: it has the ends of the source's partitions at that time.
+//! Kafka keeps the holes of a log when `cleanup.policy` changes from `compact` to `delete`, and
+//! each replica has cleaned at its own times. So the present policy does not explain them, and a
+//! note remembers the earlier one. The note is *open* while the topic is compacted. After the
+//! change it is *closed*: it has the ends of the source's partitions at that time.
 
 use super::align::Shared;
 use crate::state_topic::group_records::Ends;
@@ -27,7 +28,8 @@ pub fn is_open(note: &Ends) -> bool {
     note.keys().all(|place| ID_PLACES.contains(place))
 }
 
-/// True if the note names one of these topics, in either role. One is enough: a log keeps its holes when the other topic is created again.
+/// True if the note names one of these topics, in either role. One is enough: a log keeps its holes
+/// when the other topic is created again.
 pub fn is_about(note: &Ends, ids: [TopicId; 2]) -> bool {
     let is_noted = |id: TopicId| {
         let mut noted = ID_PLACES.iter().filter_map(|place| note.get(place));
@@ -46,7 +48,8 @@ pub struct CompactionNotes {
 }
 
 impl CompactionNotes {
-    /// Below this offset a cleaner may have removed records from either log of the partition. 0 if the topic was never seen compacted.
+    /// Below this offset a cleaner may have removed records from either log of the partition. 0 if
+    /// the topic was never seen compacted.
     pub fn compacted_below(&self, partition: i32, shared: Shared) -> i64 {
         let bound = |note: &Ends, while_open: i64| match is_open(note) {
             true => while_open,
@@ -54,7 +57,8 @@ impl CompactionNotes {
             false => note.get(&partition).copied().unwrap_or(0),
         };
 
-        // A stopped or deleted mirror does not close its note. So that note counts only for the offsets of earlier rounds.
+        // A stopped or deleted mirror does not close its note. So that note counts only for the
+        // offsets of earlier rounds.
         let of_earlier_rounds = match (shared.running(), shared.fact) {
             (Some(running), _) => running.written_from,
             (None, Some(stopped)) => stopped.history.log_end.unwrap_or(shared.below),

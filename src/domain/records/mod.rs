@@ -1,4 +1,5 @@
-//! The records of both logs: which batches are copied, and whether a copy agrees with its source. Must not read logs.
+//! The records of both logs: which batches are copied, and whether a copy agrees with its source.
+//! Must not read logs.
 
 pub mod aborted;
 pub mod align;

@@ -1,6 +1,7 @@
 //! Plans appends for fetched batches. Must not see record bytes: the plan names batches by index.
 //!
-//! The copy gets the records that a read_committed consumer of the source sees, and fillers at offsets without a visible record.
+//! The copy gets the records that a read_committed consumer of the source sees, and fillers at
+//! offsets without a visible record.
 
 use thiserror::Error;
 
@@ -24,8 +25,8 @@ pub enum Action {
         /// Position in the list that was planned.
         index: usize,
     },
-    /// Encode the batch with this index again, from the next offset on, and append it. Needed if offsets are missing in the batch, or if its
-    /// timestamps come from the source broker.
+    /// Encode the batch with this index again, from the next offset on, and append it. Needed if
+    /// offsets are missing in the batch, or if its timestamps come from the source broker.
     Recode {
         /// Position in the list that was planned.
         index: usize,
@@ -54,8 +55,8 @@ pub enum PlanFailure {
     },
 }
 
-/// Plans `batches` of one response, in log order, from offset `cursor` on. Stops at the first batch that cannot be copied faithfully, and still
-/// returns the actions before it.
+/// Plans `batches` of one response, in log order, from offset `cursor` on. Stops at the first batch
+/// that cannot be copied faithfully, and still returns the actions before it.
 pub fn plan<'a>(
     cursor: i64,
     batches: impl IntoIterator<Item = Seen<'a>>,

@@ -22,7 +22,8 @@ struct Stretch {
 }
 
 impl Stretch {
-    /// The part inside `bounds`. Assumes that the offsets outside were the compared ones, so that the count is never too high.
+    /// The part inside `bounds`. Assumes that the offsets outside were the compared ones, so that
+    /// the count is never too high.
     fn inside(&self, bounds: &Range<i64>) -> Option<Self> {
         let offsets = self.offsets.start.max(bounds.start)..self.offsets.end.min(bounds.end);
         let outside = length(&self.offsets).saturating_sub(length(&offsets));
@@ -35,7 +36,8 @@ fn length(offsets: &Range<i64>) -> i64 {
     offsets.end.saturating_sub(offsets.start).max(0)
 }
 
-/// The verified range of a partition: starts with the newest offsets and grows downwards with each sample.
+/// The verified range of a partition: starts with the newest offsets and grows downwards with each
+/// sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
     equal: Option<Range<i64>>,
@@ -87,7 +89,8 @@ impl Verified {
         below.chain(inside(equal.end..i64::MAX)).collect()
     }
 
-    /// Remembers `equal` before a sample that does not touch it. Too many stretches cost precision, not memory.
+    /// Remembers `equal` before a sample that does not touch it. Too many stretches cost precision,
+    /// not memory.
     fn set_aside(&mut self) {
         self.earlier = self.stretches();
         while self.earlier.len() > STRETCHES {
@@ -99,7 +102,8 @@ impl Verified {
         }
     }
 
-    /// The next offsets to compare in `log`. New records come first, then older ones. After the oldest it starts again with the newest.
+    /// The next offsets to compare in `log`. New records come first, then older ones. After the
+    /// oldest it starts again with the newest.
     pub fn next_sample(&self, log: &Range<i64>) -> Range<i64> {
         let below = |end: i64| end.saturating_sub(self.count).max(log.start).min(end)..end;
         let newest = below(log.end);

@@ -24,7 +24,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Ends the stopped topics of a mirror whose source was built anew. Their write fences went with the old cluster.
+    /// Ends the stopped topics of a mirror whose source was built anew. Their write fences went
+    /// with the old cluster.
     #[doc(hidden)]
     pub fn end_stopped_topics(&mut self, mirror: &Arc<str>) {
         for (topic, _) in self

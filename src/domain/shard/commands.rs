@@ -1,4 +1,5 @@
-//! Reads and writes the records of commands. Must not decide what they say: `promotions` and `failback::planner` do.
+//! Reads and writes the records of commands. Must not decide what they say: `promotions` and
+//! `failback::planner` do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +59,8 @@ impl Draft<'_> {
     /// Applies each update whose record has not changed since it was planned.
     #[doc(hidden)]
     pub fn update_commands(&mut self, mirror: &Arc<str>, updates: Vec<Update>) {
-        // The deletion of a mirror removes its records of commands once, so a later record would stay in the state topic.
+        // The deletion of a mirror removes its records of commands once, so a later record would
+        // stay in the state topic.
         if self.mirror(mirror).is_none_or(|mirror| mirror.deleting) {
             return;
         }
@@ -71,7 +73,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes the records of commands for topics that are gone, unless a record has changed or the mirror has the name again.
+    /// Removes the records of commands for topics that are gone, unless a record has changed or the
+    /// mirror has the name again.
     #[doc(hidden)]
     pub fn forget_commands(&mut self, mirror: &Arc<str>, topics: BTreeMap<Arc<str>, Commands>) {
         for (topic, old) in topics {

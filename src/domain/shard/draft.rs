@@ -77,7 +77,8 @@ impl<'s> Draft<'s> {
         }
     }
 
-    /// The names of the mirror's topics in the log, and of all topics in this draft. A name can come twice.
+    /// The names of the mirror's topics in the log, and of all topics in this draft. A name can
+    /// come twice.
     pub(super) fn topic_names(&self, mirror: &Arc<str>) -> impl Iterator<Item = &Arc<str>> {
         let logged = self.shard.topics_of(mirror).map(|(name, _)| name);
         let drafted = self.records.iter().filter_map(|record| match &record.key {
@@ -98,7 +99,8 @@ impl<'s> Draft<'s> {
         }
     }
 
-    /// Appends values again if a record with an older state epoch follows them in the log. Compaction would keep only that record.
+    /// Appends values again if a record with an older state epoch follows them in the log.
+    /// Compaction would keep only that record.
     pub fn rewrite(&mut self, overtaken: Vec<StateRecord>) {
         for record in overtaken {
             self.put(record.key, record.value);

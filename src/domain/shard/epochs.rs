@@ -1,4 +1,5 @@
-//! Records the leader epochs of the source, and the progress of a stop that raises those of the copy. Must not choose an election.
+//! Records the leader epochs of the source, and the progress of a stop that raises those of the
+//! copy. Must not choose an election.
 
 use std::sync::Arc;
 
@@ -15,12 +16,14 @@ pub enum EpochChange {
     Copied,
     /// truemirror is about to change the replica order of these partitions.
     Begin(Vec<Origin>),
-    /// The elections are over, and these partitions are not set back yet. `was_due` is false if the elections only set partitions back.
+    /// The elections are over, and these partitions are not set back yet. `was_due` is false if the
+    /// elections only set partitions back.
     End { left: Vec<Origin>, was_due: bool },
 }
 
 impl Draft<'_> {
-    /// Changes the leader epochs in the record of a topic. A change does not apply to a stop that a start has ended.
+    /// Changes the leader epochs in the record of a topic. A change does not apply to a stop that a
+    /// start has ended.
     #[doc(hidden)]
     pub fn change_epochs(&mut self, mirror: &Arc<str>, topic: &Arc<str>, change: EpochChange) {
         self.update_topic(mirror, topic, |new| {

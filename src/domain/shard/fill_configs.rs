@@ -1,4 +1,5 @@
-//! Adds the configs of a bulk fill to the values that `stop` restores, and removes them. Must not choose the configs.
+//! Adds the configs of a bulk fill to the values that `stop` restores, and removes them. Must not
+//! choose the configs.
 
 use std::sync::Arc;
 
@@ -8,8 +9,8 @@ use crate::topics::desired::{Values, Wanted};
 use crate::types::TopicId;
 
 impl Draft<'_> {
-    /// Records the `own` values of a topic before a fill changes them, and returns all values to restore. `None` if the configs of this
-    /// destination topic are not truemirror's to change.
+    /// Records the `own` values of a topic before a fill changes them, and returns all values to
+    /// restore. `None` if the configs of this destination topic are not truemirror's to change.
     #[doc(hidden)]
     pub fn record_fill_configs(
         &mut self,

@@ -1,4 +1,5 @@
-//! Records the commits and configs of groups that belong to a mirror. Must not decide which commits these are.
+//! Records the commits and configs of groups that belong to a mirror. Must not decide which commits
+//! these are.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,8 +84,9 @@ impl Draft<'_> {
         }
     }
 
-    /// Writes or removes records about groups. `inherited` are the topics with inherited commits that the caller has seen. Returns false
-    /// and writes nothing if these topics have changed since, or if the mirror is being deleted.
+    /// Writes or removes records about groups. `inherited` are the topics with inherited commits
+    /// that the caller has seen. Returns false and writes nothing if these topics have changed
+    /// since, or if the mirror is being deleted.
     #[doc(hidden)]
     pub fn write_groups(
         &mut self,
@@ -102,7 +104,8 @@ impl Draft<'_> {
         true
     }
 
-    /// Records that the copy of a topic starts at `ends`, and that all commits at the destination date from before the copy.
+    /// Records that the copy of a topic starts at `ends`, and that all commits at the destination
+    /// date from before the copy.
     #[doc(hidden)]
     pub fn inherit_commits(&mut self, mirror: &Arc<str>, topic: &Arc<str>, ends: &Ends) {
         let mut lowest = self.inherited(mirror).remove(topic).unwrap_or_default();
@@ -114,7 +117,8 @@ impl Draft<'_> {
         let fits =
             |key: &GroupKey| matches!(key, GroupKey::Commits { topic: of, .. } if of == topic);
         for (key, value) in self.group_range(mirror, first, fits) {
-            // A group that must still go back keeps its record: an earlier limit can be lower than the new end.
+            // A group that must still go back keeps its record: an earlier limit can be lower than
+            // the new end.
             let kept = match value {
                 GroupValue::Commits(mut own) if !own.limits.is_empty() => {
                     keep_lower(&mut own.limits, ends);

@@ -36,7 +36,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Marks a mirror as deleted. The coordinators of its keys then remove them; the mirror's own key goes last.
+    /// Marks a mirror as deleted. The coordinators of its keys then remove them; the mirror's own
+    /// key goes last.
     ///
     /// # Errors
     /// [`Refusal::UnknownMirror`], [`Refusal::NotEmpty`].
@@ -59,8 +60,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Writes a tombstone for each key of the mirror in this state partition. Keeps a record of its stopped topics, which belong to clients,
-    /// with the history of their partitions.
+    /// Writes a tombstone for each key of the mirror in this state partition. Keeps a record of its
+    /// stopped topics, which belong to clients, with the history of their partitions.
     pub fn forget_mirror(&mut self, mirror: &Arc<str>) {
         self.remove_notes(|key| key.mirror == *mirror && !key.note.outlives_mirror());
         self.remove_commands(mirror);

@@ -1,5 +1,6 @@
-//! One state partition: its values, and the new records of a request. Must not wait, append or answer: the caller appends the records of a
-//! [`Draft`], applies them when they are in the log, and only then answers.
+//! One state partition: its values, and the new records of a request. Must not wait, append or
+//! answer: the caller appends the records of a [`Draft`], applies them when they are in the log,
+//! and only then answers.
 
 mod acknowledgements;
 mod acls;
@@ -65,8 +66,9 @@ struct Stored {
 }
 
 impl Shard {
-    /// Applies the record at `offset` of the log. A record with an older state epoch than the known value changes nothing. But the known
-    /// value must then be written again ([`Shard::overtaken`]), because compaction keeps the last record, not the newest state.
+    /// Applies the record at `offset` of the log. A record with an older state epoch than the known
+    /// value changes nothing. But the known value must then be written again
+    /// ([`Shard::overtaken`]), because compaction keeps the last record, not the newest state.
     pub fn apply(&mut self, offset: i64, record: StateRecord) {
         let Some(value) = record.value else {
             self.values.remove(&record.key);
@@ -168,13 +170,15 @@ impl Shard {
         self.overtaken.iter().filter_map(current).collect()
     }
 
-    /// True once a coordinator has taken this log over. It writes its own record last, so everything that had to be written first is there.
+    /// True once a coordinator has taken this log over. It writes its own record last, so
+    /// everything that had to be written first is there.
     pub fn is_taken_over(&self) -> bool {
         self.get(&StateKey::Coordinator).is_some()
     }
 
-    /// The records to write into this log if the log behind `remembered` was lost. There are none if a coordinator has taken this log over,
-    /// because then the log is right. Values keep their state epochs, and newer values in the log stay.
+    /// The records to write into this log if the log behind `remembered` was lost. There are none
+    /// if a coordinator has taken this log over, because then the log is right. Values keep their
+    /// state epochs, and newer values in the log stay.
     pub fn restored_from(&self, remembered: &Self) -> Vec<StateRecord> {
         if self.is_taken_over() {
             return Vec::new();

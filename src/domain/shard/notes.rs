@@ -1,4 +1,5 @@
-//! Records notes, and removes the records of topics that have ended. Must not decide whether a topic has ended.
+//! Records notes, and removes the records of topics that have ended. Must not decide whether a
+//! topic has ended.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -52,7 +53,8 @@ impl Shard {
 }
 
 impl Draft<'_> {
-    /// The records to append. A large decision takes several appends, so a note or a record of commands comes first and goes last.
+    /// The records to append. A large decision takes several appends, so a note or a record of
+    /// commands comes first and goes last.
     #[doc(hidden)]
     pub fn into_all_records(mut self) -> Vec<AnyRecord> {
         let notes = std::mem::take(&mut self.notes)

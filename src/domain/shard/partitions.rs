@@ -40,8 +40,9 @@ pub struct PartitionWrite {
 }
 
 impl PartitionWrite {
-    /// Merges this write with an earlier one that was not sent. Keeps the doubts and the fill stage of the earlier write, because a new state
-    /// does not cancel them. If this write has only doubts or a stage, keeps all of the earlier write.
+    /// Merges this write with an earlier one that was not sent. Keeps the doubts and the fill stage
+    /// of the earlier write, because a new state does not cancel them. If this write has only
+    /// doubts or a stage, keeps all of the earlier write.
     pub fn in_place_of(self, earlier: Self) -> Self {
         let doubts = self.doubts.or(earlier.doubts);
         let fill_stage = self.fill_stage.or(earlier.fill_stage);
@@ -76,9 +77,11 @@ impl PartitionWrite {
 impl PartitionValue {
     /// The value after a write, with the same state epoch.
     ///
-    /// Without explicit values, the previous state and the number of failures follow KIP-1279: FAILED adds 1 (a partition that waits for an
-    /// operator keeps waiting); PAUSED, STOPPED and a new start reset the number. `adopted_below` is cleared if the topic was an ordinary topic,
-    /// or may be another topic now. The fill stage outlasts every state, and a log that awaits the cleaner is neither MIRRORING nor STOPPED.
+    /// Without explicit values, the previous state and the number of failures follow KIP-1279:
+    /// FAILED adds 1 (a partition that waits for an operator keeps waiting); PAUSED, STOPPED and a
+    /// new start reset the number. `adopted_below` is cleared if the topic was an ordinary topic,
+    /// or may be another topic now. The fill stage outlasts every state, and a log that awaits the
+    /// cleaner is neither MIRRORING nor STOPPED.
     ///
     /// # Errors
     /// [`Refusal::StateEpoch`], [`Refusal::Transition`].
@@ -145,7 +148,8 @@ impl PartitionValue {
 }
 
 impl Draft<'_> {
-    /// Writes a partition's state ([`PartitionValue::after`]) and returns its state epoch. Writes nothing if there is no change.
+    /// Writes a partition's state ([`PartitionValue::after`]) and returns its state epoch. Writes
+    /// nothing if there is no change.
     ///
     /// # Errors
     /// [`Refusal::StateEpoch`], [`Refusal::Transition`].
@@ -208,7 +212,8 @@ mod tests {
         use FillStage::{Cleaning, Closing, Filling, Prefix};
         use PartitionState::{Failed, LogTruncation, Mirroring, Stopped, Stopping};
         let none = FillStage::None;
-        // The state and the stage before, those of the write, and the stage after it unless it is refused.
+        // The state and the stage before, those of the write, and the stage after it unless it is
+        // refused.
         for (state, fill_stage, to, written, wanted) in [
             (LogTruncation, Filling, Some(Mirroring), None, None),
             (Stopping, Cleaning, Some(Stopped), None, None),

@@ -1,5 +1,5 @@
-//! Records the commands that send the clients of a pair to this cluster. Must not compare them with the commands of the other site:
-//! `failback::direction` does.
+//! Records the commands that send the clients of a pair to this cluster. Must not compare them with
+//! the commands of the other site: `failback::direction` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ pub struct Command {
     pub now_ms: i64,
     /// New topics belong to this cluster from now on.
     pub is_for_all: bool,
-    /// Both sites as the process knows them. The draft replaces the records of this site by the current ones.
+    /// Both sites as the process knows them. The draft replaces the records of this site by the
+    /// current ones.
     pub snapshot: Snapshot,
 }
 
@@ -148,7 +149,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Stops the copies that somebody has released by hand, and records a conflict for each. Returns the topics that it has stopped.
+    /// Stops the copies that somebody has released by hand, and records a conflict for each.
+    /// Returns the topics that it has stopped.
     #[doc(hidden)]
     pub fn release_topics(
         &mut self,
@@ -174,7 +176,8 @@ impl Draft<'_> {
                 .promote_topic(mirror, topic, None, options, command)
                 .is_ok()
             {
-                // The operator has set the configs, and the groups belong to the clients. Only the ACLs of the mirror are left to remove.
+                // The operator has set the configs, and the groups belong to the clients. Only the
+                // ACLs of the mirror are left to remove.
                 self.update_topic(mirror, topic, |new| {
                     new.restored_configs.clear();
                     new.last_round_made = true;

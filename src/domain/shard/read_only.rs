@@ -7,8 +7,8 @@ use super::Draft;
 use crate::state_topic::values::TopicValue;
 
 impl Draft<'_> {
-    /// Records the ACLs of these topics as ours, before their creation. Returns the topics with a record. Leaves out topics that an operator
-    /// has stopped in the meantime.
+    /// Records the ACLs of these topics as ours, before their creation. Returns the topics with a
+    /// record. Leaves out topics that an operator has stopped in the meantime.
     pub fn own_denials(
         &mut self,
         mirror: &Arc<str>,

@@ -6,7 +6,8 @@ use super::Draft;
 use crate::state_topic::source_watch::SourceWatch;
 
 impl Draft<'_> {
-    /// Records a watch that was computed from the topic's record with `state_epoch`. False if a command has changed the record since.
+    /// Records a watch that was computed from the topic's record with `state_epoch`. False if a
+    /// command has changed the record since.
     #[doc(hidden)]
     pub fn record_watch(
         &mut self,

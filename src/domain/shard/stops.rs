@@ -1,4 +1,5 @@
-//! Records a stop that first copies new partitions of the source, and the end of this wait. Must not decide how long the stop waits.
+//! Records a stop that first copies new partitions of the source, and the end of this wait. Must
+//! not decide how long the stop waits.
 
 use std::sync::Arc;
 
@@ -19,7 +20,8 @@ pub struct StopOptions {
 }
 
 impl Draft<'_> {
-    /// Stops a topic. With [`Addition::Topic`] the topic needs no record yet. A paused topic gets no additions: its copy ends where it is.
+    /// Stops a topic. With [`Addition::Topic`] the topic needs no record yet. A paused topic gets
+    /// no additions: its copy ends where it is.
     #[doc(hidden)]
     pub fn stop_topic(
         &mut self,
@@ -55,8 +57,9 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Ends the wait of a stop for new partitions. `exists` says that the mirror has created or accepted the destination topic. Otherwise
-    /// a new topic loses its record, because there is nothing to stop.
+    /// Ends the wait of a stop for new partitions. `exists` says that the mirror has created or
+    /// accepted the destination topic. Otherwise a new topic loses its record, because there is
+    /// nothing to stop.
     #[doc(hidden)]
     pub fn end_additions(&mut self, mirror: &Arc<str>, topic: &Arc<str>, exists: bool) {
         match self.topic(mirror, topic).and_then(|old| old.stop_adds) {

@@ -7,7 +7,8 @@ use crate::state_topic::state::DesiredState;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use crate::state_topic::values::TopicValue;
 
-/// The record of a switch has the names of its topics, and must fit into a batch of the state topic.
+/// The record of a switch has the names of its topics, and must fit into a batch of the state
+/// topic.
 const NAME_BYTES: usize = 200_000;
 
 /// The topics that a request for a switch selects.
@@ -29,7 +30,8 @@ impl Draft<'_> {
         self.mirror(mirror)?.switch.as_deref()
     }
 
-    /// Begins a switch of the topics that are meant, or finds the switch that has them. A mirror runs one switch at a time.
+    /// Begins a switch of the topics that are meant, or finds the switch that has them. A mirror
+    /// runs one switch at a time.
     #[doc(hidden)]
     pub fn begin_switch(
         &mut self,
@@ -103,10 +105,11 @@ impl Draft<'_> {
         is_current
     }
 
-    /// Stops all topics of a switch that is still at the step `from`. False if it is not, or if a topic is not mirrored any more.
+    /// Stops all topics of a switch that is still at the step `from`. False if it is not, or if a
+    /// topic is not mirrored any more.
     ///
-    /// The record of the switch comes first: it is the decision. If only a part of the records reaches the log, the next coordinator
-    /// repeats the call from [`SwitchStep::Stop`].
+    /// The record of the switch comes first: it is the decision. If only a part of the records
+    /// reaches the log, the next coordinator repeats the call from [`SwitchStep::Stop`].
     #[doc(hidden)]
     pub fn stop_switch(
         &mut self,

@@ -578,8 +578,9 @@ enum Fate {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// Batches of requests, each appended at once, lost, or appended without a response, after both of which the
-    /// coordinator forgets and reloads: what it holds is always what replay gives, and every success is in the log.
+    /// Batches of requests, each appended at once, lost, or appended without a response, after both
+    /// of which the coordinator forgets and reloads: what it holds is always what replay gives, and
+    /// every success is in the log.
     #[test]
     fn replay_of_the_log_is_the_state(
         batches in prop::collection::vec(

@@ -33,7 +33,8 @@ pub enum TopicChange {
 impl Draft<'_> {
     /// Changes the desired state of a topic. True if the state is new.
     ///
-    /// `seen_offset` is the end of the state partition when the request was checked. A later change of the topic refuses the request.
+    /// `seen_offset` is the end of the state partition when the request was checked. A later change
+    /// of the topic refuses the request.
     ///
     /// # Errors
     /// See [`Refusal`].
@@ -102,9 +103,10 @@ impl Draft<'_> {
         }
     }
 
-    /// Records a topic before the mirror works on it. Keeps the desired state, the mark of a recreation with its id, the record of our ACL and
-    /// the name of the rescue topic. Keeps the first number of partitions and the configs of a bulk fill while the same destination
-    /// topic is held.
+    /// Records a topic before the mirror works on it. Keeps the desired state, the mark of a
+    /// recreation with its id, the record of our ACL and the name of the rescue topic. Keeps the
+    /// first number of partitions and the configs of a bulk fill while the same destination topic
+    /// is held.
     pub fn remember_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>, mut seen: TopicValue) {
         let old = self.topic(mirror, topic);
         let held = old.filter(|old| {
@@ -140,8 +142,9 @@ impl Draft<'_> {
             return;
         }
 
-        // A recreation by truemirror keeps the id until `mark_topic`, so somebody else has replaced the copy. The new topic has had no
-        // repair, and no operator has seen what a repair would remove from it.
+        // A recreation by truemirror keeps the id until `mark_topic`, so somebody else has replaced
+        // the copy. The new topic has had no repair, and no operator has seen what a repair would
+        // remove from it.
         let old_id = old.map(|old| old.destination_topic_id).unwrap_or_default();
         if !old_id.is_zero() && old_id != new.destination_topic_id {
             self.set_note(Note::Repaired.of(mirror, topic), None);
@@ -157,14 +160,16 @@ impl Draft<'_> {
         }
     }
 
-    /// Removes the record of a topic that belongs to another mirror. There is nothing to stop or to set back.
+    /// Removes the record of a topic that belongs to another mirror. There is nothing to stop or to
+    /// set back.
     pub fn forget_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self.topic(mirror, topic).is_some() {
             self.put(topic_key(mirror, topic), None);
         }
     }
 
-    /// Records the values that `stop` sets back for held configs. Returns false and writes nothing if the topic is stopping or stopped.
+    /// Records the values that `stop` sets back for held configs. Returns false and writes nothing
+    /// if the topic is stopping or stopped.
     pub fn renew_restored(
         &mut self,
         mirror: &Arc<str>,
@@ -181,8 +186,9 @@ impl Draft<'_> {
         is_held
     }
 
-    /// Records the id of a destination topic, with or without the mark of a recreation. Returns false and writes nothing if the topic should
-    /// get the mark but its desired state is not MIRRORING.
+    /// Records the id of a destination topic, with or without the mark of a recreation. Returns
+    /// false and writes nothing if the topic should get the mark but its desired state is not
+    /// MIRRORING.
     pub fn mark_topic(
         &mut self,
         mirror: &Arc<str>,
@@ -216,7 +222,8 @@ impl Draft<'_> {
         true
     }
 
-    /// Records the rescue topic of a topic, before truemirror creates it; `None` if there are no records to save.
+    /// Records the rescue topic of a topic, before truemirror creates it; `None` if there are no
+    /// records to save.
     pub fn name_rescue_topic(
         &mut self,
         mirror: &Arc<str>,
@@ -231,12 +238,14 @@ impl Draft<'_> {
         });
     }
 
-    /// Records that the rescued records are cut from their topic. The next repair gets another rescue topic.
+    /// Records that the rescued records are cut from their topic. The next repair gets another
+    /// rescue topic.
     pub fn close_rescue(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.update_topic(mirror, topic, |new| new.rescue_is_open = false);
     }
 
-    /// Changes the record of a topic. Writes nothing if the topic has no record, or if the record stays the same.
+    /// Changes the record of a topic. Writes nothing if the topic has no record, or if the record
+    /// stays the same.
     pub(super) fn update_topic(
         &mut self,
         mirror: &Arc<str>,

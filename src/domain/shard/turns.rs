@@ -1,4 +1,5 @@
-//! Records the claims and turns of a mirror that has a pair. Must not decide whose turn it is: `failback::planner` does.
+//! Records the claims and turns of a mirror that has a pair. Must not decide whose turn it is:
+//! `failback::planner` does.
 
 use std::sync::Arc;
 
@@ -17,7 +18,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Claims a topic, which stays stopped. Returns its record; `None` if the mirror has the topic, forgets it, or is deleted.
+    /// Claims a topic, which stays stopped. Returns its record; `None` if the mirror has the topic,
+    /// forgets it, or is deleted.
     #[doc(hidden)]
     pub fn claim_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         self.mirror(mirror)
@@ -39,8 +41,9 @@ impl Draft<'_> {
         self.topic(mirror, topic).cloned()
     }
 
-    /// Starts a claimed topic with the record of this turn. Withdraws the claim without such a record, or if the record of the topic is
-    /// not at `state_epoch` any more. True if the topic is started.
+    /// Starts a claimed topic with the record of this turn. Withdraws the claim without such a
+    /// record, or if the record of the topic is not at `state_epoch` any more. True if the topic is
+    /// started.
     #[doc(hidden)]
     pub fn settle_claim(
         &mut self,
@@ -85,7 +88,8 @@ impl Draft<'_> {
             .collect()
     }
 
-    /// Gives a first way back the ids that its pair has stopped, as each later turn has them. So its record ends with these topics.
+    /// Gives a first way back the ids that its pair has stopped, as each later turn has them. So
+    /// its record ends with these topics.
     #[doc(hidden)]
     pub fn continue_topics(&mut self, mirror: &Arc<str>, topic: &Arc<str>, theirs: &TopicValue) {
         self.update_topic(mirror, topic, |new| {
@@ -97,7 +101,8 @@ impl Draft<'_> {
         });
     }
 
-    /// Starts a topic that the mirror still has, within the same turn. False if the topic needs a claim.
+    /// Starts a topic that the mirror still has, within the same turn. False if the topic needs a
+    /// claim.
     #[doc(hidden)]
     pub fn start_within_turn(
         &mut self,
@@ -131,7 +136,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Like [`Draft::remember_topic`]. Refuses a hold that comes after the end of a turn: the pair may have the topic by now.
+    /// Like [`Draft::remember_topic`]. Refuses a hold that comes after the end of a turn: the pair
+    /// may have the topic by now.
     #[doc(hidden)]
     pub fn remember_within_turn(
         &mut self,

@@ -16,9 +16,11 @@ pub enum FenceChange {
     Set(i64),
     /// The fence at the source is gone, or belongs to another mirror.
     Forget,
-    /// The fence with this id at the destination stays until the stop, like the ACL of `read_only = "acl"`.
+    /// The fence with this id at the destination stays until the stop, like the ACL of
+    /// `read_only = "acl"`.
     Adopt(i64),
-    /// ACLs for these principals replace the fence with this id at the destination. There are none if the fence is gone.
+    /// ACLs for these principals replace the fence with this id at the destination. There are none
+    /// if the fence is gone.
     Replace(i64, Vec<Arc<str>>),
     /// ACLs deny exactly these principals at the destination.
     Deny(Standby, Vec<Arc<str>>),
@@ -71,7 +73,8 @@ impl Draft<'_> {
             .collect()
     }
 
-    /// Changes the records of topics, and returns the new records. Leaves out an unknown or ended topic, and a topic whose stop came first.
+    /// Changes the records of topics, and returns the new records. Leaves out an unknown or ended
+    /// topic, and a topic whose stop came first.
     #[doc(hidden)]
     pub fn change_fences(
         &mut self,

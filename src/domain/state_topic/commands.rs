@@ -1,7 +1,8 @@
-//! The record of a site of a pair about the commands that move clients. Must not compare the records of both sites:
-//! `failback::direction` does.
+//! The record of a site of a pair about the commands that move clients. Must not compare the
+//! records of both sites: `failback::direction` does.
 //!
-//! A failover must work without the other cluster. So each site writes only its own record, and no common counter orders the commands.
+//! A failover must work without the other cluster. So each site writes only its own record, and no
+//! common counter orders the commands.
 
 use std::sync::Arc;
 
@@ -12,12 +13,14 @@ use crate::types::TopicId;
 /// The topics that a record is about.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Scope {
-    /// The topics that no mirror has copied and no command has named. A command for all topics writes this record.
+    /// The topics that no mirror has copied and no command has named. A command for all topics
+    /// writes this record.
     NewTopics,
     Topic(Arc<str>),
 }
 
-/// The record is in the state partition of its mirror, so one append changes it together with the record of the topic.
+/// The record is in the state partition of its mirror, so one append changes it together with the
+/// record of the topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommandsKey {
     pub mirror: Arc<str>,
@@ -33,10 +36,12 @@ impl Scope {
     }
 }
 
-/// The last command of this site, and the last command of the other site that this site has accepted.
+/// The last command of this site, and the last command of the other site that this site has
+/// accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Commands {
-    /// The turn that this record belongs to. Version 0.3.0 begins turns without this record, and so outdates it.
+    /// The turn that this record belongs to. Version 0.3.0 begins turns without this record, and so
+    /// outdates it.
     pub turn: i32,
     /// The topic at this cluster; all zero for new topics, and if it is not known.
     pub topic_id: TopicId,
@@ -44,14 +49,17 @@ pub struct Commands {
     pub own: Option<Promotion>,
     /// The [time](Promotion::time_ms) of the other site's accepted command.
     pub seen_ms: Option<i64>,
-    /// The copy has had its held configs in this turn. So their loss can be a [release by hand](crate::failback::release).
+    /// The copy has had its held configs in this turn. So their loss can be a [release by
+    /// hand](crate::failback::release).
     pub was_held: bool,
-    /// Somebody has made the copy writable without truemirror. No later command at this site chooses a side.
+    /// Somebody has made the copy writable without truemirror. No later command at this site
+    /// chooses a side.
     pub is_released: bool,
 }
 
 impl Commands {
-    /// True if the mirror with this `record` still copies in the turn in which it has set the held configs.
+    /// True if the mirror with this `record` still copies in the turn in which it has set the held
+    /// configs.
     pub fn holds(&self, record: &TopicValue) -> bool {
         self.was_held && self.turn == record.turn && record.desired != DesiredState::Stopped
     }
@@ -60,11 +68,12 @@ impl Commands {
 /// A command that has sent clients to this cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Promotion {
-    /// Milliseconds since 1970. Each command of a site has a later time than its predecessor, so the time also identifies it. The times
-    /// of different sites are never compared.
+    /// Milliseconds since 1970. Each command of a site has a later time than its predecessor, so
+    /// the time also identifies it. The times of different sites are never compared.
     pub time_ms: i64,
     pub cause: Cause,
-    /// From this turn on, each stop at the other site is known to be later than this command. Version 0.3.0 records only turns.
+    /// From this turn on, each stop at the other site is known to be later than this command.
+    /// Version 0.3.0 records only turns.
     pub later_turn: Option<i32>,
 }
 

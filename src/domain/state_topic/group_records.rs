@@ -1,4 +1,5 @@
-//! The records of the state topic about consumer groups. Must not know their encoding, nor decide when they are written.
+//! The records of the state topic about consumer groups. Must not know their encoding, nor decide
+//! when they are written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,8 +16,8 @@ pub type GroupRecords = BTreeMap<GroupKey, GroupValue>;
 /// The key of a record, without its mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum GroupKey {
-    /// Type 10: a topic whose destination has commits from before the present copy. The record exists until each group with such
-    /// commits has a record of type 9.
+    /// Type 10: a topic whose destination has commits from before the present copy. The record
+    /// exists until each group with such commits has a record of type 9.
     Inherited {
         /// The topic.
         topic: Arc<str>,
@@ -49,9 +50,11 @@ pub enum GroupValue {
 /// The commits of one group in one destination topic that truemirror may replace by lower offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnCommits {
-    /// Partition and offset of each commit that truemirror has made, is about to make, or has inherited. -1 matches every offset.
+    /// Partition and offset of each commit that truemirror has made, is about to make, or has
+    /// inherited. -1 matches every offset.
     pub offsets: BTreeSet<(i32, i64)>,
-    /// By partition, the offset to which the group must go back. The records that it has read from there on are gone.
+    /// By partition, the offset to which the group must go back. The records that it has read from
+    /// there on are gone.
     pub limits: Ends,
 }
 

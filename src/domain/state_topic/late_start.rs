@@ -27,14 +27,15 @@ fn has_ids(note: &Ends, ids: [TopicId; 2]) -> bool {
         .all(|(place, id)| id.is_zero() || note.get(place) == Some(&packed_id(id)))
 }
 
-/// True if the note is about these two topics, and not about earlier topics of their name. The order does not matter: on a way back, the
-/// note has the destination as the original.
+/// True if the note is about these two topics, and not about earlier topics of their name. The
+/// order does not matter: on a way back, the note has the destination as the original.
 pub fn is_about(note: &Ends, ids: [TopicId; 2]) -> bool {
     let [source, destination] = ids;
     has_ids(note, ids) || has_ids(note, [destination, source])
 }
 
-/// The first offset of the copy of a partition. 0 if one of the topics has been replaced, so that no record is left out by mistake.
+/// The first offset of the copy of a partition. 0 if one of the topics has been replaced, so that
+/// no record is left out by mistake.
 pub fn first_offset(note: &Ends, partition: i32, ids: [TopicId; 2]) -> i64 {
     match note.get(&partition) {
         Some(offset) if has_ids(note, ids) => *offset,

@@ -1,4 +1,5 @@
-//! The part of a topic's record that `stop --raise-epochs` needs. Must not decide how epochs rise: `domain::failover::epochs` does.
+//! The part of a topic's record that `stop --raise-epochs` needs. Must not decide how epochs rise:
+//! `domain::failover::epochs` does.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Notes: facts about a topic of a mirror for which the released records have no field. Must not decide when a note is written.
+//! Notes: facts about a topic of a mirror for which the released records have no field. Must not
+//! decide when a note is written.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use crate::types::TopicId;
 /// The meaning of a note. Its value has an offset for some partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Note {
-    /// The topics of the record are gone. The coordinators remove all records of this name, and this note last.
+    /// The topics of the record are gone. The coordinators remove all records of this name, and
+    /// this note last.
     Ended,
     /// The ends of the source when the copy began. The note goes when the copy has reached them.
     FirstEnds,
@@ -23,13 +25,17 @@ pub enum Note {
     FenceRemoved,
     /// An operator knows of this rescue topic, or of this incomplete copy.
     Acknowledged,
-    /// The first offsets of a [late start](crate::state_topic::late_start). The note outlives its mirror, because a way back needs it.
+    /// The first offsets of a [late start](crate::state_topic::late_start). The note outlives its
+    /// mirror, because a way back needs it.
     LateStart,
-    /// An operator has started a topic that both clusters have. So the records that the destination had then are not the original.
+    /// An operator has started a topic that both clusters have. So the records that the destination
+    /// had then are not the original.
     Chosen,
-    /// The source has this [quota](crate::claims::QuotaNotes). The note has the name of the quota in place of a topic.
+    /// The source has this [quota](crate::claims::QuotaNotes). The note has the name of the quota
+    /// in place of a topic.
     Quota,
-    /// The topic is or was [compacted](crate::records::compaction). The note outlives its mirror, because a way back needs it.
+    /// The topic is or was [compacted](crate::records::compaction). The note outlives its mirror,
+    /// because a way back needs it.
     Compacted,
 }
 
@@ -107,7 +113,8 @@ pub fn notes_about(
 ) -> BTreeMap<Arc<str>, Ends> {
     let mut found = BTreeMap::new();
 
-    // Every partition asks this, so the search jumps from mirror to mirror and does not visit the notes of other topics.
+    // Every partition asks this, so the search jumps from mirror to mirror and does not visit the
+    // notes of other topics.
     let mut from = note.of(&Arc::default(), &Arc::default());
     while let Some((first, _)) = notes.range(&from..).next()
         && first.note == note
@@ -121,7 +128,8 @@ pub fn notes_about(
     found
 }
 
-/// A record of the state topic. A new type of record is a variant of this enum, because [`StateRecord`] is released.
+/// A record of the state topic. A new type of record is a variant of this enum, because
+/// [`StateRecord`] is released.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::large_enum_variant,

@@ -1,4 +1,5 @@
-//! One round of a mirror on a partition, as the state topic records it. Must not judge rounds: [`history`](crate::failback::history) does.
+//! One round of a mirror on a partition, as the state topic records it. Must not judge rounds:
+//! [`history`](crate::failback::history) does.
 
 use crate::types::{LeaderEpoch, TopicId};
 
@@ -9,15 +10,18 @@ pub struct History {
     pub source_topic_id: TopicId,
     /// The topic that was written.
     pub destination_topic_id: TopicId,
-    /// Counts the rounds between these two topics, in both directions. Clocks of two clusters cannot order them.
+    /// Counts the rounds between these two topics, in both directions. Clocks of two clusters
+    /// cannot order them.
     pub round: i32,
     /// The first offset that the mirror wrote in this round.
     pub written_from: i64,
     /// Both logs had the same records below this offset, when the record was written.
     pub copied_end: i64,
-    /// The source's leader epoch at `copied_end`. The source has lost the copied record at an offset with a later epoch.
+    /// The source's leader epoch at `copied_end`. The source has lost the copied record at an
+    /// offset with a later epoch.
     pub source_epoch: LeaderEpoch,
-    /// The end of the destination's log at the stop, with the control records of the stop. `None` before the stop.
+    /// The end of the destination's log at the stop, with the control records of the stop. `None`
+    /// before the stop.
     pub log_end: Option<i64>,
 }
 

@@ -9,7 +9,8 @@ fn java_hash(text: &str) -> i32 {
     })
 }
 
-/// `Utils.abs(hash) % partitions`, where Kafka's `abs` of the smallest int is 0. Returns 0 if there are no partitions.
+/// `Utils.abs(hash) % partitions`, where Kafka's `abs` of the smallest int is 0. Returns 0 if there
+/// are no partitions.
 fn route(text: &str, partitions: i32) -> i32 {
     java_hash(text)
         .checked_abs()
@@ -23,7 +24,8 @@ pub fn of_mirror(mirror: &str, partitions: i32) -> i32 {
     route(mirror, partitions)
 }
 
-/// The state partition of a mirrored partition. Uses the topic name, because the id changes when the topic is recreated.
+/// The state partition of a mirrored partition. Uses the topic name, because the id changes when
+/// the topic is recreated.
 pub fn of_partition(mirror: &str, partition: &TopicPartition, partitions: i32) -> i32 {
     let text = format!("{mirror}:{}:{}", partition.topic, partition.partition);
     route(&text, partitions)

@@ -1,4 +1,5 @@
-//! The watch on the source of a stopped topic, as the state topic records it. Must not decide what it finds.
+//! The watch on the source of a stopped topic, as the state topic records it. Must not decide what
+//! it finds.
 
 use std::fmt;
 use std::sync::Arc;
@@ -55,7 +56,8 @@ impl fmt::Display for LateProducer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "producer id {}", self.producer_id)?;
         match &self.transactional_id {
-            // Any client chooses this text. The quotes keep it from acting in a terminal or on the page.
+            // Any client chooses this text. The quotes keep it from acting in a terminal or on the
+            // page.
             Some(id) => write!(f, " (transactional.id {id:?})"),
             None => Ok(()),
         }

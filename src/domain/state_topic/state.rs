@@ -1,7 +1,9 @@
-//! The states of a mirrored partition, with the names, numbers and transitions of KIP-1279. Must not know the work in each state.
+//! The states of a mirrored partition, with the names, numbers and transitions of KIP-1279. Must
+//! not know the work in each state.
 //!
-//! Names and numbers follow the KIP of June 2026 and the prototype of July 2026. Later prototypes use other numbers, and LOG_ALIGNMENT
-//! instead of LOG_TRUNCATION. truemirror does not read or write these.
+//! Names and numbers follow the KIP of June 2026 and the prototype of July 2026. Later prototypes
+//! use other numbers, and LOG_ALIGNMENT instead of LOG_TRUNCATION. truemirror does not read or
+//! write these.
 
 use std::fmt;
 
@@ -13,7 +15,8 @@ pub enum PartitionState {
     Unknown,
     /// 0: compares both logs before the first append.
     LogTruncation,
-    /// 1: the source has a new leader epoch. Checks that the end of the copy is still part of the source log.
+    /// 1: the source has a new leader epoch. Checks that the end of the copy is still part of the
+    /// source log.
     EpochFencing,
     /// 2: copies records.
     Mirroring,
@@ -96,7 +99,8 @@ impl PartitionState {
             .find(|state| state.name() == name)
     }
 
-    /// True if the KIP allows the transition to `next`. A partition can always keep its state, and can never become UNKNOWN.
+    /// True if the KIP allows the transition to `next`. A partition can always keep its state, and
+    /// can never become UNKNOWN.
     pub const fn may_become(self, next: Self) -> bool {
         match next {
             Self::Unknown => matches!(self, Self::Unknown),
@@ -130,8 +134,8 @@ impl PartitionState {
         }
     }
 
-    /// The state of a retry, if this was the state before FAILED. EPOCH_FENCING and PAUSING cannot follow FAILED, so the partition goes back to
-    /// MIRRORING first.
+    /// The state of a retry, if this was the state before FAILED. EPOCH_FENCING and PAUSING cannot
+    /// follow FAILED, so the partition goes back to MIRRORING first.
     pub const fn retried_as(self) -> Self {
         match self {
             Self::Unknown | Self::LogTruncation | Self::Failed | Self::Stopped => {

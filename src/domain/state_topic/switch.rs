@@ -18,7 +18,8 @@ pub enum SwitchStep {
     Commits,
     /// Compares the ends of both logs.
     Compare,
-    /// The stop is decided. A large decision takes several appends, so some topics may not have it yet.
+    /// The stop is decided. A large decision takes several appends, so some topics may not have it
+    /// yet.
     Stop,
     /// Waits until clients may write at the destination.
     Writable,
@@ -101,7 +102,8 @@ pub struct SwitchValue {
     pub topics: Vec<Arc<str>>,
     /// The current step.
     pub step: SwitchStep,
-    /// The time of each step so far, in the order of the steps. Each coordinator adds the time on its own clock.
+    /// The time of each step so far, in the order of the steps. Each coordinator adds the time on
+    /// its own clock.
     pub took: Vec<Duration>,
     /// Why the step waits, or why the switch was given up.
     pub reason: Option<Arc<str>>,

@@ -1,7 +1,8 @@
-//! The keys and values of the state topic. Must not know their encoding, nor decide which records to write.
+//! The keys and values of the state topic. Must not know their encoding, nor decide which records
+//! to write.
 //!
-//! The topic is compacted, so keys have the topic and the partition. With KIP-1279's own key, the name of the mirror, compaction would keep
-//! only one partition per mirror.
+//! The topic is compacted, so keys have the topic and the partition. With KIP-1279's own key, the
+//! name of the mirror, compaction would keep only one partition per mirror.
 
 use std::fmt;
 use std::sync::Arc;
@@ -44,7 +45,8 @@ pub fn new_replicas(wanted: i16, brokers: usize) -> i16 {
     wanted.min(brokers).max(1)
 }
 
-/// Configs of an existing topic that do not fit the state topic: key, required value and found value.
+/// Configs of an existing topic that do not fit the state topic: key, required value and found
+/// value.
 pub fn unfit_configs(
     value: impl Fn(&str) -> Option<Arc<str>>,
 ) -> Vec<(&'static str, &'static str, Arc<str>)> {
@@ -175,7 +177,8 @@ pub struct PartitionValue {
     pub error_message: Option<Arc<str>>,
     /// Counts the changes of this key. Orders states independently of the order of records.
     pub state_epoch: i32,
-    /// Below this offset of the destination, records count as adopted: their producer is not ours. -1: not recorded.
+    /// Below this offset of the destination, records count as adopted: their producer is not ours.
+    /// -1: not recorded.
     pub adopted_below: i64,
     /// The generation of our producer id. It changes when a producer id has no epochs left.
     pub producer_generation: i32,
@@ -241,12 +244,14 @@ impl DataLoss {
     }
 }
 
-/// The difference between a partition and its source, which ended the copy into this destination topic.
+/// The difference between a partition and its source, which ended the copy into this destination
+/// topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Divergence {
     /// The id of the destination topic.
     pub destination_topic_id: TopicId,
-    /// The first different offset. -1 if only another partition of the topic differs, and this partition waits for the new topic.
+    /// The first different offset. -1 if only another partition of the topic differs, and this
+    /// partition waits for the new topic.
     pub offset: i64,
 }
 
@@ -307,16 +312,19 @@ pub struct TopicValue {
     pub restored_configs: Vec<(Arc<str>, Option<Arc<str>>)>,
     /// The id of a destination topic that truemirror deletes and creates again.
     pub recreating: Option<TopicId>,
-    /// The ACL that denies Write to the destination topic is ours, or truemirror is about to create it. See
-    /// [`read_only`](crate::topics::read_only).
+    /// The ACL that denies Write to the destination topic is ours, or truemirror is about to create
+    /// it. See [`read_only`](crate::topics::read_only).
     pub write_denied: bool,
     /// The write fences of switches.
     pub write_fences: WriteFences,
-    /// The last sync of group offsets after the stop is complete. From then on truemirror leaves the offsets to the clients.
+    /// The last sync of group offsets after the stop is complete. From then on truemirror leaves
+    /// the offsets to the clients.
     pub last_round_made: bool,
-    /// The topic with the records that only the destination had before truemirror last deleted or cut this topic.
+    /// The topic with the records that only the destination had before truemirror last deleted or
+    /// cut this topic.
     pub rescue_topic: Option<Arc<str>>,
-    /// The records in `rescue_topic` are not deleted or cut yet. A repair that was interrupted continues with the same rescue topic.
+    /// The records in `rescue_topic` are not deleted or cut yet. A repair that was interrupted
+    /// continues with the same rescue topic.
     pub rescue_is_open: bool,
     /// Counts the turns of both mirrors of a pair; 0 for a turn that began without the pair.
     pub turn: i32,
@@ -328,20 +336,23 @@ pub struct TopicValue {
     pub source_watch: Option<SourceWatch>,
     /// The leader epochs of the source, and the progress of `stop --raise-epochs`.
     pub leader_epochs: LeaderEpochs,
-    /// The stop first copies what the source has added. No partition of the topic becomes STOPPED before.
+    /// The stop first copies what the source has added. No partition of the topic becomes STOPPED
+    /// before.
     pub stop_adds: Option<Addition>,
     /// `stop --all` has stopped the topic, so the whole mirror has failed over.
     pub stopped_with_all: bool,
 }
 
-/// The write fences of a topic: ACLs that deny Write on the cluster that a switch has left. A fence has a random id, which is never 0.
+/// The write fences of a topic: ACLs that deny Write on the cluster that a switch has left. A fence
+/// has a random id, which is never 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteFences {
     /// The fence that the mirror has set at its source, or is about to set.
     pub at_source: Option<i64>,
     /// The last fence that the mirror has taken over at its destination.
     pub taken: Option<i64>,
-    /// The principals that the mirror's ACLs deny at the destination in place of that fence. Has `User:*` until the fence itself is gone.
+    /// The principals that the mirror's ACLs deny at the destination in place of that fence. Has
+    /// `User:*` until the fence itself is gone.
     pub denied: Vec<Arc<str>>,
 }
 
@@ -364,7 +375,8 @@ pub enum Addition {
 }
 
 impl TopicValue {
-    /// The desired state of a partition with this recorded state. While a stop waits for additions, partitions without a copy go on.
+    /// The desired state of a partition with this recorded state. While a stop waits for additions,
+    /// partitions without a copy go on.
     #[doc(hidden)]
     pub fn desired_of(&self, recorded: PartitionState) -> DesiredState {
         match (self.stop_adds, recorded) {
@@ -393,7 +405,8 @@ impl TopicValue {
         self.is_copied() && !self.restored_configs.is_empty()
     }
 
-    /// True for a partition that was added while the topic was mirrored. Consumers of the copy may read it from its first offset on.
+    /// True for a partition that was added while the topic was mirrored. Consumers of the copy may
+    /// read it from its first offset on.
     #[doc(hidden)]
     pub fn has_added(&self, partition: i32) -> bool {
         !self.restored_configs.is_empty()
@@ -419,7 +432,8 @@ impl TopicValue {
         self.desired == DesiredState::Stopped && is_ours && self.stop_adds.is_none()
     }
 
-    /// True while truemirror may deny Write to the topic: the topic is held or already has our ACL, and is not stopped.
+    /// True while truemirror may deny Write to the topic: the topic is held or already has our ACL,
+    /// and is not stopped.
     pub fn may_be_denied(&self) -> bool {
         let is_known = self.recreating.is_none() && !self.restored_configs.is_empty();
         self.desired != DesiredState::Stopped && (is_known || self.write_denied)
@@ -434,7 +448,8 @@ impl TopicValue {
             || self.denies_writes()
     }
 
-    /// The displayed state of a partition with this recorded state. STOPPED shows as STOPPING until the ACL that denies Write is gone.
+    /// The displayed state of a partition with this recorded state. STOPPED shows as STOPPING until
+    /// the ACL that denies Write is gone.
     pub fn shown(&self, recorded: PartitionState) -> PartitionState {
         if recorded == PartitionState::Stopped && self.denies_writes() {
             PartitionState::Stopping

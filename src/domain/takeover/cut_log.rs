@@ -1,8 +1,10 @@
-//! The log of a partition that truemirror leads, as its followers must see it: it ends earlier than theirs. Must not hold records.
+//! The log of a partition that truemirror leads, as its followers must see it: it ends earlier than
+//! theirs. Must not hold records.
 //!
-//! The responses follow the rules of a real leader (`Partition.fetchRecords`, `LeaderEpochFileCache.endOffsetFor`). A follower with records
-//! that the leader does not have gets the last epoch that both have, and the end of this epoch in the leader's log. The follower removes
-//! everything behind it, and asks again.
+//! The responses follow the rules of a real leader (`Partition.fetchRecords`,
+//! `LeaderEpochFileCache.endOffsetFor`). A follower with records that the leader does not have gets
+//! the last epoch that both have, and the end of this epoch in the leader's log. The follower
+//! removes everything behind it, and asks again.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +63,8 @@ pub struct CutLog {
 }
 
 impl CutLog {
-    /// A log that ends at `end`, below the end of the other replicas. `followed` is the current epoch of the leader.
+    /// A log that ends at `end`, below the end of the other replicas. `followed` is the current
+    /// epoch of the leader.
     pub const fn new(end: i64, last_epoch: Option<LeaderEpoch>, followed: LeaderEpoch) -> Self {
         Self {
             end,
@@ -102,7 +105,8 @@ impl CutLog {
         match self.leads_in {
             Some(known) if requested.leader_epoch < known => return FollowerResponse::NotLeader,
             Some(known) if requested.leader_epoch == known => {}
-            // Another election has made us the leader again. The followers' state from before that election does not count.
+            // Another election has made us the leader again. The followers' state from before that
+            // election does not count.
             _ => {
                 self.leads_in = Some(requested.leader_epoch);
                 self.followers.clear();
@@ -117,7 +121,8 @@ impl CutLog {
                 return FollowerResponse::Diverges { epoch, end };
             }
         }
-        // We have no record for a follower that ends below our end. Another replica has them, and leads soon.
+        // We have no record for a follower that ends below our end. Another replica has them, and
+        // leads soon.
         if requested.offset != self.end {
             self.followers.remove(&follower);
             return FollowerResponse::NotLeader;

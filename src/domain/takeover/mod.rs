@@ -1,5 +1,6 @@
-//! Decides how truemirror changes a log as only its leader can: truemirror becomes the leader of the partition for a moment, serves the
-//! new log to the real brokers, and gives the partition back. Must not talk to brokers.
+//! Decides how truemirror changes a log as only its leader can: truemirror becomes the leader of
+//! the partition for a moment, serves the new log to the real brokers, and gives the partition
+//! back. Must not talk to brokers.
 //!
 //! ```text
 //!  fenced:    add truemirror as the first replica
@@ -8,9 +9,10 @@
 //!             the real brokers have the partition again ◄── serve it no more, remove truemirror from the replicas
 //! ```
 //!
-//! truemirror follows the leader from the end of the log. As the leader it has a [`CutLog`], which ends where the followers must end, or a
-//! `ServedLog`, which has only copies of the source's records. So it can lose nothing, and the real brokers can always go on without it.
-//! Each [`Step`] follows from what the cluster shows now. A process that continues after a crash needs no memory.
+//! truemirror follows the leader from the end of the log. As the leader it has a [`CutLog`], which
+//! ends where the followers must end, or a `ServedLog`, which has only copies of the source's
+//! records. So it can lose nothing, and the real brokers can always go on without it. Each [`Step`]
+//! follows from what the cluster shows now. A process that continues after a crash needs no memory.
 
 mod cut_log;
 mod placement;

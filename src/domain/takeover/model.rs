@@ -1,9 +1,11 @@
-//! Tests the steps of a takeover against a model of a cluster, over many random schedules. The real brokers must get the partition back.
-//! In a cut, no replica may lose a record below the cut, and all logs must end there. In jumps and served logs, each replica must be a
-//! prefix of the source at every moment, and get all of it in the end.
+//! Tests the steps of a takeover against a model of a cluster, over many random schedules. The real
+//! brokers must get the partition back. In a cut, no replica may lose a record below the cut, and
+//! all logs must end there. In jumps and served logs, each replica must be a prefix of the source
+//! at every moment, and get all of it in the end.
 //!
-//! The model has a controller with pending reassignments, fencing and elections, metadata that comes late, lost answers, slow followers with
-//! Kafka's rules of truncation, a process that is killed at any step and starts again, and a real broker that dies.
+//! The model has a controller with pending reassignments, fencing and elections, metadata that
+//! comes late, lost answers, slow followers with Kafka's rules of truncation, a process that is
+//! killed at any step and starts again, and a real broker that dies.
 
 #![cfg(test)]
 #![expect(clippy::as_conversions, reason = "test code over small numbers")]
@@ -114,7 +116,8 @@ impl Controller {
         self.finish();
     }
 
-    /// Ends a pending change when all brokers that stay are in sync (`PartitionReassignmentReplicas`).
+    /// Ends a pending change when all brokers that stay are in sync
+    /// (`PartitionReassignmentReplicas`).
     fn finish(&mut self) {
         let isr = &self.view.isr;
         let is_done = |pending: &mut Pending| {

@@ -1,8 +1,10 @@
-//! Keeps new partitions of other topics away from truemirror while it is a broker. Chooses real brokers for the partitions that the
-//! controller still places on truemirror. Must not talk to brokers.
+//! Keeps new partitions of other topics away from truemirror while it is a broker. Chooses real
+//! brokers for the partitions that the controller still places on truemirror. Must not talk to
+//! brokers.
 //!
-//! The controller (`StripedReplicaPlacer`) takes one broker of each rack in turn, and the fenced brokers of a rack after its unfenced
-//! brokers. The first replica is never fenced. Only a cordon keeps a broker out, but a cordoned broker cannot be added to a partition.
+//! The controller (`StripedReplicaPlacer`) takes one broker of each rack in turn, and the fenced
+//! brokers of a rack after its unfenced brokers. The first replica is never fenced. Only a cordon
+//! keeps a broker out, but a cordoned broker cannot be added to a partition.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -20,31 +22,36 @@ pub struct RealBroker {
     pub is_fenced: bool,
 }
 
-/// True if the controllers obey a cordon at this finalized `metadata.version`. Below it they accept the cordon and ignore it.
+/// True if the controllers obey a cordon at this finalized `metadata.version`. Below it they accept
+/// the cordon and ignore it.
 pub fn obeys_cordon(metadata_version: Option<i16>) -> bool {
     metadata_version.is_some_and(|level| level >= CORDONS_FROM)
 }
 
-/// The rack for truemirror, from the racks of the unfenced brokers. In the largest rack a fenced broker has its turn after all of them.
+/// The rack for truemirror, from the racks of the unfenced brokers. In the largest rack a fenced
+/// broker has its turn after all of them.
 pub fn largest_rack(racks: &[Option<Arc<str>>]) -> Option<Arc<str>> {
     let size = |rack: &Option<Arc<str>>| racks.iter().filter(|other| *other == rack).count();
     racks.iter().min_by_key(|rack| Reverse(size(rack)))?.clone()
 }
 
-/// True if the controller can have placed this partition on truemirror. A takeover puts truemirror first, and the controller does that
-/// only with a broker that was unfenced without a cordon: `was_open`.
+/// True if the controller can have placed this partition on truemirror. A takeover puts truemirror
+/// first, and the controller does that only with a broker that was unfenced without a cordon:
+/// `was_open`.
 pub fn is_stray(us: BrokerId, replicas: &[BrokerId], was_open: bool) -> bool {
     replicas.contains(&us) && (was_open || replicas.first() != Some(&us))
 }
 
-/// True if a takeover can have added truemirror to these replicas: it is first, and one more than the topic needs. `fewest` is the smallest
-/// number of replicas among the topic's partitions without truemirror. A real broker also has partitions that do not look like this.
+/// True if a takeover can have added truemirror to these replicas: it is first, and one more than
+/// the topic needs. `fewest` is the smallest number of replicas among the topic's partitions
+/// without truemirror. A real broker also has partitions that do not look like this.
 pub fn is_added(us: BrokerId, replicas: &[BrokerId], fewest: Option<usize>) -> bool {
     replicas.first() == Some(&us) && replicas.len() > fewest.unwrap_or(1)
 }
 
-/// The replicas of a stray partition with a real broker in place of truemirror, if one is free. An unfenced broker is best, then one in a
-/// rack with few replicas. `number` spreads partitions over equal brokers.
+/// The replicas of a stray partition with a real broker in place of truemirror, if one is free. An
+/// unfenced broker is best, then one in a rack with few replicas. `number` spreads partitions over
+/// equal brokers.
 pub fn without_us(
     us: BrokerId,
     replicas: &[BrokerId],

@@ -1,9 +1,10 @@
-//! The log of a partition that truemirror leads to make it longer: by a jump to a later start, or by chunks of batches with holes. Must not
-//! look into a chunk.
+//! The log of a partition that truemirror leads to make it longer: by a jump to a later start, or
+//! by chunks of batches with holes. Must not look into a chunk.
 //!
-//! A follower takes every missing offset for a hole, and empties its log for every later start. So the log gives nothing until all
-//! followers have fetched at the compared end (the gate), and later only to a follower at an offset to which the log has brought it. All
-//! followers get the same chunks, so each replica is a prefix of the longest one at any moment.
+//! A follower takes every missing offset for a hole, and empties its log for every later start. So
+//! the log gives nothing until all followers have fetched at the compared end (the gate), and later
+//! only to a follower at an offset to which the log has brought it. All followers get the same
+//! chunks, so each replica is a prefix of the longest one at any moment.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -96,7 +97,8 @@ pub struct ServedLog<C> {
 }
 
 impl<C: Clone> ServedLog<C> {
-    /// A log for chunks behind `end`, where the logs of all `replicas` end. `followed` is the current epoch of their leader.
+    /// A log for chunks behind `end`, where the logs of all `replicas` end. `followed` is the
+    /// current epoch of their leader.
     pub fn new(end: i64, replicas: &[BrokerId], followed: LeaderEpoch) -> Self {
         let follower = Follower {
             has_fetched: false,
@@ -122,7 +124,8 @@ impl<C: Clone> ServedLog<C> {
         self.end_feed();
     }
 
-    /// Adds a chunk. Its first batch begins at the start of `offsets`, and its last batch ends at their end.
+    /// Adds a chunk. Its first batch begins at the start of `offsets`, and its last batch ends at
+    /// their end.
     pub fn push(&mut self, offsets: Range<i64>, chunk: C) {
         self.add(offsets, Some(chunk));
     }
@@ -153,8 +156,9 @@ impl<C: Clone> ServedLog<C> {
         self.is_fed = false;
     }
 
-    /// Begins no further jump or chunk. All followers still get the strides that one of them has got, so that their logs are equal. Fails
-    /// for this `reason` if the gate is shut, or if the jump has not begun.
+    /// Begins no further jump or chunk. All followers still get the strides that one of them has
+    /// got, so that their logs are equal. Fails for this `reason` if the gate is shut, or if the
+    /// jump has not begun.
     pub fn finish(&mut self, reason: Unserved) {
         let sent = self.followers.values().map(|follower| follower.sent_to);
         let sent = sent.max().unwrap_or(self.high_watermark);
@@ -177,7 +181,8 @@ impl<C: Clone> ServedLog<C> {
         self.high_watermark
     }
 
-    /// `Ok` when all followers have all of the log, and know that it is replicated. `None` while the log is served.
+    /// `Ok` when all followers have all of the log, and know that it is replicated. `None` while
+    /// the log is served.
     pub fn outcome(&self) -> Option<Result<(), Unserved>> {
         let knows = |follower: &Follower| follower.knows == Some(self.high_watermark);
         let is_done = !self.is_fed && self.strides.is_empty() && self.followers.values().all(knows);
@@ -222,8 +227,8 @@ impl<C: Clone> ServedLog<C> {
         self.strides.retain(|stride| stride.end > lowest);
     }
 
-    /// Answers a request that [`ServedLog::fetched`] has seen. Can be called again while the result is `NothingNew`. Gives a chunk only if
-    /// the response `has_room`.
+    /// Answers a request that [`ServedLog::fetched`] has seen. Can be called again while the result
+    /// is `NothingNew`. Gives a chunk only if the response `has_room`.
     pub fn answer(
         &mut self,
         broker: BrokerId,
@@ -259,7 +264,8 @@ impl<C: Clone> ServedLog<C> {
         response
     }
 
-    /// The start and the end of the log, for a follower that got `OutOfRange`. Any other follower could lose records by a response.
+    /// The start and the end of the log, for a follower that got `OutOfRange`. Any other follower
+    /// could lose records by a response.
     pub fn start_for(&self, broker: BrokerId, epoch: LeaderEpoch) -> Option<i64> {
         let follower = self.follower(broker, epoch)?;
         let jump = self.strides.front().filter(|first| first.chunk.is_none())?;

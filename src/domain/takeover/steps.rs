@@ -1,4 +1,5 @@
-//! The next step of a takeover, from what the cluster shows of the partition. Must not remember earlier steps.
+//! The next step of a takeover, from what the cluster shows of the partition. Must not remember
+//! earlier steps.
 
 use thiserror::Error;
 
@@ -18,15 +19,16 @@ pub struct Shown<'a> {
 pub enum Aim {
     /// Lead it, to cut its log or to make it longer.
     Cut,
-    /// Give it back: its log is changed, something went wrong, or an earlier process left it behind.
+    /// Give it back: its log is changed, something went wrong, or an earlier process left it
+    /// behind.
     Return,
 }
 
 /// The next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Make these brokers the replicas. truemirror is the first, and is fenced: Kafka adds no cordoned broker, and an unfenced one
-    /// would lead new partitions.
+    /// Make these brokers the replicas. truemirror is the first, and is fenced: Kafka adds no
+    /// cordoned broker, and an unfenced one would lead new partitions.
     Assign(Vec<BrokerId>),
     /// Be unfenced, and cordoned with the same heartbeat where the cluster can.
     Unfence,
@@ -36,16 +38,19 @@ pub enum Step {
     Lead,
     /// Serve the partition no more, then make these brokers the replicas.
     Return(Vec<BrokerId>),
-    /// The same while the leader does not take truemirror for in sync: adding it may be pending, and must be cancelled first.
+    /// The same while the leader does not take truemirror for in sync: adding it may be pending,
+    /// and must be cancelled first.
     Cancel(Vec<BrokerId>),
     /// A real broker is not in sync. truemirror must be fenced, so that another real broker leads.
     Fence,
-    /// Elect a real broker, although only truemirror is in sync. Each real broker was in sync when truemirror joined, and no record of a
-    /// client was replicated since then. So each has all records that were acknowledged.
+    /// Elect a real broker, although only truemirror is in sync. Each real broker was in sync when
+    /// truemirror joined, and no record of a client was replicated since then. So each has all
+    /// records that were acknowledged.
     Revive,
     /// The partition belongs to its real brokers.
     Done,
-    /// truemirror stays in the list of replicas until this broker is in sync again. Kafka changes replicas only when all are in sync.
+    /// truemirror stays in the list of replicas until this broker is in sync again. Kafka changes
+    /// replicas only when all are in sync.
     Incomplete(BrokerId),
     /// Stop, and give the partition back.
     GiveUp(AbortReason),
@@ -96,8 +101,9 @@ pub fn next(us: BrokerId, is_fenced: bool, shown: Shown<'_>, aim: Aim) -> Step {
     }
 }
 
-/// The step for a partition with an empty ISR. Kafka waits for an `eligible` leader replica (KIP-966), or else for the `last_known`
-/// leader. Clients may have written records that only such a broker has. `None` if the cluster names no broker.
+/// The step for a partition with an empty ISR. Kafka waits for an `eligible` leader replica
+/// (KIP-966), or else for the `last_known` leader. Clients may have written records that only such
+/// a broker has. `None` if the cluster names no broker.
 pub fn without_isr(us: BrokerId, eligible: &[BrokerId], last_known: &[BrokerId]) -> Option<Step> {
     let complete = if eligible.is_empty() {
         last_known

@@ -1,7 +1,8 @@
 //! Decides whether a log with tiered storage (KIP-405) can be cut. Must not ask a broker.
 //!
-//! A broker cuts only its local segments. If they begin behind the cut, it empties the log, and the uploaded history is out of reach. If the
-//! segment with the cut is uploaded, its remote copy keeps the removed records, and consumers can get them later.
+//! A broker cuts only its local segments. If they begin behind the cut, it empties the log, and the
+//! uploaded history is out of reach. If the segment with the cut is uploaded, its remote copy keeps
+//! the removed records, and consumers can get them later.
 
 use thiserror::Error;
 
@@ -45,7 +46,8 @@ pub struct Uploads {
     pub log_start: i64,
     /// The first offset of its local segments.
     pub local_start: i64,
-    /// The last uploaded offset; -1 if there is none, or if the broker has not looked since its start.
+    /// The last uploaded offset; -1 if there is none, or if the broker has not looked since its
+    /// start.
     pub last_uploaded: i64,
 }
 

@@ -1,23 +1,26 @@
-//! Decides how fast a lane appends a backlog, so that the other clients of a destination broker keep their latency. Must not read a clock:
-//! a time is the duration since any fixed moment.
+//! Decides how fast a lane appends a backlog, so that the other clients of a destination broker
+//! keep their latency. Must not read a clock: a time is the duration since any fixed moment.
 //!
-//! A probe is a request that costs the broker nothing. Its response is late only if the broker's threads or cores are busy, and then the
-//! answers to all other clients are late too. After late probes the lane sends small requests with pauses between them.
-//! While other producers write to the broker, the lane begins slowly and tolerates fewer late probes. Without other producers, our own
-//! load makes the probes late, and the lane does not back off.
+//! A probe is a request that costs the broker nothing. Its response is late only if the broker's
+//! threads or cores are busy, and then the answers to all other clients are late too. After late
+//! probes the lane sends small requests with pauses between them. While other producers write to
+//! the broker, the lane begins slowly and tolerates fewer late probes. Without other producers, our
+//! own load makes the probes late, and the lane does not back off.
 
 use std::time::Duration;
 
 use super::other_producers::{Looks, Producers};
 
-/// The size of a request at full speed. Brokers collect the memory of larger requests at a higher cost.
+/// The size of a request at full speed. Brokers collect the memory of larger requests at a higher
+/// cost.
 const REQUEST_BYTES: usize = 1 << 20;
 
-/// The requests in flight to a broker nearby at full speed. Partitions that keep up wait behind them.
+/// The requests in flight to a broker nearby at full speed. Partitions that keep up wait behind
+/// them.
 const REQUESTS: usize = 4;
 
-/// The size of a request while the lane backs off. It leaves room for headers: in Kafka's default heap, requests above 512 KiB
-/// cause three times as many pauses for garbage collection.
+/// The size of a request while the lane backs off. It leaves room for headers: in Kafka's default
+/// heap, requests above 512 KiB cause three times as many pauses for garbage collection.
 const SMALL_REQUEST_BYTES: usize = 480 << 10;
 
 /// A probe is late if it takes twice the round trip and this time.
@@ -30,13 +33,15 @@ const MOST_STRAIN: u32 = 4 * LATE;
 /// A punctual probe lowers the strain. The strain grows if more than 2 % of the probes are late.
 const RELIEF: u32 = LATE / 50;
 
-/// The same beside other producers: 0.25 %. A pause for garbage collection makes a single probe late, but delays several of their records.
+/// The same beside other producers: 0.25 %. A pause for garbage collection makes a single probe
+/// late, but delays several of their records.
 const SHARED_RELIEF: u32 = LATE / 400;
 
 /// Timers would make a shorter pause last longer than the request before it.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 
-/// The longest pause. A request that has run into its time limit says nothing about the broker's speed.
+/// The longest pause. A request that has run into its time limit says nothing about the broker's
+/// speed.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 /// The backlog of a lane, and the strain on its broker.
@@ -88,7 +93,8 @@ impl BackOff {
     pub fn beside(&mut self, producers: Producers) {
         match producers {
             Producers::Absent => self.strain = 0,
-            // When a probe is late, the producers have already waited. So the lane begins slowly, and punctual probes speed it up.
+            // When a probe is late, the producers have already waited. So the lane begins slowly,
+            // and punctual probes speed it up.
             Producers::Present if !self.is_shared() => self.strain = MOST_STRAIN,
             Producers::Present | Producers::Possible => {}
         }
@@ -101,7 +107,8 @@ impl BackOff {
         self.looks.begin(now)
     }
 
-    /// Notes the result of a look: the sum of the high watermarks of the broker's partitions that are not mirrored.
+    /// Notes the result of a look: the sum of the high watermarks of the broker's partitions that
+    /// are not mirrored.
     #[deprecated(note = "a mirror looks once for all of its lanes")]
     pub fn looked(&mut self, others_end: i64, now: Duration) {
         self.looks.ended(others_end, false, now);
@@ -130,7 +137,8 @@ impl BackOff {
         self.in_flight_bytes = self.in_flight_bytes.saturating_add(bytes);
     }
 
-    /// Notes the end of such a request. Returns the pause that begins now: at most half of the time that the broker has worked.
+    /// Notes the end of such a request. Returns the pause that begins now: at most half of the time
+    /// that the broker has worked.
     pub fn answered(&mut self, bytes: usize, took: Duration, now: Duration) -> Option<Duration> {
         self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes);
         if bytes == 0 || !self.is_active() {

@@ -1,7 +1,8 @@
 //! Chooses the number and the size of the Fetch requests for a backlog. Must not read a clock.
 //!
-//! A connection carries one response in each round trip, and the broker's send buffer may limit it further. So a distant source needs more
-//! connections and larger answers. A thin link needs small responses, or they would exceed the time limit of a request.
+//! A connection carries one response in each round trip, and the broker's send buffer may limit it
+//! further. So a distant source needs more connections and larger answers. A thin link needs small
+//! responses, or they would exceed the time limit of a request.
 
 use std::time::Duration;
 
@@ -57,8 +58,9 @@ impl Distance {
         self.batch_bytes = batch_bytes.max(self.batch_bytes - self.batch_bytes / 8);
     }
 
-    /// The round trip, if it is the reason why `memory_bytes` move no faster. It is not if the link is thin, or if less than half of the
-    /// requests are `in_flight`: the memory is then full of records that wait for the destination.
+    /// The round trip, if it is the reason why `memory_bytes` move no faster. It is not if the link
+    /// is thin, or if less than half of the requests are `in_flight`: the memory is then full of
+    /// records that wait for the destination.
     #[doc(hidden)]
     pub fn limiting_round_trip(
         &self,
@@ -74,7 +76,8 @@ impl Distance {
         (fills_memory && in_flight >= count.div_ceil(2)).then_some(round_trip)
     }
 
-    /// The requests for the backlog of some partitions. Together they ask for at most `memory_bytes`.
+    /// The requests for the backlog of some partitions. Together they ask for at most
+    /// `memory_bytes`.
     pub fn requests(&self, partitions: usize, memory_bytes: usize) -> Requests {
         let round_trip = millis(self.round_trip.unwrap_or_default());
         let in_flight = round_trip.saturating_mul(BYTES_PER_MILLISECOND);
@@ -104,7 +107,8 @@ mod tests {
 
     #[test]
     fn requests_follow_round_trip_bandwidth_and_memory() {
-        // round trip and time of 4 MiB in ms, largest batch, partitions, memory; requests and their size
+        // round trip and time of 4 MiB in ms, largest batch, partitions, memory; requests and their
+        // size
         for (case, round_trip, took, batch, partitions, memory, count, bytes) in [
             ("nearby", 0, 4, KIB, 100, 32 * MIB, 2, 3 * MIB),
             ("next region", 20, 30, KIB, 100, 32 * MIB, 10, 2 * MIB),

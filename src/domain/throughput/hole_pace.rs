@@ -1,5 +1,6 @@
-//! Compares the transactions that a partition gets with those that its destination takes. The marker of each transaction leaves a hole,
-//! which costs two requests, one after the other. Must not read a clock.
+//! Compares the transactions that a partition gets with those that its destination takes. The
+//! marker of each transaction leaves a hole, which costs two requests, one after the other. Must
+//! not read a clock.
 
 use std::time::Duration;
 
@@ -33,7 +34,8 @@ impl Rates {
         })
     }
 
-    /// The rates of transactions, if neighbouring markers share a hole: `holes` have `missing` offsets.
+    /// The rates of transactions, if neighbouring markers share a hole: `holes` have `missing`
+    /// offsets.
     pub fn of_markers(self, missing: u64, holes: u64) -> Self {
         Self {
             source: scaled(self.source, missing, holes),

@@ -1,5 +1,5 @@
-//! Decides whether small compressed batches are joined, which costs truemirror CPU time and saves the destination more. Must not read a
-//! clock.
+//! Decides whether small compressed batches are joined, which costs truemirror CPU time and saves
+//! the destination more. Must not read a clock.
 
 use std::time::Duration;
 
@@ -22,7 +22,8 @@ pub struct Facts {
     pub batch_cost: Duration,
 }
 
-/// True if the partition waits for a worker to join its batches. Otherwise its next batch is sent as it is.
+/// True if the partition waits for a worker to join its batches. Otherwise its next batch is sent
+/// as it is.
 pub fn joins(facts: &Facts) -> bool {
     let times =
         |time: Duration, count| time.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));

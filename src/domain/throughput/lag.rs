@@ -1,7 +1,8 @@
 //! Computes the lag in seconds, also under constant load. Must not read a clock.
 //!
-//! The copy of a busy topic is almost never equal to its source at the time of a measurement. So truemirror remembers a source offset with
-//! its time. When the copy reaches this offset, it has all records of the source up to this time.
+//! The copy of a busy topic is almost never equal to its source at the time of a measurement. So
+//! truemirror remembers a source offset with its time. When the copy reaches this offset, it has
+//! all records of the source up to this time.
 
 /// The copy has all records that the source had at this time. `T` is a point in time.
 ///
@@ -22,13 +23,14 @@ impl<T: Copy + Ord> UpToDate<T> {
         }
     }
 
-    /// The current result. The lag since this time is never too short, and too long by at most the time between two measurements.
+    /// The current result. The lag since this time is never too short, and too long by at most the
+    /// time between two measurements.
     pub fn at(&self) -> T {
         self.at
     }
 
-    /// Adds a measurement: the source had `source_last_stable_offset` at `heard_at`, and the destination has `destination_high_watermark`
-    /// now.
+    /// Adds a measurement: the source had `source_last_stable_offset` at `heard_at`, and the
+    /// destination has `destination_high_watermark` now.
     pub fn look(
         &mut self,
         heard_at: T,
@@ -59,7 +61,8 @@ mod tests {
 
     #[test]
     fn a_lag_is_as_old_as_the_first_missing_record() {
-        // When, the source's last stable offset, the destination's high watermark, and since when it is not up to date.
+        // When, the source's last stable offset, the destination's high watermark, and since when
+        // it is not up to date.
         let looks = [
             (1, 10, 10, 1),
             // Idle.

@@ -24,7 +24,8 @@ pub struct MemoryNeed {
     pub remedy: String,
 }
 
-/// `None` if a source at `round_trip` needs no more than `limit_bytes`, which the `mirrors` of the process share evenly.
+/// `None` if a source at `round_trip` needs no more than `limit_bytes`, which the `mirrors` of the
+/// process share evenly.
 pub fn memory_need(round_trip: Duration, limit_bytes: usize, mirrors: usize) -> Option<MemoryNeed> {
     let (millis, mirrors) = (millis(round_trip), mirrors.max(1));
     let wanted_bytes = millis.saturating_mul(BYTES_PER_MILLISECOND);

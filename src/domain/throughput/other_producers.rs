@@ -1,17 +1,21 @@
-//! Decides whether a backlog has anybody to back off for, from the ends of the destination's partitions that are not mirrored. Must not
-//! read a clock: a time is the duration since any fixed moment.
+//! Decides whether a backlog has anybody to back off for, from the ends of the destination's
+//! partitions that are not mirrored. Must not read a clock: a time is the duration since any fixed
+//! moment.
 //!
-//! A producer at any broker counts for all brokers: it can wait for them as followers, and its leader replicates their appends.
+//! A producer at any broker counts for all brokers: it can wait for them as followers, and its
+//! leader replicates their appends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::types::BrokerId;
 
-/// The most partitions of a look. A longer ListOffsets request would itself delay the broker's clients.
+/// The most partitions of a look. A longer ListOffsets request would itself delay the broker's
+/// clients.
 pub const SAMPLE: usize = 500;
 
-/// The intervals of the looks at a broker: after the first look, while it has no producers, and after a look has found some.
+/// The intervals of the looks at a broker: after the first look, while it has no producers, and
+/// after a look has found some.
 const SECOND_CHECK_AFTER: Duration = Duration::from_millis(20);
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 const SHARED_CHECK_EVERY: Duration = Duration::from_secs(30);
@@ -90,7 +94,8 @@ impl OtherProducers {
         begin(&mut self.right_check_at, now)
     }
 
-    /// Notes the result of that check, or `None` without a response. True if the right is newly known to be missing.
+    /// Notes the result of that check, or `None` without a response. True if the right is newly
+    /// known to be missing.
     pub fn right_checked(&mut self, sees_all_topics: Option<bool>, now: Duration) -> bool {
         let Some(sees_all_topics) = sees_all_topics else {
             self.right_check_at = now.saturating_add(CHECK_EVERY);
@@ -101,7 +106,8 @@ impl OtherProducers {
         !sees_all_topics && before != Some(false)
     }
 
-    /// The producers that can feel the load of `broker`. `leaders` lead partitions that are not mirrored.
+    /// The producers that can feel the load of `broker`. `leaders` lead partitions that are not
+    /// mirrored.
     pub fn at(&self, broker: BrokerId, leaders: impl IntoIterator<Item = BrokerId>) -> Producers {
         let mut producers = match self.sees_all_topics {
             Some(true) => Producers::Absent,

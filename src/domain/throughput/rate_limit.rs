@@ -1,8 +1,10 @@
-//! Limits the bytes that a mirror moves in a second. Must not read a clock: a time is the duration since any fixed moment.
+//! Limits the bytes that a mirror moves in a second. Must not read a clock: a time is the duration
+//! since any fixed moment.
 
 use std::time::Duration;
 
-/// The limit holds for any time that is much longer. Requests for fewer bytes than fit into this time never wait.
+/// The limit holds for any time that is much longer. Requests for fewer bytes than fit into this
+/// time never wait.
 const SLACK: Duration = Duration::from_millis(250);
 
 /// A request has at most the bytes of this part of a second, so that no pause is long.
@@ -10,8 +12,8 @@ const REQUESTS_PER_SECOND: usize = 4;
 
 /// A limit of bytes per second, or none.
 ///
-/// The size of a response is not known before it arrives. So a request may go when the time for all earlier bytes is almost over, and its own
-/// bytes are counted afterwards.
+/// The size of a response is not known before it arrives. So a request may go when the time for all
+/// earlier bytes is almost over, and its own bytes are counted afterwards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pace {
     bytes_per_second: Option<usize>,

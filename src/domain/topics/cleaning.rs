@@ -1,7 +1,8 @@
-//! The configs of a topic while holes of its partitions are filled in bulk and cleaned. Must not read or change configs.
+//! The configs of a topic while holes of its partitions are filled in bulk and cleaned. Must not
+//! read or change configs.
 //!
-//! The topic's record gets the values to restore before the first change, and loses them after the last change. So the record alone says
-//! whether these configs may have truemirror's values.
+//! The topic's record gets the values to restore before the first change, and loses them after the
+//! last change. So the record alone says whether these configs may have truemirror's values.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -19,7 +20,8 @@ const COMPACTION_LAG: &str = "min.compaction.lag.ms";
 const SEGMENT_MS: &str = "segment.ms";
 const DELETE_DELAY: &str = "file.delete.delay.ms";
 
-/// The configs that a stage sets or relies on. A fill of an earlier version has set `min.compaction.lag.ms` too.
+/// The configs that a stage sets or relies on. A fill of an earlier version has set
+/// `min.compaction.lag.ms` too.
 pub const KEYS: [&str; 5] = [
     POLICY,
     DIRTY_RATIO,
@@ -42,7 +44,8 @@ const ADDED_KEYS: [&str; 4] = [DIRTY_RATIO, COMPACTION_LAG, SEGMENT_MS, DELETE_D
 /// The held policy of a compacted topic.
 const COMPACTED: &str = "compact,delete";
 
-/// With `segment.ms=1` every append of the topic makes a segment. It is in force for at most this long within [`ROLL_PERIOD`].
+/// With `segment.ms=1` every append of the topic makes a segment. It is in force for at most this
+/// long within [`ROLL_PERIOD`].
 const ROLL_LIMIT: Duration = Duration::from_secs(10);
 const ROLL_PERIOD: Duration = Duration::from_secs(60);
 
@@ -66,7 +69,8 @@ pub fn compaction_lag_ms(in_force: &Values) -> i64 {
 pub fn stage_configs(stage: FillStage) -> &'static [(&'static str, &'static str)] {
     match stage {
         FillStage::None | FillStage::Prefix => &[],
-        // A compacted topic refuses records without a key. A segment that began near the end of the fill could be too young to roll.
+        // A compacted topic refuses records without a key. A segment that began near the end of the
+        // fill could be too young to roll.
         FillStage::Filling => &[(POLICY, "delete"), (SEGMENT_MS, "9223372036854775807")],
         FillStage::Closing => &[
             (POLICY, COMPACTED),
@@ -83,7 +87,8 @@ pub fn stage_configs(stage: FillStage) -> &'static [(&'static str, &'static str)
     }
 }
 
-/// True if a broker that shows `found` has the value `wanted`. Brokers show the ratio 0 as "0.0", and lists in any order.
+/// True if a broker that shows `found` has the value `wanted`. Brokers show the ratio 0 as "0.0",
+/// and lists in any order.
 fn is_value(key: &str, wanted: &str, found: &str) -> bool {
     match key {
         POLICY => HeldRule::Items(wanted.into()).is_met_by(found),
@@ -100,8 +105,9 @@ pub fn is_in_force(stage: FillStage, in_force: &Values) -> bool {
     })
 }
 
-/// The stage whose configs a topic needs: the earliest stage of its partitions. A partition that stands still must not keep the cleaner
-/// off, so it counts as `Cleaning`. Each partition comes with whether it has the leaders that it needs.
+/// The stage whose configs a topic needs: the earliest stage of its partitions. A partition that
+/// stands still must not keep the cleaner off, so it counts as `Cleaning`. Each partition comes
+/// with whether it has the leaders that it needs.
 pub fn topic_stage<'p>(
     desired: DesiredState,
     partitions: impl IntoIterator<Item = (&'p PartitionValue, bool)>,
@@ -127,7 +133,8 @@ pub fn is_recorded(restored: &[Wanted]) -> bool {
     ADDED_KEYS.iter().all(is_known)
 }
 
-/// Gives the values of a source topic the policy that it has after its bulk fill. No mirror copies the topic before.
+/// Gives the values of a source topic the policy that it has after its bulk fill. No mirror copies
+/// the topic before.
 pub fn undo_filling(in_force: &mut Values, restored: &[Wanted]) {
     if is_recorded(restored) && is_in_force(FillStage::Filling, in_force) {
         in_force.insert(POLICY.into(), COMPACTED.into());
@@ -153,7 +160,8 @@ pub(crate) fn forget(restored: &mut Vec<Wanted>) {
     restored.retain(|(key, _)| !ADDED_KEYS.contains(&&**key));
 }
 
-/// Keeps the recorded keys of the stages in `new` values, which may have been computed before a fill began.
+/// Keeps the recorded keys of the stages in `new` values, which may have been computed before a
+/// fill began.
 pub fn keep(old: &[Wanted], new: &mut Vec<Wanted>) {
     if is_recorded(old) {
         record(new, |key| restored_value(old, key));
@@ -165,9 +173,11 @@ fn restored_value(restored: &[Wanted], key: &str) -> Option<Arc<str>> {
     found.and_then(|(_, value)| value.clone())
 }
 
-/// The changes that give a topic with these `own` values the configs of a stage. Keys that the stage does not set get their usual values.
+/// The changes that give a topic with these `own` values the configs of a stage. Keys that the
+/// stage does not set get their usual values.
 ///
-/// Without a stage, all added keys are set: the record forgets them next, and `own` can be outdated.
+/// Without a stage, all added keys are set: the record forgets them next, and `own` can be
+/// outdated.
 pub fn changes(stage: FillStage, own: &Values, restored: &[Wanted]) -> Vec<Wanted> {
     let changes = KEYS.into_iter().filter_map(|key| {
         let of_stage = stage_configs(stage).iter().find(|(one, _)| *one == key);
@@ -203,7 +213,8 @@ pub fn cleaner_fault(configs: &Values) -> Option<String> {
         .then(|| format!("may be off: the broker shows neither {ENABLE} nor {THREADS}"))
 }
 
-/// The recent times in which a topic had the configs of `Closing`. Times count from any fixed moment.
+/// The recent times in which a topic had the configs of `Closing`. Times count from any fixed
+/// moment.
 #[derive(Clone, Debug, Default)]
 pub struct Rolls {
     times: VecDeque<Range<Duration>>,
@@ -212,7 +223,8 @@ pub struct Rolls {
 }
 
 impl Rolls {
-    /// The stage whose configs to set now: `Cleaning` in place of a `Closing` that has used up its time.
+    /// The stage whose configs to set now: `Cleaning` in place of a `Closing` that has used up its
+    /// time.
     pub fn limit(&mut self, stage: FillStage, now: Duration) -> FillStage {
         if let Some(last) = self.times.back_mut().filter(|_| self.is_open) {
             last.end = now;

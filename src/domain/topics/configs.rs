@@ -1,4 +1,5 @@
-//! Compares the configs of mirrored topics, and decides when to send changes. Must not read or change configs.
+//! Compares the configs of mirrored topics, and decides when to send changes. Must not read or
+//! change configs.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -32,14 +33,15 @@ const ACTING: [(&str, &str); 11] = [
     ("retention.ms", "604800000"),
 ];
 
-/// True if the destination's `default` would delete, refuse or change other records than `value` at the source. An unknown default counts as
-/// Kafka's default.
+/// True if the destination's `default` would delete, refuse or change other records than `value` at
+/// the source. An unknown default counts as Kafka's default.
 pub fn acts_otherwise(key: &str, value: &str, default: Option<&str>) -> bool {
     let acting = ACTING.iter().find(|(acting, _)| *acting == key);
     acting.is_some_and(|(_, usual)| default.unwrap_or(usual) != value)
 }
 
-/// True if `stop` changes a held config by setting it to `restored`. The broker's default (`None`) counts as Kafka's default.
+/// True if `stop` changes a held config by setting it to `restored`. The broker's default (`None`)
+/// counts as Kafka's default.
 pub fn differs_from_held(key: &str, restored: Option<&str>) -> bool {
     let acting = ACTING.iter().find(|(acting, _)| *acting == key);
     let Some(later) = restored.or_else(|| acting.map(|(_, usual)| *usual)) else {
@@ -53,7 +55,8 @@ pub fn differs_from_held(key: &str, restored: Option<&str>) -> bool {
 /// Values set on a topic, by key; `None` if the broker hides the value.
 pub type Own = BTreeMap<Arc<str>, Option<Arc<str>>>;
 
-/// The config changes that give a destination topic the source topic's own values. Leaves out excluded, held and hidden configs.
+/// The config changes that give a destination topic the source topic's own values. Leaves out
+/// excluded, held and hidden configs.
 pub fn differences(
     source: &Own,
     destination: &Own,
@@ -80,7 +83,8 @@ pub fn differences(
     all
 }
 
-/// New values that `stop` sets back for held configs, if they differ from the `known` values. Excluded configs keep the known value.
+/// New values that `stop` sets back for held configs, if they differ from the `known` values.
+/// Excluded configs keep the known value.
 pub fn renewed(
     known: &[Wanted],
     source: &Own,
@@ -100,11 +104,13 @@ pub fn renewed(
     (new != known).then_some(new)
 }
 
-/// The configs still to set to hold a topic. `known` has the recorded values that `stop` sets back; it is empty before the first hold.
+/// The configs still to set to hold a topic. `known` has the recorded values that `stop` sets back;
+/// it is empty before the first hold.
 ///
-/// If an operator has set `cleanup.policy=delete` on the copy, it stays: a compacted source can have records without keys, which only such a
-/// topic accepts. This does not apply if the policy was `delete` before the source became compacted. During a bulk fill the
-/// policy follows the fill stage.
+/// If an operator has set `cleanup.policy=delete` on the copy, it stays: a compacted source can
+/// have records without keys, which only such a topic accepts. This does not apply if the policy
+/// was `delete` before the source became compacted. During a bulk fill the policy follows the fill
+/// stage.
 pub fn to_be_held(
     source: &SourceConfigs,
     destination: &SourceConfigs,
@@ -138,8 +144,8 @@ pub fn is_to_be_held_anew(
     !held.keys().all(is_known) || !to_be_held(source, destination, known, config_exclude).is_empty()
 }
 
-/// The refused configs of a stopped topic to retry. Leaves out excluded configs, and configs that no longer have the held value `here`: an
-/// operator has changed them.
+/// The refused configs of a stopped topic to retry. Leaves out excluded configs, and configs that
+/// no longer have the held value `here`: an operator has changed them.
 pub fn still_to_be_restored(
     refused: Vec<Wanted>,
     here: &Values,
@@ -168,12 +174,14 @@ struct Kept {
     refused: Option<(String, Duration)>,
 }
 
-/// Recent failed changes by topic and key, so that truemirror does not repeat them in every round. Times count from any fixed moment.
+/// Recent failed changes by topic and key, so that truemirror does not repeat them in every round.
+/// Times count from any fixed moment.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger(BTreeMap<(Arc<str>, Arc<str>), Kept>);
 
 impl Ledger {
-    /// The differences of a topic to send now. Forgets entries without a difference, or with another value.
+    /// The differences of a topic to send now. Forgets entries without a difference, or with
+    /// another value.
     pub fn due(
         &mut self,
         topic: &Arc<str>,
@@ -206,7 +214,8 @@ impl Ledger {
         is_new
     }
 
-    /// Records an accepted change; true if truemirror now pauses because the changes have no effect.
+    /// Records an accepted change; true if truemirror now pauses because the changes have no
+    /// effect.
     pub fn taken(
         &mut self,
         topic: &Arc<str>,
@@ -259,8 +268,8 @@ pub fn in_words(key: &str, value: Option<&str>) -> String {
     }
 }
 
-/// Sends changes of a topic one by one, after the destination refused them together. A change can depend on another one, so it retries
-/// refused changes as long as any change succeeds.
+/// Sends changes of a topic one by one, after the destination refused them together. A change can
+/// depend on another one, so it retries refused changes as long as any change succeeds.
 #[derive(Clone, Debug)]
 pub struct OneByOne<R> {
     waiting: VecDeque<Wanted>,

@@ -1,4 +1,5 @@
-//! Computes the desired topics and configs of the destination from both clusters and the policy. Must not change a cluster.
+//! Computes the desired topics and configs of the destination from both clusters and the policy.
+//! Must not change a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,9 +20,11 @@ pub struct TopicSet {
     pub topics: BTreeMap<Arc<str>, TopicEntry>,
     /// False until the topics were listed once. Until then a missing topic means nothing.
     pub known: bool,
-    /// By destination broker: a sample of the partitions that it leads and that other producers may write to.
+    /// By destination broker: a sample of the partitions that it leads and that other producers may
+    /// write to.
     pub others: BTreeMap<BrokerId, Vec<TopicPartition>>,
-    /// Topics that were stopped, and were not listed since their start. A way back can have changed their ids, partitions and history.
+    /// Topics that were stopped, and were not listed since their start. A way back can have changed
+    /// their ids, partitions and history.
     pub outdated: BTreeSet<Arc<str>>,
 }
 
@@ -32,7 +35,8 @@ impl TopicSet {
         entry.is_some_and(|entry| matches!(entry.gate, TopicGate::Held(_)))
     }
 
-    /// How long the source keeps the deletions of `topic`, if the topic is compacted and its configs are held.
+    /// How long the source keeps the deletions of `topic`, if the topic is compacted and its
+    /// configs are held.
     pub fn tombstones_kept(&self, topic: &str) -> Option<Duration> {
         match self.topics.get(topic)?.gate {
             TopicGate::Held(hold) => hold.tombstones_kept,
@@ -48,7 +52,8 @@ pub struct TopicEntry {
     pub partitions: i32,
     /// Its id at the source; zero if the source has no topic ids.
     pub source_topic_id: TopicId,
-    /// Its id at the destination; zero if the destination has no topic ids or the topic does not exist yet.
+    /// Its id at the destination; zero if the destination has no topic ids or the topic does not
+    /// exist yet.
     pub destination_topic_id: TopicId,
     /// The progress of its preparation.
     pub gate: TopicGate,
@@ -60,7 +65,8 @@ pub struct TopicEntry {
     pub failed_at: Vec<i32>,
 }
 
-/// Partitions that only the source has. No process owns them, so the mirror's coordinator shows them as FAILED.
+/// Partitions that only the source has. No process owns them, so the mirror's coordinator shows
+/// them as FAILED.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedPartitions {
     /// Their indexes.
@@ -90,11 +96,13 @@ impl TopicEntry {
 /// The progress of preparing a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TopicGate {
-    /// The topic exists on both clusters, so the logs can be compared. Appends must wait until its configs are held.
+    /// The topic exists on both clusters, so the logs can be compared. Appends must wait until its
+    /// configs are held.
     Unheld,
     /// All leaders have the held configs, so appends may begin.
     Held(Hold),
-    /// truemirror cannot mirror the topic. A temporary failure goes back to `Unheld` or `Held` when its cause is gone.
+    /// truemirror cannot mirror the topic. A temporary failure goes back to `Unheld` or `Held` when
+    /// its cause is gone.
     Failed {
         /// The cause and the remedy.
         reason: String,
@@ -108,12 +116,13 @@ pub enum TopicGate {
 pub struct Hold {
     /// The destination topic's `max.message.bytes`.
     pub max_message_bytes: usize,
-    /// How long the source keeps the deletions of a compacted topic (`delete.retention.ms`); `None` if it is not compacted.
+    /// How long the source keeps the deletions of a compacted topic (`delete.retention.ms`); `None`
+    /// if it is not compacted.
     pub tombstones_kept: Option<Duration>,
 }
 
-/// How long a compacted topic with these values keeps its deletions (`delete.retention.ms`). A reader that needs longer for the log can
-/// miss deletions. `None` if the topic is not compacted.
+/// How long a compacted topic with these values keeps its deletions (`delete.retention.ms`). A
+/// reader that needs longer for the log can miss deletions. `None` if the topic is not compacted.
 pub fn tombstones_kept(effective: &Values) -> Option<Duration> {
     let policy = effective.get("cleanup.policy")?;
     let kept = effective.get("delete.retention.ms")?.parse().ok()?;
@@ -125,7 +134,8 @@ pub fn tombstones_kept(effective: &Values) -> Option<Duration> {
 /// Effective config values by key, without secrets.
 pub type Values = BTreeMap<Arc<str>, Arc<str>>;
 
-/// Internal topics of Kafka and truemirror. No filter can include them, because their records belong to one cluster.
+/// Internal topics of Kafka and truemirror. No filter can include them, because their records
+/// belong to one cluster.
 const NEVER_MIRRORED: [&str; 5] = [
     "__cluster_metadata",
     "__consumer_offsets",
@@ -134,7 +144,8 @@ const NEVER_MIRRORED: [&str; 5] = [
     "__transaction_state",
 ];
 
-/// False for internal topics, rescue topics and the topics of drills. `is_internal` comes from the source's metadata.
+/// False for internal topics, rescue topics and the topics of drills. `is_internal` comes from the
+/// source's metadata.
 pub fn may_be_mirrored(topic: &str, is_internal: bool) -> bool {
     !is_internal
         && !NEVER_MIRRORED.contains(&topic)
@@ -161,8 +172,8 @@ pub enum Step {
     },
 }
 
-/// The reason to refuse the source cluster `found`: its id differs from the configured id, or, without a configured id, from the first
-/// contact of the mirror. `None` if the cluster is right.
+/// The reason to refuse the source cluster `found`: its id differs from the configured id, or,
+/// without a configured id, from the first contact of the mirror. `None` if the cluster is right.
 pub fn another_source(
     found: &str,
     configured: Option<&str>,
@@ -189,7 +200,8 @@ pub fn refused_for(mirror: &str) -> String {
     )
 }
 
-/// The reason to refuse a destination topic that another mirror has stopped: clients may use it now.
+/// The reason to refuse a destination topic that another mirror has stopped: clients may use it
+/// now.
 pub fn belongs_to_its_owner(mirror: &str, topic: &str, stopped_by: &str) -> String {
     format!(
         "mirror {stopped_by} has stopped this topic, and clients can use it now; exclude it here (mirror.topics.exclude), or let this \
@@ -197,9 +209,9 @@ pub fn belongs_to_its_owner(mirror: &str, topic: &str, stopped_by: &str) -> Stri
     )
 }
 
-/// The step for a topic with `source` partitions at the source and `destination` partitions at the destination (`None`: it does not
-/// exist). A surplus partition is an error: Kafka cannot remove partitions (`INVALID_PARTITIONS`), and keys would go to other partitions
-/// than at the source.
+/// The step for a topic with `source` partitions at the source and `destination` partitions at the
+/// destination (`None`: it does not exist). A surplus partition is an error: Kafka cannot remove
+/// partitions (`INVALID_PARTITIONS`), and keys would go to other partitions than at the source.
 pub fn next_step(source: i32, destination: Option<i32>) -> Step {
     match destination {
         None => Step::Create,
@@ -257,8 +269,9 @@ pub fn is_copied(key: &str, config_exclude: &dyn Fn(&str) -> bool) -> bool {
     !never_copied(key) && !TIMESTAMP_LIMITS.contains(&key) && !config_exclude(key)
 }
 
-/// Describes a new destination topic: the [copied](is_copied) configs of the source, and the held values that all broker versions know. The
-/// other held values follow when truemirror holds the topic.
+/// Describes a new destination topic: the [copied](is_copied) configs of the source, and the held
+/// values that all broker versions know. The other held values follow when truemirror holds the
+/// topic.
 pub fn creation(partitions: i32, source: &SourceConfigs, policy: Policy<'_>) -> Creation {
     let copied = source.own.iter();
     let copied = copied.filter(|(key, _)| is_copied(key, policy.config_exclude));
@@ -333,11 +346,12 @@ fn items(list: &str) -> BTreeSet<&str> {
     items.filter(|item| !item.is_empty()).collect()
 }
 
-/// The configs that a destination topic needs while it is mirrored, so that its brokers do not refuse, change or delete copied records.
-/// `source` and `destination` are effective values. Configs that only some broker versions know are held if the destination has them.
+/// The configs that a destination topic needs while it is mirrored, so that its brokers do not
+/// refuse, change or delete copied records. `source` and `destination` are effective values.
+/// Configs that only some broker versions know are held if the destination has them.
 ///
-/// Retention is off, because truemirror moves the log start with DeleteRecords. This call needs `delete` in `cleanup.policy`: brokers
-/// answer POLICY_VIOLATION for a topic with `compact` only.
+/// Retention is off, because truemirror moves the log start with DeleteRecords. This call needs
+/// `delete` in `cleanup.policy`: brokers answer POLICY_VIOLATION for a topic with `compact` only.
 pub fn held_configs(source: &Values, destination: &Values) -> BTreeMap<Arc<str>, HeldRule> {
     let compacted = source
         .get("cleanup.policy")
@@ -368,8 +382,8 @@ pub fn held_configs(source: &Values, destination: &Values) -> BTreeMap<Arc<str>,
 /// A config with its desired value; `None` is the broker's default.
 pub type Wanted = (Arc<str>, Option<Arc<str>>);
 
-/// The values that `stop` sets back for held configs: the source topic's own value, or `None` for the broker's default. An excluded config
-/// gets back the value from `before`.
+/// The values that `stop` sets back for held configs: the source topic's own value, or `None` for
+/// the broker's default. An excluded config gets back the value from `before`.
 pub fn restored_configs(
     source: &SourceConfigs,
     held: &BTreeMap<Arc<str>, HeldRule>,
@@ -394,7 +408,8 @@ pub fn max_message_bytes(effective: &Values) -> Option<i64> {
     effective.get(MAX_MESSAGE_BYTES)?.parse().ok()
 }
 
-/// The values still to set at the destination, for conditions of `held` that its effective values do not meet.
+/// The values still to set at the destination, for conditions of `held` that its effective values
+/// do not meet.
 pub fn missing_holds(
     held: &BTreeMap<Arc<str>, HeldRule>,
     destination: &Values,
@@ -427,8 +442,9 @@ pub enum TopicIdentity {
     },
 }
 
-/// Compares the known topic id with the id in a metadata response. `missed` is the number of previous answers in a row without the topic.
-/// Without topic ids, truemirror cannot detect a topic that was deleted and created again between two answers.
+/// Compares the known topic id with the id in a metadata response. `missed` is the number of
+/// previous answers in a row without the topic. Without topic ids, truemirror cannot detect a topic
+/// that was deleted and created again between two answers.
 pub fn sight(known: TopicId, found: Option<TopicId>, missed: u32) -> TopicIdentity {
     match found {
         None if missed == 0 => TopicIdentity::Missed,

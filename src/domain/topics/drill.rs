@@ -10,7 +10,8 @@ pub const PREFIX: &str = "truemirror-drill-";
 /// The most characters of a canary topic: the name of its state topic is a little longer.
 const LONGEST: usize = 240;
 
-/// The canary topic for the clusters of a mirror. The mirror and the consumer group of the drill have the same name.
+/// The canary topic for the clusters of a mirror. The mirror and the consumer group of the drill
+/// have the same name.
 pub fn canary_topic(mirror: &str) -> Arc<str> {
     let room = LONGEST.saturating_sub(PREFIX.len());
     format!("{PREFIX}{}", shortened(mirror, room)).into()

@@ -1,4 +1,5 @@
-//! Decides whether the records of a topic have outlived it. They belong to two topic ids, not to a name. Must not list a cluster.
+//! Decides whether the records of a topic have outlived it. They belong to two topic ids, not to a
+//! name. Must not list a cluster.
 
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::TopicValue;
@@ -20,7 +21,8 @@ pub fn has_ended(
 ) -> bool {
     let lost_source = source.is_some_and(|found| is_gone(record.source_topic_id, found));
     if !has_pair {
-        // Only the record keeps this mirror away from a stopped topic, and from a new topic of the destination.
+        // Only the record keeps this mirror away from a stopped topic, and from a new topic of the
+        // destination.
         return lost_source && destination.is_none() && record.is_unfinished();
     }
     let has_nothing_to_stop = destination.is_none()
@@ -30,8 +32,9 @@ pub fn has_ended(
     has_nothing_to_stop || (lost_source && is_gone(record.destination_topic_id, destination))
 }
 
-/// True if the stop of a pair waits for a partition with this recorded `state`, although the destination has lost its topic. The record
-/// need not know that topic: it can have been deleted before its configs were held.
+/// True if the stop of a pair waits for a partition with this recorded `state`, although the
+/// destination has lost its topic. The record need not know that topic: it can have been deleted
+/// before its configs were held.
 pub fn waits_for_deleted_copy(
     record: &TopicValue,
     state: PartitionState,

@@ -1,4 +1,5 @@
-//! The prefix of a mirror: the name of a copy, and the name of its original. Must not know requests.
+//! The prefix of a mirror: the name of a copy, and the name of its original. Must not know
+//! requests.
 
 use std::sync::Arc;
 
@@ -9,12 +10,14 @@ use crate::topics::desired::may_be_mirrored;
 pub struct TopicPrefix {
     text: Arc<str>,
     state_topic: Arc<str>,
-    /// A name with one of these parts has passed this mirror, or has its original at the destination.
+    /// A name with one of these parts has passed this mirror, or has its original at the
+    /// destination.
     loop_marks: Arc<[String]>,
 }
 
 impl TopicPrefix {
-    /// `destination` is the name of that cluster. The last character of `text` separates the parts of a name.
+    /// `destination` is the name of that cluster. The last character of `text` separates the parts
+    /// of a name.
     pub fn new(text: &str, state_topic: &str, destination: Option<&str>) -> Self {
         let Some(separator) = text.chars().last() else {
             return Self::default();

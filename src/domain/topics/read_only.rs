@@ -1,11 +1,14 @@
-//! Decides which mirrored topics get an ACL that denies Write (`mirror.read_only = "acl"`). Must not create or remove ACLs.
+//! Decides which mirrored topics get an ACL that denies Write (`mirror.read_only = "acl"`). Must
+//! not create or remove ACLs.
 //!
-//! An ACL is ours if the record of its topic says so ([`TopicValue::write_denied`]). truemirror writes the record before it creates the ACL,
-//! only if the ACL does not exist yet, and clears the record after it has removed the ACL. So a crash can leave a record without an ACL, but
-//! never an ACL without a record. ACLs of operators stay.
+//! An ACL is ours if the record of its topic says so ([`TopicValue::write_denied`]). truemirror
+//! writes the record before it creates the ACL, only if the ACL does not exist yet, and clears the
+//! record after it has removed the ACL. So a crash can leave a record without an ACL, but never an
+//! ACL without a record. ACLs of operators stay.
 //!
-//! DENY wins over ALLOW, and `User:*` means all users. Only super users can still write, because brokers do not check ACLs for them. So
-//! truemirror denies nothing if its principal is not a super user.
+//! DENY wins over ALLOW, and `User:*` means all users. Only super users can still write, because
+//! brokers do not check ACLs for them. So truemirror denies nothing if its principal is not a super
+//! user.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +31,8 @@ pub enum ReadOnlyPolicy {
 pub const LIFTING: &str =
     "all records are copied; waiting for the removal of the ACL that denies Write";
 
-/// The name prefix of unused groups. truemirror creates an ACL on such a group to test whether its principal is a super user.
+/// The name prefix of unused groups. truemirror creates an ACL on such a group to test whether its
+/// principal is a super user.
 const PROBE: &str = "truemirror-probe-";
 
 /// The ACL that denies Write on a topic to all users.
@@ -85,8 +89,8 @@ pub enum AclAction {
     Nothing,
 }
 
-/// The next step for the ACL of a topic. `denies` is true if the mirror denies Write. `is_held` is true if the topic belongs to the mirror: of
-/// two mirrors that want a topic, only one gets it.
+/// The next step for the ACL of a topic. `denies` is true if the mirror denies Write. `is_held` is
+/// true if the topic belongs to the mirror: of two mirrors that want a topic, only one gets it.
 pub fn acl_action(denies: bool, topic: &TopicValue, is_held: bool) -> AclAction {
     match (topic.desired, topic.write_denied, denies) {
         (DesiredState::Stopped, _, _) => AclAction::Nothing,
@@ -110,7 +114,8 @@ pub struct ReadOnlyChanges {
 }
 
 impl ReadOnlyChanges {
-    /// The changes for these steps, if the destination has the ACLs `there`. Existing ACLs of other programs stay theirs.
+    /// The changes for these steps, if the destination has the ACLs `there`. Existing ACLs of other
+    /// programs stay theirs.
     pub fn between<'t>(
         steps: impl Iterator<Item = (&'t Arc<str>, AclAction)>,
         there: &BTreeSet<AclRule>,
@@ -129,7 +134,8 @@ impl ReadOnlyChanges {
     }
 }
 
-/// All cluster operations (Kafka's `AclEntry.supportedOperations` of CLUSTER). A super user has all of them.
+/// All cluster operations (Kafka's `AclEntry.supportedOperations` of CLUSTER). A super user has all
+/// of them.
 const OF_CLUSTER: [Operation; 7] = [
     Operation::Create,
     Operation::ClusterAction,
@@ -140,7 +146,8 @@ const OF_CLUSTER: [Operation; 7] = [
     Operation::Describe,
 ];
 
-/// The cluster operations that are missing in `allowed`, which has one bit per operation. Empty if the cluster does not tell our operations.
+/// The cluster operations that are missing in `allowed`, which has one bit per operation. Empty if
+/// the cluster does not tell our operations.
 pub fn denied_of_cluster(allowed: i32) -> Vec<Operation> {
     let is_known = allowed != i32::MIN;
     let lacks = |operation: &Operation| (allowed >> operation.number()) & 1 == 0;

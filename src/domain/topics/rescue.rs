@@ -1,5 +1,5 @@
-//! The rescue topic: it keeps the records that only the destination has, before truemirror deletes or cuts their log. Names the topic and
-//! marks its records. Must not copy records.
+//! The rescue topic: it keeps the records that only the destination has, before truemirror deletes
+//! or cuts their log. Names the topic and marks its records. Must not copy records.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ pub const OFFSET_HEADER: &str = "truemirror.offset";
 /// Header with the old timestamp in milliseconds since 1970, as decimal digits.
 pub const TIMESTAMP_HEADER: &str = "truemirror.timestamp";
 
-/// The name of a rescue topic that is begun at `at_ms`, in milliseconds since 1970. A long name of the topic is cut off, and a checksum of
-/// the whole name replaces the rest.
+/// The name of a rescue topic that is begun at `at_ms`, in milliseconds since 1970. A long name of
+/// the topic is cut off, and a checksum of the whole name replaces the rest.
 pub fn rescue_topic(topic: &str, at_ms: i64) -> Arc<str> {
     let ending = format!("{DIVERGED}{}", utc(at_ms));
     let room = LONGEST_NAME.saturating_sub(ending.len());
@@ -63,7 +63,8 @@ fn utc(at_ms: i64) -> String {
     )
 }
 
-/// Year, month and day of a number of days since 1970, in the Gregorian calendar. Counts from 1 March, so that a leap day ends its year.
+/// Year, month and day of a number of days since 1970, in the Gregorian calendar. Counts from 1
+/// March, so that a leap day ends its year.
 fn date(days: i64) -> (i64, i64, i64) {
     const DAYS_OF_400_YEARS: i64 = 146_097;
     let since_march = days + 719_468;

@@ -1,5 +1,6 @@
-//! Decides whether a mirror selects a topic of its source. Every command and job gets its answer from [`select`]. Must not decide
-//! whether the mirror may copy a selected topic now: another mirror, a pair or an operator can still hold it.
+//! Decides whether a mirror selects a topic of its source. Every command and job gets its answer
+//! from [`select`]. Must not decide whether the mirror may copy a selected topic now: another
+//! mirror, a pair or an operator can still hold it.
 
 use crate::topics::desired::may_be_mirrored;
 use crate::topics::drill::is_own_canary;
@@ -12,13 +13,15 @@ pub struct Candidate<'c> {
     pub name: &'c str,
     /// The source's metadata calls the topic internal.
     pub is_internal: bool,
-    /// `mirror.topics` includes the name, does not exclude it, and does not take it for a copy that went round a ring.
+    /// `mirror.topics` includes the name, does not exclude it, and does not take it for a copy that
+    /// went round a ring.
     pub is_configured: bool,
     pub origin: Origin,
 }
 
-/// Where the records of a source topic come from. It matters only for a mirror with a prefix. Without one, a copy has the name of its
-/// original, and the mirror in the other direction is a way back or a loop.
+/// Where the records of a source topic come from. It matters only for a mirror with a prefix.
+/// Without one, a copy has the name of its original, and the mirror in the other direction is a way
+/// back or a loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// Clients of the source, or a third cluster.
@@ -43,7 +46,8 @@ pub enum TopicSelection {
 }
 
 impl TopicSelection {
-    /// A topic of unknown origin counts: a needless copy loses nothing, but a forecast without an original would hide a loss.
+    /// A topic of unknown origin counts: a needless copy loses nothing, but a forecast without an
+    /// original would hide a loss.
     pub fn is_selected(self) -> bool {
         matches!(self, Self::Selected | Self::OriginUnknown)
     }

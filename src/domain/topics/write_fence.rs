@@ -1,8 +1,9 @@
-//! The write fence of a switch: an ACL that denies Write on a source topic to all users. Decides when it stays, and how a mirror into
-//! that cluster takes it over. Must not send requests.
+//! The write fence of a switch: an ACL that denies Write on a source topic to all users. Decides
+//! when it stays, and how a mirror into that cluster takes it over. Must not send requests.
 //!
-//! Each fence has a random id. The mirror that takes a fence over records this id, and the mirror that set the fence then drops its
-//! record. So exactly one mirror removes the ACL, and no mirror takes the fence of a later switch for an earlier one.
+//! Each fence has a random id. The mirror that takes a fence over records this id, and the mirror
+//! that set the fence then drops its record. So exactly one mirror removes the ACL, and no mirror
+//! takes the fence of a later switch for an earlier one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +29,8 @@ pub fn is_denial(rule: &AclRule) -> bool {
     *rule == denial(&rule.resource_name, &rule.principal)
 }
 
-/// True while the mirror has recorded a fence at its destination as its own, and has not removed the ACL for all users yet.
+/// True while the mirror has recorded a fence at its destination as its own, and has not removed
+/// the ACL for all users yet.
 pub fn is_taking_over(topic: &TopicValue) -> bool {
     let mut denied = topic.write_fences.denied.iter();
     denied.any(|principal| &**principal == EVERYBODY)
@@ -115,9 +117,10 @@ impl ClusterAcls {
         own.is_some_and(|rules| rules.contains(&rule(topic)))
     }
 
-    /// The other writers of a topic. Processes can have different principals, and brokers can map names. So besides `configured`, a
-    /// principal counts as truemirror's if it may write the state topic and control records, and an ACL grants it such a right by name.
-    /// `None` if truemirror may be among the writers, and nothing tells it from them.
+    /// The other writers of a topic. Processes can have different principals, and brokers can map
+    /// names. So besides `configured`, a principal counts as truemirror's if it may write the state
+    /// topic and control records, and an ACL grants it such a right by name. `None` if truemirror
+    /// may be among the writers, and nothing tells it from them.
     pub fn writers(
         &self,
         topic: &Arc<str>,
@@ -173,7 +176,8 @@ pub const KEEP_FENCE: &str = "If a program manages the ACLs of that cluster, let
 mod tests {
     use super::*;
 
-    /// `principal operation resource`, with `!` in front for a DENY. `@` is the cluster, and a name that ends with `-` is a prefix.
+    /// `principal operation resource`, with `!` in front for a DENY. `@` is the cluster, and a name
+    /// that ends with `-` is a prefix.
     fn acl(text: &str) -> AclRule {
         let words: Vec<&str> = text.trim_start_matches('!').split(' ').collect();
         AclRule {

@@ -1,4 +1,5 @@
-//! Holds the elections of many partitions in rounds, and sets their replica order back. Must not write the state topic.
+//! Holds the elections of many partitions in rounds, and sets their replica order back. Must not
+//! write the state topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use truemirror_takeover::{Election as ElectionType, TakeoverError};
 
 use super::survey::{Surveyed, controller, leadership, replicas};
 
-/// Entries of one request. A KRaft controller refuses a request that makes more than 10,000 records.
+/// Entries of one request. A KRaft controller refuses a request that makes more than 10,000
+/// records.
 const AT_ONCE: usize = 5_000;
 
 /// The time limit of one round, and of the requests that set the order back.
@@ -60,7 +62,8 @@ impl Elections<'_> {
         topics
     }
 
-    /// Holds rounds until each partition has its first leader again, with the needed epoch if `raises`. No round begins after `until`.
+    /// Holds rounds until each partition has its first leader again, with the needed epoch if
+    /// `raises`. No round begins after `until`.
     pub(super) async fn hold(&mut self, raises: bool, until: Instant) -> Result<(), Unavailable> {
         let MirrorContext { states, mirror, .. } = self.context;
         while Instant::now() < until {
@@ -169,8 +172,9 @@ impl Elections<'_> {
         }
     }
 
-    /// Sets the replica order back, whatever the metadata shows: a new order has no new epoch, so old metadata looks like new. Returns
-    /// the partitions that may still have another order, each with the reason.
+    /// Sets the replica order back, whatever the metadata shows: a new order has no new epoch, so
+    /// old metadata looks like new. Returns the partitions that may still have another order, each
+    /// with the reason.
     pub(super) async fn set_back(&self) -> Result<BTreeMap<TopicPartition, String>, Unavailable> {
         let mut orders = Vec::new();
         for (partition, Part { origin, surveyed }) in &self.parts {
@@ -198,7 +202,8 @@ impl Elections<'_> {
         Ok(left)
     }
 
-    /// Waits until the leaders have begun their epochs. Until then a leader could append a client's record under an earlier epoch.
+    /// Waits until the leaders have begun their epochs. Until then a leader could append a client's
+    /// record under an earlier epoch.
     pub(super) async fn await_leaders(&self) {
         let mut queries = Vec::new();
         for (partition, part) in &self.parts {

@@ -1,4 +1,5 @@
-//! Forecasts a stop with `--raise-epochs`. Any process can do so for a whole mirror. Must not change anything.
+//! Forecasts a stop with `--raise-epochs`. Any process can do so for a whole mirror. Must not
+//! change anything.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,7 +49,8 @@ pub async fn forecast(context: &MirrorContext) -> EpochForecast {
     forecast
 }
 
-/// How far the destination would send a consumer back that has read the whole copy at the source. Leaves out unknown partitions.
+/// How far the destination would send a consumer back that has read the whole copy at the source.
+/// Leaves out unknown partitions.
 async fn repeats(
     context: &MirrorContext,
     surveyed: &BTreeMap<TopicPartition, Surveyed>,

@@ -1,5 +1,6 @@
-//! `stop --raise-epochs`: records the leader epochs of the source, and raises those of stopped topics above them. Must not choose an
-//! election: `domain::failover::epochs` does. Must not decide when a topic has its last records: `sync::topics` records that.
+//! `stop --raise-epochs`: records the leader epochs of the source, and raises those of stopped
+//! topics above them. Must not choose an election: `domain::failover::epochs` does. Must not decide
+//! when a topic has its last records: `sync::topics` records that.
 
 mod elections;
 mod forecast;
@@ -18,7 +19,8 @@ use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 pub use self::forecast::forecast;
 pub(crate) use self::survey::missing_right;
 
-/// The pause after a change of the state topic: topics that stop together then share their requests.
+/// The pause after a change of the state topic: topics that stop together then share their
+/// requests.
 const GATHERING: Duration = Duration::from_millis(50);
 
 /// The pause before a retry, if the state topic was unavailable.
@@ -38,7 +40,8 @@ pub async fn run(context: MirrorContext) {
     tokio::join!(raising, recording);
 }
 
-/// True if the epochs of a topic are due. With `with_origins` also if a topic waits for its replica order.
+/// True if the epochs of a topic are due. With `with_origins` also if a topic waits for its replica
+/// order.
 fn has_work(context: &MirrorContext, with_origins: bool) -> bool {
     if !context.states.coordinates(&context.mirror) {
         return false;

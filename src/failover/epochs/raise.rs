@@ -1,5 +1,6 @@
-//! Raises the epochs of stopped topics once: records the replica order, has the elections held, warns, and lets the stop go on. Must
-//! not keep a topic from its clients because of an error of the destination.
+//! Raises the epochs of stopped topics once: records the replica order, has the elections held,
+//! warns, and lets the stop go on. Must not keep a topic from its clients because of an error of
+//! the destination.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +33,8 @@ fn is_due(record: &TopicValue) -> bool {
     record.leader_epochs.raise == Raise::Due
 }
 
-/// Raises the epochs of the topics that are due, and sets back the partitions that an earlier attempt has left.
+/// Raises the epochs of the topics that are due, and sets back the partitions that an earlier
+/// attempt has left.
 pub(super) async fn raise(context: &MirrorContext) -> Result<(), Unavailable> {
     let MirrorContext { states, mirror, .. } = context;
     let (_, mut records) = states.records_here(mirror).await?;

@@ -1,4 +1,5 @@
-//! Records the leader epochs of the source, because a stop needs them when the source is dead. Must not send a request to the source.
+//! Records the leader epochs of the source, because a stop needs them when the source is dead. Must
+//! not send a request to the source.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Finds the epoch that each partition has, the epoch that it needs, and the obstacles. Must not change anything.
+//! Finds the epoch that each partition has, the epoch that it needs, and the obstacles. Must not
+//! change anything.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +59,8 @@ pub(super) fn leadership(shown: &PartitionMetadata) -> Leadership {
     }
 }
 
-/// The connection to the destination's controller. With ZooKeeper no other broker takes a reassignment.
+/// The connection to the destination's controller. With ZooKeeper no other broker takes a
+/// reassignment.
 pub(super) async fn controller(context: &MirrorContext) -> Result<Connection, String> {
     let connection = context.destination.controller().await;
     connection.map_err(|error| chain(&error).to_string())

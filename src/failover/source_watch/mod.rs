@@ -1,5 +1,6 @@
-//! Watches the source of stopped topics for a day, in the process that coordinates the mirror, and records the writes of forgotten
-//! producers. Must not decide: `domain::failover::forgotten_producers` does. A stop never waits for this job.
+//! Watches the source of stopped topics for a day, in the process that coordinates the mirror, and
+//! records the writes of forgotten producers. Must not decide:
+//! `domain::failover::forgotten_producers` does. A stop never waits for this job.
 
 mod reads;
 
@@ -43,7 +44,8 @@ const READ_AT_ONCE: usize = 8;
 /// The most characters of a `transactional.id` that are recorded.
 const NAME_CHARS: usize = 200;
 
-/// Runs until the mirror stops. Topics that the mirror does not select are not watched: their stop was no failover.
+/// Runs until the mirror stops. Topics that the mirror does not select are not watched: their stop
+/// was no failover.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext, selector: TopicSelector, upstream: Upstream) {
     let job = WatchJob {
@@ -156,7 +158,8 @@ impl WatchJob {
             ..
         } = &self.context;
         let ends = ends(source, &metadata, *request_timeout).await;
-        // A way back records its stop before clients can write. So this view explains all of their records below the ends.
+        // A way back records its stop before clients can write. So this view explains all of their
+        // records below the ends.
         if has_news(round, &ends) {
             self.upstream.catch_up(source).await;
         }
@@ -175,7 +178,8 @@ impl WatchJob {
         let mut reads = stream::iter(reads).buffer_unordered(READ_AT_ONCE);
         let (deadline, mut unnamed) = (Instant::now() + READ_TIMEOUT, BTreeSet::new());
         while let Ok(Some((partition, look, sample))) = timeout_at(deadline, reads.next()).await {
-            // Reads end in another order. By their number, a log that never responds cannot hold up the next round too.
+            // Reads end in another order. By their number, a log that never responds cannot hold up
+            // the next round too.
             unread.pop_front();
             let sample = match sample {
                 Ok(sample) => sample,
@@ -233,7 +237,8 @@ impl WatchJob {
         Some(metadata)
     }
 
-    /// The looks at all logs with a known end. Ends the watches of topics whose producers belong at the source again.
+    /// The looks at all logs with a known end. Ends the watches of topics whose producers belong at
+    /// the source again.
     fn looks(&self, round: &mut Round, ends: &BTreeMap<TopicPartition, i64>) -> Vec<(Log, Look)> {
         let MirrorContext {
             mirror,
@@ -287,7 +292,8 @@ impl WatchJob {
         }
     }
 
-    /// Writes the watches that have changed, and then logs their news. After a failure the next round finds the same again.
+    /// Writes the watches that have changed, and then logs their news. After a failure the next
+    /// round finds the same again.
     async fn record(&self, mut round: Round) {
         let MirrorContext { mirror, states, .. } = &self.context;
         let mut changed = Vec::new();

@@ -1,4 +1,5 @@
-//! The requests of the watch to the source. Must not judge the responses, nor report a silent broker: after a failover that is normal.
+//! The requests of the watch to the source. Must not judge the responses, nor report a silent
+//! broker: after a failover that is normal.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,7 +19,8 @@ use truemirror_kafka::records::tail::tail;
 /// So many bytes are read at the start of a range. Of a longer range only the tail follows.
 const HEAD_BYTES: usize = 64 * 1024;
 
-/// The high watermarks of all partitions in `metadata` whose leader responds. Sends one request to each leader.
+/// The high watermarks of all partitions in `metadata` whose leader responds. Sends one request to
+/// each leader.
 pub(super) async fn ends(
     source: &Cluster,
     metadata: &Metadata,
@@ -68,7 +70,8 @@ pub(super) async fn sample(log: &Log, look: &Look) -> Result<Sample, ReadError> 
     Ok(sample)
 }
 
-/// The first batches of a range, until they have `bytes`, and the offset behind them. An open transaction shows its producer too.
+/// The first batches of a range, until they have `bytes`, and the offset behind them. An open
+/// transaction shows its producer too.
 async fn head(
     log: &Log,
     mut range: Range<i64>,

@@ -1,4 +1,5 @@
-//! The parts of a mirror that a switch needs, and its requests about rights, transactions and commits. Must not decide the next step.
+//! The parts of a mirror that a switch needs, and its requests about rights, transactions and
+//! commits. Must not decide the next step.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +34,8 @@ impl Switcher {
         &self.lister.context
     }
 
-    /// Checks the rights for the write fence, the elections and the commits. For the commits it runs an ordinary round of the group sync.
+    /// Checks the rights for the write fence, the elections and the commits. For the commits it
+    /// runs an ordinary round of the group sync.
     pub(super) async fn check_rights(&self, topics: &[Arc<str>], options: &SwitchOptions) -> Event {
         if let Some(obstacle) = self.context().states.late_appender() {
             return Event::Obstacle(obstacle);
@@ -54,8 +56,9 @@ impl Switcher {
         }
     }
 
-    /// A transaction without a record, as after a write that the fence has refused, holds back no last stable offset. Its marker would
-    /// land behind the stop, where the way back must copy a record. `topics` is sorted.
+    /// A transaction without a record, as after a write that the fence has refused, holds back no
+    /// last stable offset. Its marker would land behind the stop, where the way back must copy a
+    /// record. `topics` is sorted.
     pub(super) async fn check_transactions(&self, topics: &[Arc<str>]) -> Result<(), Event> {
         let context = self.context();
         let open = open_transactions(&context.source, context.request_timeout).await;

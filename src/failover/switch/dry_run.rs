@@ -1,4 +1,5 @@
-//! The check of a switch alone, with the producers and groups that are active at the source. Must not change anything.
+//! The check of a switch alone, with the producers and groups that are active at the source. Must
+//! not change anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -68,7 +69,8 @@ impl Switcher {
         result
     }
 
-    /// Returns the first task behind the check. New partitions are no obstacle: a switch copies them first.
+    /// Returns the first task behind the check. New partitions are no obstacle: a switch copies
+    /// them first.
     async fn check(
         &self,
         topics: &[Arc<str>],

@@ -1,4 +1,5 @@
-//! Reads the states of a switch's partitions, and the ends of their logs at both clusters. Must not judge the ends.
+//! Reads the states of a switch's partitions, and the ends of their logs at both clusters. Must not
+//! judge the ends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +36,8 @@ pub(super) struct Listed {
     pub(super) added: Vec<Arc<str>>,
 }
 
-/// One offset of every partition, with one request for each leader. A former leader refuses the request.
+/// One offset of every partition, with one request for each leader. A former leader refuses the
+/// request.
 pub(super) async fn offsets(
     cluster: &Cluster,
     names: &[TopicPartition],
@@ -89,7 +91,8 @@ impl Switcher {
         for name in self.added(topics, patterns, &source)? {
             let selection = self.lister.selector.selection(&name, &source);
             let record = context.states.model().topic(&context.mirror, &name);
-            // A switch never gives up a topic, so it waits until it is known whether the mirror begins with this one.
+            // A switch never gives up a topic, so it waits until it is known whether the mirror
+            // begins with this one.
             if selection == TopicSelection::OriginUnknown && record.is_none() {
                 listed.lacking.push(TopicPartition::of(&name, 0));
             } else {
@@ -99,7 +102,8 @@ impl Switcher {
         for topic in topics {
             self.check_partitions(topic, &source, &mut listed)?;
         }
-        // A new topic of a pair gets its direction first. After the switch it would follow the switched topics.
+        // A new topic of a pair gets its direction first. After the switch it would follow the
+        // switched topics.
         if context.states.pairing(&context.mirror).is_some() {
             let new = self.lister.selected(&source).into_keys().filter(|name| {
                 context
@@ -234,7 +238,8 @@ impl Switcher {
         Ok(())
     }
 
-    /// The ends of both logs. The log end is read after the last stable offset: if both are equal, no record was undecided.
+    /// The ends of both logs. The log end is read after the last stable offset: if both are equal,
+    /// no record was undecided.
     pub(super) async fn logs(&self, names: &[TopicPartition]) -> Result<Logs, Event> {
         let context = self.context();
         let limit = context.request_timeout;

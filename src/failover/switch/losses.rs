@@ -1,4 +1,5 @@
-//! Names the records that applications can miss after a switch although both logs are equal. Must not refuse a switch.
+//! Names the records that applications can miss after a switch although both logs are equal. Must
+//! not refuse a switch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,7 +56,8 @@ impl Switcher {
         })
     }
 
-    /// The groups that the mirror does not copy, and that have a commit in a partition only at the source.
+    /// The groups that the mirror does not copy, and that have a commit in a partition only at the
+    /// source.
     async fn uncopied_groups(&self, topics: &[Arc<str>]) -> Result<Vec<String>, String> {
         let context = self.context();
         let is_left_out = |group: &str| self.groups.is_none() || !self.group_filter.matches(group);

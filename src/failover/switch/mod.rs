@@ -1,5 +1,5 @@
-//! Runs the switch of a mirror in the process that coordinates the mirror, from its record in the state topic. Must not begin a switch:
-//! the listener does.
+//! Runs the switch of a mirror in the process that coordinates the mirror, from its record in the
+//! state topic. Must not begin a switch: the listener does.
 
 mod context;
 mod dry_run;

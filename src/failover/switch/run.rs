@@ -1,5 +1,5 @@
-//! Carries out one switch from its record: does the tasks, and records each step before its effect. Must not decide when the copy is
-//! complete: `domain::failover::switch` does.
+//! Carries out one switch from its record: does the tasks, and records each step before its effect.
+//! Must not decide when the copy is complete: `domain::failover::switch` does.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -40,7 +40,8 @@ const FRESH: Duration = Duration::from_secs(5);
 /// The time limit of the attempt to lift the write fence. Its own job goes on after that.
 const LIFT: Duration = Duration::from_secs(10);
 
-/// The time limit of the last reading of the source. The destination is writable, and the operator waits.
+/// The time limit of the last reading of the source. The destination is writable, and the operator
+/// waits.
 const LAST_READING: Duration = Duration::from_secs(2);
 
 /// The logs that the last reading reads at the same time.
@@ -49,7 +50,8 @@ const READ_AT_ONCE: usize = 8;
 /// The offsets that partitions of the source have got since the stop.
 type Grown = BTreeMap<TopicPartition, Range<i64>>;
 
-/// The time since the start of a switch: the recorded time, and then the time on the clock of this process.
+/// The time since the start of a switch: the recorded time, and then the time on the clock of this
+/// process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     pub(super) id: i32,
@@ -159,7 +161,8 @@ impl Run<'_> {
         let (switcher, topics) = (self.switcher, &self.value.topics);
         Ok(match task {
             Task::CheckRights => {
-                // The last copy of configs comes before the fence, so that producers do not wait for it.
+                // The last copy of configs comes before the fence, so that producers do not wait
+                // for it.
                 let all = topics.iter().cloned().collect();
                 switcher.configs.clone().last_round(&all).await;
                 self.losses = Box::pin(switcher.losses(topics)).await;
@@ -170,7 +173,8 @@ impl Run<'_> {
                 Err(error) => Event::Obstacle(chain(&error).to_string()),
             },
             Task::CopyCommits => {
-                // The comparison follows, and sees the markers of all transactions that have ended by now.
+                // The comparison follows, and sees the markers of all transactions that have ended
+                // by now.
                 let (ended, copied, failed) = tokio::join!(
                     switcher.check_transactions(topics),
                     switcher.copy_commits(topics),
@@ -324,7 +328,8 @@ impl Run<'_> {
         Ok(open.or_else(|| Some(format!("topic {} is being restored", unfinished?))))
     }
 
-    /// A producer that is not fenced can write at any time. Names the records that the source has got behind the stop.
+    /// A producer that is not fenced can write at any time. Names the records that the source has
+    /// got behind the stop.
     async fn late_records(&self) -> Result<Option<String>, String> {
         let context = self.switcher.context();
         let model = context.states.model();
@@ -350,8 +355,8 @@ impl Run<'_> {
         }))
     }
 
-    /// Clients can already write at the destination, and the pair copies their records to the source. Returns the other partitions,
-    /// each with its first new offset.
+    /// Clients can already write at the destination, and the pair copies their records to the
+    /// source. Returns the other partitions, each with its first new offset.
     async fn without_copies(&self, grown: Grown) -> Result<Vec<(TopicPartition, i64)>, String> {
         let context = self.switcher.context();
         let names: Vec<_> = grown.keys().cloned().collect();

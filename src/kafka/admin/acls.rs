@@ -1,5 +1,5 @@
-//! Requests that describe, create and delete access rules, and that find out which rules apply to us. Must not retry, nor decide
-//! which rules there should be.
+//! Requests that describe, create and delete access rules, and that find out which rules apply to
+//! us. Must not retry, nor decide which rules there should be.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,18 +19,22 @@ use crate::admin::{
 };
 use crate::network::connection::Connection;
 
-/// The most rules in one request. Controllers limit the records that one request may write (`max.records.per.user.op`).
+/// The most rules in one request. Controllers limit the records that one request may write
+/// (`max.records.per.user.op`).
 pub const ACLS_AT_ONCE: usize = 200;
 
-/// The number for every type and every operation in a filter (`ANY` in each of Kafka's enumerations).
+/// The number for every type and every operation in a filter (`ANY` in each of Kafka's
+/// enumerations).
 const ANY: i8 = 1;
 
-/// Rules with longer names are left out. The records that say which rules are ours have no room for such names.
+/// Rules with longer names are left out. The records that say which rules are ours have no room for
+/// such names.
 const LONGEST_NAME: usize = 16_384;
 
 const SUBJECT: &str = "ACLs";
 
-/// Reads the rules of a cluster. Leaves out rules with a number that this version does not know, because their meaning is unknown.
+/// Reads the rules of a cluster. Leaves out rules with a number that this version does not know,
+/// because their meaning is unknown.
 ///
 /// # Errors
 /// See [`AdminError`]; SECURITY_DISABLED from a cluster without an authorizer.
@@ -50,8 +54,8 @@ pub async fn describe_acls(
     describe(connection, &all, timeout).await
 }
 
-/// Reads the rules that are in force at the broker at the other end and that equal `rule`. With `of_any_name` the name of the
-/// resource may differ.
+/// Reads the rules that are in force at the broker at the other end and that equal `rule`. With
+/// `of_any_name` the name of the resource may differ.
 ///
 /// # Errors
 /// As [`describe_acls`].
@@ -124,7 +128,8 @@ fn rules(resource: DescribeAclsResource) -> impl Iterator<Item = AclRule> {
     })
 }
 
-/// Creates rules. Returns a result for each, in the order of `rules`. A rule that exists already counts as created.
+/// Creates rules. Returns a result for each, in the order of `rules`. A rule that exists already
+/// counts as created.
 ///
 /// # Errors
 /// If there is no usable response to the request. Rules may have been created.
@@ -154,11 +159,12 @@ pub async fn create_acls(
         .collect())
 }
 
-/// Deletes exactly these rules. Returns a result for each, in the order of `rules`. A rule that does not exist counts as deleted.
+/// Deletes exactly these rules. Returns a result for each, in the order of `rules`. A rule that
+/// does not exist counts as deleted.
 ///
 /// # Errors
-/// If there is no usable response to the request. Rules may have been deleted. SECURITY_DISABLED from a cluster without an
-/// authorizer.
+/// If there is no usable response to the request. Rules may have been deleted. SECURITY_DISABLED
+/// from a cluster without an authorizer.
 pub async fn delete_acls(
     connection: &Connection,
     rules: &[AclRule],
@@ -194,8 +200,9 @@ pub async fn delete_acls(
     Ok(results.collect())
 }
 
-/// True if the broker at the other end lets us describe this group. Every broker can answer this, not only the group's coordinator.
-/// A rule that the broker shows ([`describe_acls_like`]) is in force for this response too.
+/// True if the broker at the other end lets us describe this group. Every broker can answer this,
+/// not only the group's coordinator. A rule that the broker shows ([`describe_acls_like`]) is in
+/// force for this response too.
 ///
 /// # Errors
 /// See [`AdminError`]. Other errors do not tell whether we may describe the group.
@@ -215,8 +222,8 @@ pub async fn may_describe_group(
     }
 }
 
-/// Explains why we are not a super user at the broker at the other end. `None` is no proof that we are one: rules may allow us
-/// everything. `group` must be a group that no rule names.
+/// Explains why we are not a super user at the broker at the other end. `None` is no proof that we
+/// are one: rules may allow us everything. `group` must be a group that no rule names.
 ///
 /// # Errors
 /// See [`AdminError`].

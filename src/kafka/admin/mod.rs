@@ -1,5 +1,6 @@
-//! Requests that create, change and describe topics and their configs, and that describe clusters and groups. Must not retry, nor
-//! choose the broker: a caller may want the configs that are in force at one broker.
+//! Requests that create, change and describe topics and their configs, and that describe clusters
+//! and groups. Must not retry, nor choose the broker: a caller may want the configs that are in
+//! force at one broker.
 
 pub mod acls;
 pub mod permissions;
@@ -51,7 +52,8 @@ pub struct Refusal {
     pub message: Option<Arc<str>>,
 }
 
-/// True if a refusal passes by itself: an election is under way, a broker is slow, or some brokers do not know a topic yet.
+/// True if a refusal passes by itself: an election is under way, a broker is slow, or some brokers
+/// do not know a topic yet.
 pub fn passes(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -148,7 +150,8 @@ pub struct ConfigEntry {
     pub value: Option<Arc<str>>,
     /// Where it comes from.
     pub source: ConfigSource,
-    /// The broker's default, which applies to a topic without a value of its own. `None` if the broker does not send it.
+    /// The broker's default, which applies to a topic without a value of its own. `None` if the
+    /// broker does not send it.
     pub default: Option<Arc<str>>,
     /// True if the value cannot be changed.
     pub read_only: bool,
@@ -178,8 +181,9 @@ pub fn topic_configs(configs: &Configs) -> SourceConfigs {
     }
 }
 
-/// The configs that a destination topic needs, made from those of the source topic. A value from the defaults of the source's
-/// brokers counts as set for the topic if the default at the `destination` would delete, refuse or change other records.
+/// The configs that a destination topic needs, made from those of the source topic. A value from
+/// the defaults of the source's brokers counts as set for the topic if the default at the
+/// `destination` would delete, refuse or change other records.
 pub fn to_be_copied(source: &Configs, destination: &Configs) -> Configs {
     let mut all = source.clone();
     for (key, entry) in &mut all {
@@ -194,8 +198,8 @@ pub fn to_be_copied(source: &Configs, destination: &Configs) -> Configs {
     all
 }
 
-/// The broker's default for a config: the first value that is not set for the topic itself. Brokers have some defaults in hours or
-/// minutes, which become milliseconds here.
+/// The broker's default for a config: the first value that is not set for the topic itself. Brokers
+/// have some defaults in hours or minutes, which become milliseconds here.
 fn default_of(config: &DescribeConfigsResourceResult) -> Option<Arc<str>> {
     let shared = |value: &Option<StrBytes>| Some(value.as_ref()?.as_str().into());
     if ConfigSource(config.config_source) != ConfigSource::TOPIC {
@@ -249,8 +253,8 @@ pub async fn describe(
     Ok(results.collect())
 }
 
-/// Reads all config values in force for the topics, as the broker at the other end knows them. Leaves out topics that the response
-/// does not contain.
+/// Reads all config values in force for the topics, as the broker at the other end knows them.
+/// Leaves out topics that the response does not contain.
 ///
 /// # Errors
 /// If the request as a whole has no response.
@@ -295,8 +299,9 @@ pub async fn describe_broker_configs(
     configs.map_err(|refusal| refused(API, &name, refusal))
 }
 
-/// Sets the named config values, `None` for the broker's default, and changes no others. The broker changes each topic as a whole
-/// or not at all. Leaves out topics that the response does not contain.
+/// Sets the named config values, `None` for the broker's default, and changes no others. The broker
+/// changes each topic as a whole or not at all. Leaves out topics that the response does not
+/// contain.
 ///
 /// # Errors
 /// If the request as a whole has no response.
@@ -396,8 +401,8 @@ pub struct NewTopic {
     pub configs: Vec<(Arc<str>, Arc<str>)>,
 }
 
-/// Creates a topic, or only checks whether the broker would create it. Returns the topic's id. The id is zero before Kafka 2.8, and
-/// after a check no topic will have it.
+/// Creates a topic, or only checks whether the broker would create it. Returns the topic's id. The
+/// id is zero before Kafka 2.8, and after a check no topic will have it.
 ///
 /// # Errors
 /// See [`AdminError`]; `TOPIC_ALREADY_EXISTS` if the topic exists.
@@ -521,7 +526,8 @@ pub async fn create_partitions(
     granted(API, topic, result.error_code, message)
 }
 
-/// Deletes the topic with this id. `topic` is its name for errors. A newer topic of the same name stays.
+/// Deletes the topic with this id. `topic` is its name for errors. A newer topic of the same name
+/// stays.
 ///
 /// # Errors
 /// See [`AdminError`]; `UNKNOWN_TOPIC_ID` if the topic is gone.
@@ -546,7 +552,8 @@ pub async fn delete_topic(
     granted(API, topic, result.error_code, message)
 }
 
-/// Reads the cluster's id, its brokers and our rights on the cluster (a bit for each `AclOperation`).
+/// Reads the cluster's id, its brokers and our rights on the cluster (a bit for each
+/// `AclOperation`).
 ///
 /// # Errors
 /// See [`AdminError`].
@@ -567,11 +574,13 @@ pub async fn describe_cluster(
     Ok(response)
 }
 
-/// Describes a group, with our rights on it (a bit for each `AclOperation`). A group that was never used has the state `Dead` and
-/// no members. Unlike FindCoordinator, this request never makes brokers create `__consumer_offsets`.
+/// Describes a group, with our rights on it (a bit for each `AclOperation`). A group that was never
+/// used has the state `Dead` and no members. Unlike FindCoordinator, this request never makes
+/// brokers create `__consumer_offsets`.
 ///
 /// # Errors
-/// See [`AdminError`]; `NOT_COORDINATOR` or `COORDINATOR_NOT_AVAILABLE` from all brokers but the group's coordinator.
+/// See [`AdminError`]; `NOT_COORDINATOR` or `COORDINATOR_NOT_AVAILABLE` from all brokers but the
+/// group's coordinator.
 pub async fn describe_group(
     connection: &Connection,
     group_id: &Arc<str>,

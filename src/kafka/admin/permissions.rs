@@ -28,8 +28,8 @@ pub const ALTER_CONFIGS: Operation = ("AlterConfigs", 11);
 /// Topics of one request.
 const AT_ONCE: usize = 500;
 
-/// The allowed operations of each topic, one bit per code. Leaves out topics without this information. Without an authorizer all
-/// bits are set. A topic need not exist.
+/// The allowed operations of each topic, one bit per code. Leaves out topics without this
+/// information. Without an authorizer all bits are set. A topic need not exist.
 pub async fn allowed(
     connection: &Connection,
     topics: &[Arc<str>],
@@ -44,7 +44,8 @@ pub async fn allowed(
             .with_include_topic_authorized_operations(true);
         let response = connection.call(&request, timeout).await?;
         for topic in response.topics {
-            // Brokers list no operations to a user without Describe, which every other right on a topic implies.
+            // Brokers list no operations to a user without Describe, which every other right on a
+            // topic implies.
             let allowed = match ErrorCode(topic.error_code) {
                 ErrorCode::TOPIC_AUTHORIZATION_FAILED => 0,
                 _ => topic.topic_authorized_operations,
@@ -66,13 +67,14 @@ pub fn missing(allowed: i32, needed: &[Operation]) -> Vec<&'static str> {
     missing.map(|(name, _)| *name).collect()
 }
 
-/// True if `allowed` certainly lacks the operation. A broker that does not show our rights sends `i32::MIN`.
+/// True if `allowed` certainly lacks the operation. A broker that does not show our rights sends
+/// `i32::MIN`.
 pub fn lacks(allowed: i32, operation: Operation) -> bool {
     allowed != i32::MIN && !missing(allowed, &[operation]).is_empty()
 }
 
-/// True if Alter on the cluster is enough for WriteTxnMarkers: from Kafka 3.8 on (KIP-1037). Brokers do not report their version, but
-/// the same release brought version 5 of FindCoordinator.
+/// True if Alter on the cluster is enough for WriteTxnMarkers: from Kafka 3.8 on (KIP-1037).
+/// Brokers do not report their version, but the same release brought version 5 of FindCoordinator.
 pub fn takes_markers_with_alter(connection: &Connection) -> bool {
     connection.offers::<FindCoordinatorRequest>(5)
 }

@@ -1,5 +1,5 @@
-//! Requests that read and set client quotas, and that list the SCRAM users of a cluster. Must not retry, nor decide which quotas
-//! are set.
+//! Requests that read and set client quotas, and that list the SCRAM users of a cluster. Must not
+//! retry, nor decide which quotas are set.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,8 @@ fn entity<'p>(parts: impl Iterator<Item = (&'p StrBytes, &'p Option<StrBytes>)>)
     QuotaEntity(named.collect())
 }
 
-/// Sets quotas. Returns a result for each entity, because the broker may refuse some and set others.
+/// Sets quotas. Returns a result for each entity, because the broker may refuse some and set
+/// others.
 ///
 /// # Errors
 /// [`RequestError`] if the broker does not answer. The quotas may have been set.
@@ -86,7 +87,8 @@ pub async fn alter_quotas(
     Ok(altered.collect())
 }
 
-/// Lists the users with SCRAM credentials in a cluster, and the names of their mechanisms. Brokers never show the credentials.
+/// Lists the users with SCRAM credentials in a cluster, and the names of their mechanisms. Brokers
+/// never show the credentials.
 ///
 /// # Errors
 /// See [`AdminError`].
@@ -94,8 +96,8 @@ pub async fn describe_scram_users(
     connection: &Connection,
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, Vec<&'static str>>, AdminError> {
-    // The list is empty, not null. A broker that refuses a request with a null list fails while it makes the response, and sends
-    // nothing.
+    // The list is empty, not null. A broker that refuses a request with a null list fails while it
+    // makes the response, and sends nothing.
     let request = DescribeUserScramCredentialsRequest::default().with_users(Some(Vec::new()));
     let response = connection.call(&request, timeout).await?;
     granted(

@@ -1,4 +1,5 @@
-//! The configs of a source topic that may be a copy itself: in a chain of mirrors, or on the way back. Must not send requests.
+//! The configs of a source topic that may be a copy itself: in a chain of mirrors, or on the way
+//! back. Must not send requests.
 
 use std::sync::Arc;
 
@@ -17,7 +18,8 @@ pub struct SourceTopic {
 }
 
 impl SourceTopic {
-    /// `restored` has the owner's values of the configs that a mirror into the source cluster holds.
+    /// `restored` has the owner's values of the configs that a mirror into the source cluster
+    /// holds.
     pub fn new(described: Configs, restored: &[Wanted]) -> Self {
         let mut in_force = effective(&described);
         undo_filling(&mut in_force, restored);
@@ -28,7 +30,8 @@ impl SourceTopic {
         };
         let mut owned = described;
         for (key, value) in restored {
-            // A value that is not the held one is the owner's: the stop has restored it, or the owner has released the copy by hand.
+            // A value that is not the held one is the owner's: the stop has restored it, or the
+            // owner has released the copy by hand.
             let entry = owned.get_mut(key);
             let is_ours = in_force.get(key).is_some_and(|found| is_held(key, found));
             let Some(entry) = entry.filter(|_| is_ours) else {

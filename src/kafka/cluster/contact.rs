@@ -1,5 +1,5 @@
-//! Remembers whether a cluster answers. Logs once when the cluster stops answering, and once when it answers again. Must not send
-//! requests.
+//! Remembers whether a cluster answers. Logs once when the cluster stops answering, and once when
+//! it answers again. Must not send requests.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -57,13 +57,15 @@ impl Contact {
         }
     }
 
-    /// Notes that the cluster has answered another process. It is alive, although this process may not reach it.
+    /// Notes that the cluster has answered another process. It is alive, although this process may
+    /// not reach it.
     #[doc(hidden)]
     pub fn answered_elsewhere(&self) {
         self.seen().last_answer = Some(Instant::now());
     }
 
-    /// Notes that no broker of the cluster could be reached. Logs only the first failure after a response.
+    /// Notes that no broker of the cluster could be reached. Logs only the first failure after a
+    /// response.
     pub fn failed(&self, error: &(dyn std::error::Error + 'static)) {
         let message = chain(error).to_string();
         let first = {

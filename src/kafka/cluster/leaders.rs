@@ -1,5 +1,5 @@
-//! The brokers, topics, partitions and leaders of a cluster, and the rule by which a new response replaces an old one. Must not send
-//! requests.
+//! The brokers, topics, partitions and leaders of a cluster, and the rule by which a new response
+//! replaces an old one. Must not send requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -90,7 +90,8 @@ impl Metadata {
         }
     }
 
-    /// The id of a topic; zero if the response does not contain the topic, or if the broker does not support ids.
+    /// The id of a topic; zero if the response does not contain the topic, or if the broker does
+    /// not support ids.
     pub fn topic_id(&self, topic: &str) -> TopicId {
         id_of(&self.topics, topic)
     }
@@ -122,9 +123,9 @@ impl TopicMetadata {
         }
     }
 
-    /// Returns this response, with the partitions of `known` that have a newer leader epoch. Answers come from different brokers, and
-    /// an outdated one must not bring an old leader back. If the topic id has changed, it is another topic, and nothing of `known`
-    /// stays.
+    /// Returns this response, with the partitions of `known` that have a newer leader epoch.
+    /// Answers come from different brokers, and an outdated one must not bring an old leader back.
+    /// If the topic id has changed, it is another topic, and nothing of `known` stays.
     fn newer_of(mut self, known: &Self) -> Self {
         if self.topic_id != known.topic_id && !self.error_only() {
             return self;
@@ -191,8 +192,8 @@ impl Leaders {
             || !metadata.topics.iter().all(is_known)
     }
 
-    /// Adds a response. `everything` means that the request was for all topics: topics that the response does not contain are then
-    /// removed.
+    /// Adds a response. `everything` means that the request was for all topics: topics that the
+    /// response does not contain are then removed.
     pub fn absorb(&mut self, metadata: &Metadata, everything: bool) {
         self.brokers = metadata.brokers.clone();
         if everything {
@@ -212,7 +213,8 @@ impl Leaders {
 /// A broker with outdated metadata catches up within this time, or the controller fences it.
 const OUTDATED_FOR: Duration = Duration::from_secs(15);
 
-/// By topic: since when all responses have had a lower leader epoch than is known. Epochs go back with disks from a snapshot.
+/// By topic: since when all responses have had a lower leader epoch than is known. Epochs go back
+/// with disks from a snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct LowerEpochs(BTreeMap<Arc<str>, Instant>);
 
@@ -248,7 +250,8 @@ impl LowerEpochs {
 }
 
 impl Metadata {
-    /// The id of a topic, unless the cluster lacks it. The id is zero if the cluster hides the topic, or cannot describe it.
+    /// The id of a topic, unless the cluster lacks it. The id is zero if the cluster hides the
+    /// topic, or cannot describe it.
     #[doc(hidden)]
     pub fn id_of(&self, topic: &str) -> Option<TopicId> {
         let found = self.topics.get(topic)?;

@@ -1,5 +1,5 @@
-//! One cluster: its id, its brokers, the leaders of the topics of interest, and connections to all brokers. Must not send other
-//! requests than Metadata, nor decide how a mirror handles an error.
+//! One cluster: its id, its brokers, the leaders of the topics of interest, and connections to all
+//! brokers. Must not send other requests than Metadata, nor decide how a mirror handles an error.
 
 pub mod contact;
 pub mod leaders;
@@ -67,7 +67,8 @@ impl fmt::Display for Side {
 pub struct ClusterOptions {
     /// The role of the cluster.
     pub side: Side,
-    /// The addresses for the first contact, and for a new start when all known brokers are gone: `host:port` each.
+    /// The addresses for the first contact, and for a new start when all known brokers are gone:
+    /// `host:port` each.
     pub bootstrap_servers: Vec<String>,
     /// TLS and login.
     pub secured: Secured,
@@ -153,8 +154,8 @@ pub enum ClusterError {
         #[source]
         source: RequestError,
     },
-    /// The cluster closes every connection at its first request. A listener that asks for a login does this (Kafka's
-    /// `SaslServerAuthenticator`).
+    /// The cluster closes every connection at its first request. A listener that asks for a login
+    /// does this (Kafka's `SaslServerAuthenticator`).
     #[error(
         "the {side} cluster closes connections at their first request: its listener probably asks for a login, set protocol to \
          SASL_PLAINTEXT or SASL_SSL, or use the port of a listener without SASL"
@@ -214,7 +215,8 @@ impl fmt::Debug for Cluster {
 }
 
 impl Cluster {
-    /// A cluster over TCP, with TLS if the options say so. Connects at the first request. Must be called within a tokio runtime.
+    /// A cluster over TCP, with TLS if the options say so. Connects at the first request. Must be
+    /// called within a tokio runtime.
     ///
     /// # Errors
     /// If a bootstrap server is not `host:port`.
@@ -305,8 +307,8 @@ impl Cluster {
         self.inner.cluster_id.get().cloned()
     }
 
-    /// Returns the connection to broker `id` for `lane`, and connects again if it broke. After a failure the next call waits for a
-    /// growing pause, so a retry loop needs no pause of its own.
+    /// Returns the connection to broker `id` for `lane`, and connects again if it broke. After a
+    /// failure the next call waits for a growing pause, so a retry loop needs no pause of its own.
     ///
     /// # Errors
     /// If the broker is unknown (request a refresh) or cannot be reached.
@@ -320,8 +322,9 @@ impl Cluster {
         }
     }
 
-    /// Returns a connection to any broker for `lane`: an open one if there is one. Otherwise tries the known brokers and the
-    /// bootstrap servers, a few at a time, and takes the first that can be reached.
+    /// Returns a connection to any broker for `lane`: an open one if there is one. Otherwise tries
+    /// the known brokers and the bootstrap servers, a few at a time, and takes the first that can
+    /// be reached.
     ///
     /// # Errors
     /// If no broker can be reached.
@@ -330,9 +333,9 @@ impl Cluster {
         self.inner.any(lane).await
     }
 
-    /// Returns a connection to the controller. With ZooKeeper only the controller creates, grows or deletes topics. Without
-    /// ZooKeeper, Metadata names a broker that forwards such requests. If that broker cannot be reached, another one may forward
-    /// them too.
+    /// Returns a connection to the controller. With ZooKeeper only the controller creates, grows or
+    /// deletes topics. Without ZooKeeper, Metadata names a broker that forwards such requests. If
+    /// that broker cannot be reached, another one may forward them too.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -357,8 +360,9 @@ impl Cluster {
         self.inner.refresh(topics).await
     }
 
-    /// Requests a refresh of the topics of interest in the background. It begins at once, or a moment later if another refresh has
-    /// just ended. Failed refreshes are retried with growing pauses.
+    /// Requests a refresh of the topics of interest in the background. It begins at once, or a
+    /// moment later if another refresh has just ended. Failed refreshes are retried with growing
+    /// pauses.
     pub fn request_refresh(&self) {
         self.inner.refresh_wanted.notify_one();
     }
@@ -378,8 +382,8 @@ impl Cluster {
         self.inner.leaders.borrow().leader(tp)
     }
 
-    /// Sets the topics of interest, which background refreshes ask for. Requests a refresh if one of them is new. Forgets all other
-    /// topics.
+    /// Sets the topics of interest, which background refreshes ask for. Requests a refresh if one
+    /// of them is new. Forgets all other topics.
     pub fn set_topics(&self, topics: impl IntoIterator<Item = Arc<str>>) {
         let topics: BTreeSet<_> = topics.into_iter().collect();
         let news = {
@@ -442,8 +446,8 @@ impl Inner {
         shuffle(&mut known);
         shuffle(&mut bootstrap);
         let tried = known.len() + bootstrap.len();
-        // Known brokers and bootstrap servers take turns. If the whole cluster has moved, all known addresses are dead, and only a
-        // bootstrap name leads to the new ones.
+        // Known brokers and bootstrap servers take turns. If the whole cluster has moved, all known
+        // addresses are dead, and only a bootstrap name leads to the new ones.
         let mut bootstrap = bootstrap.into_iter();
         let mut candidates = Vec::with_capacity(tried);
         for broker in known {
@@ -510,8 +514,8 @@ impl Inner {
         }
     }
 
-    /// True if the broker probably asks for a login: it closed the connection, we have no login, and the cluster has never
-    /// answered.
+    /// True if the broker probably asks for a login: it closed the connection, we have no login,
+    /// and the cluster has never answered.
     fn wants_login(&self, error: &RequestError) -> bool {
         let closed = matches!(error.lost_reason(), Some(LostReason::ClosedByPeer));
         closed && self.options.secured.has_no_login() && self.cluster_id.get().is_none()

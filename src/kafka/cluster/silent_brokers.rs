@@ -1,4 +1,5 @@
-//! A broker that falls silent closes no connection. This file keeps it from costing more than the time in which Kafka notices it.
+//! A broker that falls silent closes no connection. This file keeps it from costing more than the
+//! time in which Kafka notices it.
 
 use std::sync::Arc;
 use std::sync::{MutexGuard, PoisonError};
@@ -81,7 +82,8 @@ impl Inner {
         }
     }
 
-    /// Ends the requests to the brokers that `metadata` no longer lists. A broker that starts can list none.
+    /// Ends the requests to the brokers that `metadata` no longer lists. A broker that starts can
+    /// list none.
     pub(super) fn close_unlisted(&self, metadata: &Metadata) {
         let known = Arc::clone(&self.leaders.borrow());
         for (id, node) in &known.brokers {

@@ -1,4 +1,5 @@
-//! Commands of Kafka's own tools that an operator can paste into a shell. Must not run them, nor decide which rights are needed.
+//! Commands of Kafka's own tools that an operator can paste into a shell. Must not run them, nor
+//! decide which rights are needed.
 
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::TopicPartition;
@@ -6,7 +7,8 @@ use truemirror_domain::types::TopicPartition;
 use crate::cluster::{Cluster, ClusterOptions, Side};
 use crate::network::dial::Secured;
 
-/// Stands for a principal that only the broker knows. A shell refuses the command until the variable is set.
+/// Stands for a principal that only the broker knows. A shell refuses the command until the
+/// variable is set.
 const UNKNOWN_PRINCIPAL: &str = "\"User:${KAFKA_USER:?}\"";
 
 /// The last arguments of a grant whose names are prefixes.
@@ -37,7 +39,8 @@ impl Tools {
     pub fn new(options: &ClusterOptions) -> Self {
         let server = options.bootstrap_servers.first();
         let server = server.cloned().unwrap_or_default();
-        // Not named after the side: on the way back, the password of one cluster would go to the other.
+        // Not named after the side: on the way back, the password of one cluster would go to the
+        // other.
         let name = server.replace(['[', ']'], "").replace(':', "-");
         let is_secured = !options.secured.is_plaintext();
         Self {
@@ -113,8 +116,9 @@ impl Tools {
         }
     }
 
-    /// The command that grants operations; `resources` are its arguments, `--cluster`, or `--topic` or `--group` and a name. With IAM no
-    /// command does that, so the result is an instruction in words.
+    /// The command that grants operations; `resources` are its arguments, `--cluster`, or `--topic`
+    /// or `--group` and a name. With IAM no command does that, so the result is an instruction in
+    /// words.
     pub fn grant(&self, operations: &[&str], resources: &[&str]) -> String {
         let flags = [""].iter().chain(resources);
         let resources: &[&str] = &resources
@@ -194,7 +198,8 @@ impl Tools {
     }
 }
 
-/// Names the resources of these arguments of `kafka-acls.sh`. A prefix ends with `*`, as in a policy.
+/// Names the resources of these arguments of `kafka-acls.sh`. A prefix ends with `*`, as in a
+/// policy.
 fn in_words(resources: &[&str]) -> String {
     let (pairs, ending) = match resources.strip_suffix(&PREFIXED) {
         Some(pairs) => (pairs, "*"),
@@ -210,8 +215,9 @@ fn in_words(resources: &[&str]) -> String {
     named.collect::<Vec<_>>().join(", ")
 }
 
-/// A name for the prose of a message. Any client chooses the name of its group, so a name that could pass for a command gets double quotes:
-/// the status page offers no command from between them.
+/// A name for the prose of a message. Any client chooses the name of its group, so a name that
+/// could pass for a command gets double quotes: the status page offers no command from between
+/// them.
 pub fn in_prose(name: &str) -> String {
     if name.chars().all(|c| c.is_ascii_graphic() && c != '"') {
         return name.to_owned();
@@ -226,7 +232,8 @@ pub fn quoted(word: &str) -> String {
     if !word.is_empty() && word.chars().all(plain) && !word.ends_with(['.', ':']) {
         return word.to_owned();
     }
-    // A terminal acts on a pasted control character, also between quotes: it could drop the opening quote.
+    // A terminal acts on a pasted control character, also between quotes: it could drop the opening
+    // quote.
     if word.contains(char::is_control) {
         let escaped = word.bytes().map(|byte| match char::from(byte) {
             c if plain(c) => c.to_string(),

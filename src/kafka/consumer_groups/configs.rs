@@ -1,4 +1,5 @@
-//! Reads and changes the configs of groups (Kafka 4.0 and later). Must not decide which configs are copied.
+//! Reads and changes the configs of groups (Kafka 4.0 and later). Must not decide which configs are
+//! copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,8 @@ const GROUP: i8 = 32;
 /// `DYNAMIC_GROUP_CONFIG`.
 const SET_FOR_GROUP: ConfigSource = ConfigSource(8);
 
-/// No request is new with the configs of groups. This version of DescribeGroups came with the same release.
+/// No request is new with the configs of groups. This version of DescribeGroups came with the same
+/// release.
 const DESCRIBE_GROUPS_OF_KAFKA_4: i16 = 6;
 
 /// The most groups in one request. The response has every key of every group.
@@ -29,7 +31,8 @@ const GROUPS_AT_ONCE: usize = 100;
 /// The values that are set for each group itself, or the broker's refusal.
 pub type GroupConfigs = BTreeMap<Arc<str>, Result<Values, Refusal>>;
 
-/// Reads the configs of the `wanted` groups that have any, and of the groups in `more`. `None` if the cluster is too old.
+/// Reads the configs of the `wanted` groups that have any, and of the groups in `more`. `None` if
+/// the cluster is too old.
 ///
 /// # Errors
 /// [`GroupCallError`].

@@ -1,4 +1,5 @@
-//! Requests about the applications' groups: members, committed offsets and configs. Must not decide which groups are copied.
+//! Requests about the applications' groups: members, committed offsets and configs. Must not decide
+//! which groups are copied.
 
 pub mod committed;
 pub mod configs;

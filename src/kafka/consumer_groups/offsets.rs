@@ -1,5 +1,5 @@
-//! Reads which groups a broker coordinates and which offsets they have committed, and commits offsets for a group without members.
-//! Must not decide which offsets are committed.
+//! Reads which groups a broker coordinates and which offsets they have committed, and commits
+//! offsets for a group without members. Must not decide which offsets are committed.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -106,7 +106,8 @@ pub struct BrokerGroups {
     pub shares: Vec<Arc<str>>,
     /// The number of groups of a kind that truemirror does not copy.
     pub others: usize,
-    /// The number of wanted groups with an open transactional commit. Their offsets are those of their finished commits.
+    /// The number of wanted groups with an open transactional commit. Their offsets are those of
+    /// their finished commits.
     pub unstable: u64,
     /// The names of these groups.
     pub open: Vec<Arc<str>>,
@@ -133,7 +134,8 @@ pub async fn read_groups(
             GroupKind::Consumer | GroupKind::Share | GroupKind::Other => response.others += 1,
         }
     }
-    // Only a request for stable offsets shows open commits. It hides the finished commits of their partitions.
+    // Only a request for stable offsets shows open commits. It hides the finished commits of their
+    // partitions.
     let mut unstable = Vec::new();
     for names in consumers.chunks(GROUPS_AT_ONCE) {
         for (group, offsets) in fetch(connection, names, true, timeout).await? {
@@ -150,7 +152,8 @@ pub async fn read_groups(
     Ok(response)
 }
 
-/// Reads the committed offsets of consumer groups and share groups, in as many requests as necessary.
+/// Reads the committed offsets of consumer groups and share groups, in as many requests as
+/// necessary.
 ///
 /// # Errors
 /// [`RequestError`] if the broker does not answer.
@@ -171,7 +174,8 @@ pub async fn read_offsets(
     Ok(all)
 }
 
-/// Asks a broker for the committed offsets of groups that it coordinates. Leaves out share groups if the broker does not know them.
+/// Asks a broker for the committed offsets of groups that it coordinates. Leaves out share groups
+/// if the broker does not know them.
 ///
 /// # Errors
 /// If the broker cannot be reached or does not answer.
@@ -193,8 +197,9 @@ pub async fn read_offsets_at(
 /// The start and the high watermark of each log.
 pub type Logs = BTreeMap<TopicPartition, RangeInclusive<i64>>;
 
-/// Asks the leaders of these partitions for the start and the high watermark of each log. Returns the leaders that did not answer
-/// too. Leaves out a partition without a leader, or whose leader has just changed.
+/// Asks the leaders of these partitions for the start and the high watermark of each log. Returns
+/// the leaders that did not answer too. Leaves out a partition without a leader, or whose leader
+/// has just changed.
 pub async fn logs(
     cluster: &Cluster,
     names: impl IntoIterator<Item = TopicPartition>,
@@ -215,8 +220,8 @@ pub async fn logs(
     (logs, silent.into_iter().collect())
 }
 
-/// Asks the coordinator of these groups for their committed offsets. A partition with an open transactional commit has the offset
-/// of its last finished commit.
+/// Asks the coordinator of these groups for their committed offsets. A partition with an open
+/// transactional commit has the offset of its last finished commit.
 ///
 /// # Errors
 /// [`RequestError`] if the broker does not answer.
@@ -228,7 +233,8 @@ pub async fn fetch_offsets(
     fetch(connection, groups, false, timeout).await
 }
 
-/// With `require_stable`, the result of a group with an open transactional commit is UNSTABLE_OFFSET_COMMIT.
+/// With `require_stable`, the result of a group with an open transactional commit is
+/// UNSTABLE_OFFSET_COMMIT.
 #[truemirror_host::boxed]
 async fn fetch(
     connection: &Connection,
@@ -311,7 +317,8 @@ fn shared(text: &str, last: &mut Arc<str>) -> Arc<str> {
     Arc::clone(last)
 }
 
-/// Finds the coordinator of each group, or the error code of a group whose coordinator is unknown now.
+/// Finds the coordinator of each group, or the error code of a group whose coordinator is unknown
+/// now.
 ///
 /// # Errors
 /// [`GroupCallError`] if no broker answers.
@@ -369,7 +376,8 @@ fn found(
         .collect()
 }
 
-/// Commits offsets of a consumer group, or sets start offsets of a share group, at this coordinator. Sends no request without offsets.
+/// Commits offsets of a consumer group, or sets start offsets of a share group, at this
+/// coordinator. Sends no request without offsets.
 #[truemirror_host::boxed]
 pub async fn commit_at(
     (cluster, coordinator): (&Cluster, BrokerId),
@@ -388,9 +396,10 @@ pub async fn commit_at(
     Ok(commit_offsets(&connection, group, offsets, timeout).await?)
 }
 
-/// Commits offsets for a group without members, at its coordinator. Returns an error code for each partition. A group with members
-/// refuses all offsets with UNKNOWN_MEMBER_ID (`GroupMetadataManager`, `ConsumerGroup.validateOffsetCommit`). The request has no
-/// leader epoch, because the epochs of two clusters are unrelated.
+/// Commits offsets for a group without members, at its coordinator. Returns an error code for each
+/// partition. A group with members refuses all offsets with UNKNOWN_MEMBER_ID
+/// (`GroupMetadataManager`, `ConsumerGroup.validateOffsetCommit`). The request has no leader epoch,
+/// because the epochs of two clusters are unrelated.
 ///
 /// # Errors
 /// [`RequestError`] if the broker does not answer. The offsets may have been committed.

@@ -1,7 +1,8 @@
-//! Finds the groups that read topics now: a group reads a topic if it has members, and a commit or an assignment for the topic. Must not
-//! decide what follows from it.
+//! Finds the groups that read topics now: a group reads a topic if it has members, and a commit or
+//! an assignment for the topic. Must not decide what follows from it.
 //!
-//! A consumer without a group, or with a group that has no members (`assign()`), is invisible to every request.
+//! A consumer without a group, or with a group that has no members (`assign()`), is invisible to
+//! every request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +34,8 @@ fn message(error: impl std::error::Error + 'static) -> String {
     chain(&error).to_string()
 }
 
-/// The readers of all topics. The error is a message: a broker or a group is unknown, so any topic may have a reader.
+/// The readers of all topics. The error is a message: a broker or a group is unknown, so any topic
+/// may have a reader.
 #[truemirror_host::boxed]
 pub async fn reading_groups(cluster: &Cluster, timeout: Duration) -> Result<Readers, String> {
     let known = cluster.leaders();
@@ -117,7 +119,8 @@ fn assigned_topics(group: &DescribedGroup) -> BTreeSet<Arc<str>> {
         .collect()
 }
 
-/// The assignments of groups with the consumer protocol of KIP-848. DescribeGroups shows such a group as dead.
+/// The assignments of groups with the consumer protocol of KIP-848. DescribeGroups shows such a
+/// group as dead.
 async fn newer_assignments(
     connection: &Connection,
     groups: &[Arc<str>],

@@ -1,4 +1,5 @@
-//! Reads the start offsets of share groups, and sets them for a group without members. Must not decide which offsets are set.
+//! Reads the start offsets of share groups, and sets them for a group without members. Must not
+//! decide which offsets are set.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ pub fn knows_share_groups(connection: &Connection) -> bool {
     describes.is_ok() && alters.is_ok()
 }
 
-/// Asks the coordinator of these share groups for their start offsets. A group that does not exist has none.
+/// Asks the coordinator of these share groups for their start offsets. A group that does not exist
+/// has none.
 ///
 /// # Errors
 /// [`RequestError`] if the broker does not answer.
@@ -53,7 +55,8 @@ fn describe_request(groups: &[Arc<str>]) -> DescribeShareGroupOffsetsRequest {
     DescribeShareGroupOffsetsRequest::default().with_groups(requested.collect())
 }
 
-/// The topics of these share groups, also without a start offset. `None` if their coordinator is moving or loading.
+/// The topics of these share groups, also without a start offset. `None` if their coordinator is
+/// moving or loading.
 pub async fn shared_topics(
     connection: &Connection,
     groups: &[Arc<str>],
@@ -75,7 +78,8 @@ pub async fn shared_topics(
 }
 
 fn offsets(topics: Vec<DescribeShareGroupOffsetsResponseTopic>) -> GroupOffsets {
-    // Each partition has its own share coordinator. An offset that is unknown now must not look like no offset.
+    // Each partition has its own share coordinator. An offset that is unknown now must not look
+    // like no offset.
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let mut codes = partitions.map(|one| ErrorCode(one.error_code));
     if let Some(code) =
@@ -99,8 +103,9 @@ fn offsets(topics: Vec<DescribeShareGroupOffsetsResponseTopic>) -> GroupOffsets 
     Ok(found.collect())
 }
 
-/// Sets the start offsets of a share group without members, at its coordinator. Returns an error code for each partition. A group
-/// with members refuses the request with NON_EMPTY_GROUP (`ShareGroup.validateOffsetsAlterable`).
+/// Sets the start offsets of a share group without members, at its coordinator. Returns an error
+/// code for each partition. A group with members refuses the request with NON_EMPTY_GROUP
+/// (`ShareGroup.validateOffsetsAlterable`).
 ///
 /// # Errors
 /// [`RequestError`] if the broker does not answer. The offsets may have been set.

@@ -1,5 +1,5 @@
-//! The requests of a member to the coordinator of the group, one function for each, and their errors. Must not choose the
-//! member's next step.
+//! The requests of a member to the coordinator of the group, one function for each, and their
+//! errors. Must not choose the member's next step.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,25 +94,29 @@ impl Calls {
         }
     }
 
-    /// The time from the sending of one heartbeat to the next. It is a second at most, because members learn from heartbeats that a
-    /// new generation begins, and no partition moves before all members have joined.
+    /// The time from the sending of one heartbeat to the next. It is a second at most, because
+    /// members learn from heartbeats that a new generation begins, and no partition moves before
+    /// all members have joined.
     pub(super) fn heartbeat_interval(&self) -> Duration {
         (self.session_timeout / 3).min(Duration::from_secs(1))
     }
 
-    /// How long a leader waits until it knows the work. After that it assigns only the partitions that members already own.
+    /// How long a leader waits until it knows the work. After that it assigns only the partitions
+    /// that members already own.
     pub(super) fn work_timeout(&self) -> Duration {
         self.session_timeout / 5
     }
 
-    /// The time limit of requests that are answered at once. It leaves time to repeat a lost heartbeat before the lease ends.
+    /// The time limit of requests that are answered at once. It leaves time to repeat a lost
+    /// heartbeat before the lease ends.
     pub(super) fn short(&self) -> Duration {
         self.session_timeout / 4
     }
 
-    /// How long the coordinator waits for members to join and to sync. A live member learns of a rebalance within a heartbeat
-    /// interval and joins at once. A dead member is removed at the end of its session, which is before the end of this time. So no
-    /// old claims of a dead member remain in the group.
+    /// How long the coordinator waits for members to join and to sync. A live member learns of a
+    /// rebalance within a heartbeat interval and joins at once. A dead member is removed at the end
+    /// of its session, which is before the end of this time. So no old claims of a dead member
+    /// remain in the group.
     fn rebalance_timeout(&self) -> Duration {
         self.session_timeout * 2
     }
@@ -160,8 +164,9 @@ impl Calls {
         Ok(connection)
     }
 
-    /// Sends a heartbeat. It has a connection of its own, because a coordinator answers nothing else on a connection on which a
-    /// JoinGroup waits. Returns when the heartbeat was sent, and the error code.
+    /// Sends a heartbeat. It has a connection of its own, because a coordinator answers nothing
+    /// else on a connection on which a JoinGroup waits. Returns when the heartbeat was sent, and
+    /// the error code.
     pub(super) async fn heartbeat(
         &mut self,
         member_id: &Arc<str>,

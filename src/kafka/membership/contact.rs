@@ -1,5 +1,6 @@
-//! Keeps contact with the coordinator of the group: sends heartbeats, also while the member joins, and interprets the coordinator's
-//! error codes. Must not join, nor change which partitions the member owns.
+//! Keeps contact with the coordinator of the group: sends heartbeats, also while the member joins,
+//! and interprets the coordinator's error codes. Must not join, nor change which partitions the
+//! member owns.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,19 +17,20 @@ use super::calls::{CallError, MemberError};
 use super::{GroupError, GroupMember, until};
 use crate::network::connection::{Connection, Pending};
 
-/// The time between heartbeats while partitions move. Members learn from heartbeats that the next generation has begun, and until
-/// then the moving partitions have no owner.
+/// The time between heartbeats while partitions move. Members learn from heartbeats that the next
+/// generation has begun, and until then the moving partitions have no owner.
 pub(super) const MOVING_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The number of failures in a row that leads to a warning in the log: about two seconds.
 const FAILURES_BEFORE_WARNING: u32 = 7;
 
-/// The same number for a coordinator that moves or loads: about half a minute. A new cluster needs some seconds to create the topic
-/// of its groups.
+/// The same number for a coordinator that moves or loads: about half a minute. A new cluster needs
+/// some seconds to create the topic of its groups.
 const SETTLING_FAILURES_BEFORE_WARNING: u32 = 20;
 
 impl GroupMember {
-    /// Sends a heartbeat. An error is a reason to join again. An unreachable coordinator is no such reason.
+    /// Sends a heartbeat. An error is a reason to join again. An unreachable coordinator is no such
+    /// reason.
     pub(super) async fn heartbeat(&mut self) -> Result<(), MemberError> {
         self.schedule_heartbeat();
         let heartbeat = self.calls.heartbeat(&self.member_id, self.generation);
@@ -48,7 +50,8 @@ impl GroupMember {
         let MemberError::Retry(error) = error else {
             return Err(error);
         };
-        // The member keeps its place. Only the coordinator is missing, and the same generation goes on at the next one.
+        // The member keeps its place. Only the coordinator is missing, and the same generation goes
+        // on at the next one.
         self.calls.forget_coordinator();
         self.failed(&error);
         self.pause(self.failures).await;
@@ -69,7 +72,8 @@ impl GroupMember {
         self.heartbeat_due = now + interval;
     }
 
-    /// Waits for the response to a request that waits for other members, and sends heartbeats meanwhile.
+    /// Waits for the response to a request that waits for other members, and sends heartbeats
+    /// meanwhile.
     pub(super) async fn await_with_heartbeats<R: Request>(
         &mut self,
         connection: &Connection,
@@ -97,12 +101,13 @@ impl GroupMember {
                 }
                 Ok((_, ErrorCode::FENCED_INSTANCE_ID)) => return Err(self.fenced()),
                 Ok((_, ErrorCode::UNKNOWN_MEMBER_ID)) => self.disconnected(),
-                // Either our generation is over, and the awaited response is on its way. Or the coordinator moves, and the awaited
-                // answer will report it.
+                // Either our generation is over, and the awaited response is on its way. Or the
+                // coordinator moves, and the awaited answer will report it.
                 Ok((_, code)) => debug!(%code, "heartbeat while joining"),
                 Err(error) => {
-                    // A coordinator that does not answer heartbeats will not answer the waiting request either. The waiting request
-                    // would delay all later ones on its connection, so this connection is closed.
+                    // A coordinator that does not answer heartbeats will not answer the waiting
+                    // request either. The waiting request would delay all later ones on its
+                    // connection, so this connection is closed.
                     connection.close();
                     return Err(self.lost(error));
                 }
@@ -158,7 +163,8 @@ impl GroupMember {
         }
     }
 
-    /// Counts a failure. Logs one warning if there are many, and no other before the coordinator answers again.
+    /// Counts a failure. Logs one warning if there are many, and no other before the coordinator
+    /// answers again.
     pub(super) fn failed(&mut self, error: &CallError) {
         self.failures = self.failures.saturating_add(1);
         let message = chain(error);

@@ -1,4 +1,5 @@
-//! The truemirror processes of a cluster, as the coordinator of their group describes them to any client. Must not join the group.
+//! The truemirror processes of a cluster, as the coordinator of their group describes them to any
+//! client. Must not join the group.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The partitions that this member owns and those that it must release, and how the other tasks learn of them. Must not talk to the
-//! group.
+//! The partitions that this member owns and those that it must release, and how the other tasks
+//! learn of them. Must not talk to the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -19,7 +19,8 @@ use crate::network::connect::Address;
 /// The data of one member, as it told the others when it last joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The sidecar's id, which is the `group.instance.id` of its place in the group. Each process needs an id of its own.
+    /// The sidecar's id, which is the `group.instance.id` of its place in the group. Each process
+    /// needs an id of its own.
     pub sidecar_id: Arc<str>,
     /// The destination broker beside which it runs, if any.
     pub broker_id: Option<BrokerId>,
@@ -60,9 +61,9 @@ impl Identity {
 
 /// The partitions that the group assigns to this member.
 ///
-/// The process must stop work on a partition that is in none of the three sets *at once*: another member may own it already. It
-/// must finish the work on partitions in `revoking`, and then report them with [`GroupHandle::given_up`]. No other member begins
-/// before that.
+/// The process must stop work on a partition that is in none of the three sets *at once*: another
+/// member may own it already. It must finish the work on partitions in `revoking`, and then report
+/// them with [`GroupHandle::given_up`]. No other member begins before that.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     /// A number that grows with every new membership in this process.
@@ -79,7 +80,8 @@ pub struct Membership {
     pub revoking: BTreeSet<TopicPartition>,
     /// All members, this one included, in the order of their ids.
     pub members: Vec<Identity>,
-    /// How often this member may have missed a generation. Another member may have owned its partitions meanwhile.
+    /// How often this member may have missed a generation. Another member may have owned its
+    /// partitions meanwhile.
     pub gaps: u64,
 }
 
@@ -139,7 +141,8 @@ impl Shared {
     }
 }
 
-/// The handle on a [`GroupMember`](super::GroupMember) for the tasks that do its work. Cheap to clone.
+/// The handle on a [`GroupMember`](super::GroupMember) for the tasks that do its work. Cheap to
+/// clone.
 #[derive(Clone, Debug)]
 pub struct GroupHandle {
     pub(super) shared: Arc<Shared>,
@@ -169,7 +172,8 @@ impl GroupHandle {
         self.shared.reconfigured.notify_one();
     }
 
-    /// Sets the mirrors of this process. The member joins again if the leader of the group must know of the change.
+    /// Sets the mirrors of this process. The member joins again if the leader of the group must
+    /// know of the change.
     #[doc(hidden)]
     pub fn set_offer(&self, offer: Offer) {
         let offer = Some(Arc::new(offer));
@@ -201,16 +205,19 @@ impl GroupHandle {
         Arc::clone(&self.shared.offers.borrow())
     }
 
-    /// The number of partitions that have no owner in the last assignment, if this member leads the group: partitions that move
-    /// between members, and new ones. Zero if another member leads, or if the assignment is from before a restart of this one.
+    /// The number of partitions that have no owner in the last assignment, if this member leads the
+    /// group: partitions that move between members, and new ones. Zero if another member leads, or
+    /// if the assignment is from before a restart of this one.
     pub fn unowned_partitions(&self) -> usize {
         self.shared.unowned.load(Ordering::Relaxed)
     }
 
-    /// True while this process may decide about a partition: it owns the partition or has not released it yet, and the lease has
-    /// not ended. For a partition of the state topic, `tp` has the name [`STATE_TOPIC`].
+    /// True while this process may decide about a partition: it owns the partition or has not
+    /// released it yet, and the lease has not ended. For a partition of the state topic, `tp` has
+    /// the name [`STATE_TOPIC`].
     pub fn may_decide(&self, tp: &TopicPartition) -> bool {
-        // The lease is checked first: after a gap it opens only when the new membership is published.
+        // The lease is checked first: after a gap it opens only when the new membership is
+        // published.
         if !self.lease.may_decide() {
             return false;
         }
@@ -223,8 +230,8 @@ impl GroupHandle {
         held || now.revoking.contains(tp)
     }
 
-    /// Reports that this process has released `partitions`, which were revoking in the membership of this `round`. Ignores
-    /// partitions that were assigned and revoked again since then.
+    /// Reports that this process has released `partitions`, which were revoking in the membership
+    /// of this `round`. Ignores partitions that were assigned and revoked again since then.
     pub fn given_up<'a>(
         &self,
         round: u64,
@@ -240,8 +247,9 @@ impl GroupHandle {
         self.shared.given_up.notify_one();
     }
 
-    /// Makes the member leave the group when it stops: it releases its partitions and gives up its place, so that the others need
-    /// not wait for the end of its session. Without this call it keeps its place for a restart.
+    /// Makes the member leave the group when it stops: it releases its partitions and gives up its
+    /// place, so that the others need not wait for the end of its session. Without this call it
+    /// keeps its place for a restart.
     pub fn leave_on_stop(&self) {
         self.shared.leave.store(true, Ordering::Release);
     }
@@ -249,8 +257,8 @@ impl GroupHandle {
 
 #[cfg(any(test, feature = "testing"))]
 impl GroupHandle {
-    /// A handle without a group. The test publishes the membership through the sender. The lease lasts for two thirds of
-    /// `session_timeout` from now on.
+    /// A handle without a group. The test publishes the membership through the sender. The lease
+    /// lasts for two thirds of `session_timeout` from now on.
     pub fn alone(session_timeout: std::time::Duration) -> (watch::Sender<Arc<Membership>>, Self) {
         let (published, membership) = watch::channel(Arc::default());
         let lease = Lease::new(session_timeout);
@@ -307,7 +315,8 @@ impl Holdings {
         (holdings, shared, membership)
     }
 
-    /// The partitions that no other member may get yet: those that are owned, and those that are not released.
+    /// The partitions that no other member may get yet: those that are owned, and those that are
+    /// not released.
     pub(super) fn claims(&self) -> BTreeSet<TopicPartition> {
         let revoking = self.shared.revoking();
         self.held.iter().chain(revoking.keys()).cloned().collect()
@@ -322,8 +331,9 @@ impl Holdings {
         !self.shared.revoking().is_empty()
     }
 
-    /// Puts a new assignment in force. Owned partitions that it does not contain become revoking. If `continuous` is false, another
-    /// member may have owned them in a generation that we missed: then they are dropped at once.
+    /// Puts a new assignment in force. Owned partitions that it does not contain become revoking.
+    /// If `continuous` is false, another member may have owned them in a generation that we missed:
+    /// then they are dropped at once.
     pub(super) fn assigned(&mut self, assigned: BTreeSet<TopicPartition>, continuous: bool) {
         self.round += 1;
         let mut revoking = self.shared.revoking();
@@ -402,7 +412,8 @@ mod tests {
         handle.given_up(first.round, &tps(&[2]));
         assert!(holdings.is_giving_up());
         assert_eq!(holdings.claims(), tps(&[1, 3]));
-        // Partition 3 comes back and is revoked again. The report about the first time does not count for the second.
+        // Partition 3 comes back and is revoked again. The report about the first time does not
+        // count for the second.
         holdings.assigned(tps(&[1, 3]), true);
         assert!(!holdings.is_giving_up());
         holdings.assigned(tps(&[1]), true);

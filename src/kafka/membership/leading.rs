@@ -1,5 +1,5 @@
-//! Computes the assignment as the leader of the group, from the subscriptions that the members sent when they joined. Must not talk
-//! to the group.
+//! Computes the assignment as the leader of the group, from the subscriptions that the members sent
+//! when they joined. Must not talk to the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,8 +23,9 @@ use super::{Identity, StateTopicName, Wanted};
 pub(super) struct Leading {
     /// The fingerprint of the last work that the present assignment fits; 0 if it is unknown.
     pub(super) work_fingerprint: u64,
-    /// The assignment that this process computed; `None` if an older process computed it. A static member that leads stays the
-    /// leader after a restart, and the coordinator tells it to leave the assignment alone (KIP-814).
+    /// The assignment that this process computed; `None` if an older process computed it. A static
+    /// member that leads stays the leader after a restart, and the coordinator tells it to leave
+    /// the assignment alone (KIP-814).
     plan: Option<Plan>,
 }
 
@@ -47,7 +48,8 @@ impl Leading {
         }
     }
 
-    /// The number of partitions of `work` that have no owner in the assignment; zero if the assignment is unknown.
+    /// The number of partitions of `work` that have no owner in the assignment; zero if the
+    /// assignment is unknown.
     pub(super) fn unowned(&self, work: &[Work]) -> usize {
         let Some(plan) = &self.plan else { return 0 };
         let given: BTreeSet<&TopicPartition> = plan.given.values().flatten().collect();
@@ -55,8 +57,8 @@ impl Leading {
         work.iter().filter(unowned).count()
     }
 
-    /// True if `work` needs another assignment than the one that the group has or moves to. If not, remembers the fingerprint of
-    /// `work`.
+    /// True if `work` needs another assignment than the one that the group has or moves to. If not,
+    /// remembers the fingerprint of `work`.
     pub(super) fn wants_another(&mut self, work: &[Work], own: Option<&Offer>) -> bool {
         let fingerprint = fingerprint(work);
         if fingerprint == self.work_fingerprint {
@@ -118,8 +120,8 @@ struct Joined {
     reports: Reports,
 }
 
-/// Reads the subscription of a member when `generation` begins. A member with an unreadable subscription counts as one without a
-/// broker and without partitions.
+/// Reads the subscription of a member when `generation` begins. A member with an unreadable
+/// subscription counts as one without a broker and without partitions.
 fn read(joined: &JoinGroupResponseMember, generation: i32, state_topic: &StateTopicName) -> Joined {
     let id = joined
         .group_instance_id
@@ -141,8 +143,8 @@ fn read(joined: &JoinGroupResponseMember, generation: i32, state_topic: &StateTo
     let member = Member {
         id: Arc::clone(id),
         broker_id: Some(data.broker_id).filter(|broker| *broker >= BrokerId(0)),
-        // No member can know a generation that has not begun yet. This member slept while the group became empty, was forgotten and
-        // was created again. Its claims are older than all others.
+        // No member can know a generation that has not begun yet. This member slept while the group
+        // became empty, was forgotten and was created again. Its claims are older than all others.
         generation: Some(subscription.generation_id)
             .filter(|told| *told < generation)
             .unwrap_or(BEFORE_ALL),
@@ -159,8 +161,8 @@ fn read(joined: &JoinGroupResponseMember, generation: i32, state_topic: &StateTo
     }
 }
 
-/// Computes the assignment of every member of `generation`. `before` is the assignment of the generation before, if this member led
-/// that one too.
+/// Computes the assignment of every member of `generation`. `before` is the assignment of the
+/// generation before, if this member led that one too.
 ///
 /// # Errors
 /// If an assignment is too large for the protocol.
@@ -228,8 +230,8 @@ pub(super) fn lead(
     Ok((leading, assignments))
 }
 
-/// Computes the assignment. If the claims of a member are older than the last assignment, the partitions that this assignment gave
-/// to the member count as claimed too.
+/// Computes the assignment. If the claims of a member are older than the last assignment, the
+/// partitions that this assignment gave to the member count as claimed too.
 fn decide(
     all: &mut [Joined],
     wanted: &Wanted,
@@ -247,8 +249,8 @@ fn decide(
             // A new process owns nothing, and should get the partitions of the process before it.
             restarted.insert(Arc::clone(&one.member.id), given.iter().cloned().collect());
         }
-        // Otherwise the member has not joined this time, and the coordinator repeats its old claims. It owns the partitions of the
-        // last assignment until the coordinator removes it.
+        // Otherwise the member has not joined this time, and the coordinator repeats its old
+        // claims. It owns the partitions of the last assignment until the coordinator removes it.
         one.member.generation = plan.generation;
         one.member.owned.extend(given.iter().cloned());
     }
@@ -261,7 +263,8 @@ fn decide(
     let Some(work) = wanted.as_ref().filter(|_| !restarted.is_empty()) else {
         return found;
     };
-    // If a restarted process does not get a partition back, no process works on this partition. Its new owner need not wait.
+    // If a restarted process does not get a partition back, no process works on this partition. Its
+    // new owner need not wait.
     for one in all.iter_mut() {
         if let Some(had) = restarted.get(&one.member.id) {
             let target = found.target.get(&one.member.id);
@@ -431,7 +434,8 @@ mod tests {
         let both = [joins("a", 2, &[0, 1]), joins("b", -1, &[])];
         let (second, out) = lead(3, &both, &work(4), Some(&first)).unwrap();
         assert_eq!(given(&out), [(vec![0, 1], false), (vec![2, 3], false)]);
-        // A third member need not wait for partitions of the old process: the new process never owned them.
+        // A third member need not wait for partitions of the old process: the new process never
+        // owned them.
         let three = [
             joins("a", 3, &[0, 1]),
             joins("b", -1, &[]),
@@ -486,7 +490,8 @@ mod tests {
         );
         assert!(leading.wants_another(&work(5).unwrap(), None));
         assert!(leading.wants_another(&work(3).unwrap(), None));
-        // While the work is unknown, all members keep their partitions. Work that becomes known counts as changed.
+        // While the work is unknown, all members keep their partitions. Work that becomes known
+        // counts as changed.
         let (mut leading, out) = lead(2, &[joins("a", 1, &[0, 1])], &None, None).unwrap();
         assert_eq!(given(&out), [(vec![0, 1], false)]);
         assert!(leading.wants_another(&work(4).unwrap(), None));

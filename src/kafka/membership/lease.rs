@@ -1,5 +1,5 @@
-//! The lease: how long a member may still decide. It needs the time of the last contact, and a clock that goes on while the machine
-//! sleeps. Must not make contact.
+//! The lease: how long a member may still decide. It needs the time of the last contact, and a
+//! clock that goes on while the machine sleeps. Must not make contact.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use truemirror_host as host;
 
-/// The time since the machine was started, with the time that it slept (CLOCK_BOOTTIME). A process that was frozen, or whose
-/// machine was suspended, must notice that time has passed.
+/// The time since the machine was started, with the time that it slept (CLOCK_BOOTTIME). A process
+/// that was frozen, or whose machine was suspended, must notice that time has passed.
 pub fn boot_time() -> Duration {
     host::boot_time()
 }
@@ -16,9 +16,10 @@ pub fn boot_time() -> Duration {
 /// The member has had no contact, or its membership has ended.
 const CLOSED: u64 = 0;
 
-/// The right to decide. It lasts for two thirds of the session timeout, from the *sending* of the last request that the group's
-/// coordinator answered well. The coordinator ends a session one whole timeout after it *received* a request. So this member stops
-/// deciding before another one gets its partitions, with a third of the timeout to spare.
+/// The right to decide. It lasts for two thirds of the session timeout, from the *sending* of the
+/// last request that the group's coordinator answered well. The coordinator ends a session one
+/// whole timeout after it *received* a request. So this member stops deciding before another one
+/// gets its partitions, with a third of the timeout to spare.
 ///
 /// Cheap to clone and to check. Clones share the same lease.
 #[derive(Clone, Debug)]
@@ -38,8 +39,9 @@ impl Lease {
         }
     }
 
-    /// True while this process may decide: fill, trim, stop, change states. Check it right before each such act. A partition
-    /// continues its own appends for a while without it: the sequence numbers make that safe.
+    /// True while this process may decide: fill, trim, stop, change states. Check it right before
+    /// each such act. A partition continues its own appends for a while without it: the sequence
+    /// numbers make that safe.
     pub fn may_decide(&self) -> bool {
         !self.remaining().is_zero()
     }
@@ -53,7 +55,8 @@ impl Lease {
             .saturating_sub((self.clock)().saturating_sub(contact))
     }
 
-    /// When ([`boot_time`]) the last request with a good response was sent; `None` outside the group.
+    /// When ([`boot_time`]) the last request with a good response was sent; `None` outside the
+    /// group.
     pub fn last_contact(&self) -> Option<Duration> {
         match self.contact.load(Ordering::Acquire) {
             CLOSED => None,
@@ -66,14 +69,17 @@ impl Lease {
         self.limit
     }
 
-    /// Opens the lease after the coordinator has assigned partitions. `sent` is when the answered request was sent.
+    /// Opens the lease after the coordinator has assigned partitions. `sent` is when the answered
+    /// request was sent.
     pub(super) fn open(&self, sent: Duration) {
         self.contact.fetch_max(nanos(sent), Ordering::AcqRel);
     }
 
-    /// Extends the lease after the coordinator has answered that it still knows us. Does not open a closed lease.
+    /// Extends the lease after the coordinator has answered that it still knows us. Does not open a
+    /// closed lease.
     pub(super) fn renew(&self, sent: Duration) {
-        // Only the task of the member writes, so the lease cannot close between the check and the update.
+        // Only the task of the member writes, so the lease cannot close between the check and the
+        // update.
         if self.contact.load(Ordering::Acquire) != CLOSED {
             self.open(sent);
         }

@@ -1,6 +1,7 @@
-//! One member of the group that shares the partitions among the sidecars of a destination. It speaks Kafka's classic group protocol
-//! with static membership (KIP-345) and cooperative moves (KIP-429). The coordinator of the group detects dead members, keeps the
-//! list of members and grants the lease. Must not depend on the work on a partition, nor do that work.
+//! One member of the group that shares the partitions among the sidecars of a destination. It
+//! speaks Kafka's classic group protocol with static membership (KIP-345) and cooperative moves
+//! (KIP-429). The coordinator of the group detects dead members, keeps the list of members and
+//! grants the lease. Must not depend on the work on a partition, nor do that work.
 //!
 //! ```text
 //! find the coordinator -> JoinGroup (identity, claims) -> SyncGroup (assignment) -> heartbeats
@@ -9,19 +10,23 @@
 //!                                 new configuration ------------------------------------+
 //! ```
 //!
-//! - **Joining takes nothing away.** A member works on while it joins. Its heartbeats use a connection of their own, because a
-//!   rebalance may last as long as the session of a member that died.
-//! - **A move takes two generations.** In the first, the owner loses the partition and no member gets it. When the owner has
-//!   released it and joined again, the new owner gets it.
-//! - **A restart keeps its place.** A process that joins with the id of another one takes over its place and its partitions without
-//!   a rebalance. So an ordinary stop sends no LeaveGroup. If the other process still lives, it is fenced (FENCED_INSTANCE_ID), but
-//!   it learns this only from its next heartbeat, at most a third of the session later. Two living processes with one id are an
+//! - **Joining takes nothing away.** A member works on while it joins. Its heartbeats use a
+//!   connection of their own, because a rebalance may last as long as the session of a member that
+//!   died.
+//! - **A move takes two generations.** In the first, the owner loses the partition and no member
+//!   gets it. When the owner has released it and joined again, the new owner gets it.
+//! - **A restart keeps its place.** A process that joins with the id of another one takes over its
+//!   place and its partitions without a rebalance. So an ordinary stop sends no LeaveGroup. If the
+//!   other process still lives, it is fenced (FENCED_INSTANCE_ID), but it learns this only from its
+//!   next heartbeat, at most a third of the session later. Two living processes with one id are an
 //!   operator's mistake: the second one does not join while the first one answers at its listener.
-//! - **The leader follows the leaders.** One member leads the group and computes the assignment ([`truemirror_domain::assign`]). It
-//!   joins again when partitions or their leaders have changed so that another assignment is better. After a restart it is still
-//!   the leader, and the coordinator tells it to leave the assignment alone (KIP-814, Kafka 3.2). The assignment contains a
-//!   fingerprint of the work, which shows whether anything has changed since. Brokers before 3.2 do not tell a restarted member
-//!   that it leads. It then joins a second time, and the broker asks all members to join.
+//! - **The leader follows the leaders.** One member leads the group and computes the assignment
+//!   ([`truemirror_domain::assign`]). It joins again when partitions or their leaders have changed
+//!   so that another assignment is better. After a restart it is still the leader, and the
+//!   coordinator tells it to leave the assignment alone (KIP-814, Kafka 3.2). The assignment
+//!   contains a fingerprint of the work, which shows whether anything has changed since. Brokers
+//!   before 3.2 do not tell a restarted member that it leads. It then joins a second time, and the
+//!   broker asks all members to join.
 
 mod calls;
 mod contact;
@@ -58,11 +63,12 @@ pub use self::options::{GroupError, GroupOptions, StateTopicName, Wanted};
 use crate::cluster::{Cluster, Lane};
 use crate::network::connection::Connection;
 
-/// The most tries to leave the group. After that the coordinator removes the member when its session expires.
+/// The most tries to leave the group. After that the coordinator removes the member when its
+/// session expires.
 const LEAVE_TRIES: u32 = 3;
 
-/// From this version of JoinGroup on (Kafka 3.2), the coordinator tells a restarted leader that it leads. In older versions the
-/// answer names the process before the restart.
+/// From this version of JoinGroup on (Kafka 3.2), the coordinator tells a restarted leader that it
+/// leads. In older versions the answer names the process before the restart.
 const NAMES_LEADER: i16 = 9;
 
 /// One member of the group, as a future: see [`GroupMember::run`]. Dropping it ends the lease.
@@ -82,7 +88,8 @@ pub struct GroupMember {
     generation: i32,
     /// False if we may have missed a generation since the last assignment.
     continuous: bool,
-    /// True if other members wait until we join again, mostly because they get partitions that we release.
+    /// True if other members wait until we join again, mostly because they get partitions that we
+    /// release.
     awaited: bool,
     give_up_by: Option<Instant>,
     heartbeat_due: Instant,
@@ -105,8 +112,8 @@ impl Drop for GroupMember {
 }
 
 impl GroupMember {
-    /// Returns a member that has not joined yet, and a handle for the tasks that do its work. The member reads `wanted` only if it
-    /// leads.
+    /// Returns a member that has not joined yet, and a handle for the tasks that do its work. The
+    /// member reads `wanted` only if it leads.
     pub fn new(
         cluster: Cluster,
         options: GroupOptions,
@@ -147,8 +154,9 @@ impl GroupMember {
         (member, handle)
     }
 
-    /// Takes part in the group until `stop`. Then it keeps its place for the next process with this id, or leaves the group: see
-    /// [`GroupHandle::leave_on_stop`]. The lease has ended when this returns.
+    /// Takes part in the group until `stop`. Then it keeps its place for the next process with this
+    /// id, or leaves the group: see [`GroupHandle::leave_on_stop`]. The lease has ended when this
+    /// returns.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -227,12 +235,14 @@ impl GroupMember {
                     self.member_id = Arc::clone(&response.member_id);
                     let version = connection.version_of::<JoinGroupRequest>();
                     let names_leader = version.is_ok_and(|version| version >= NAMES_LEADER);
-                    // The leader must join again to lead the next generation. For other members nothing changes.
+                    // The leader must join again to lead the next generation. For other members
+                    // nothing changes.
                     if !is_new || names_leader || response.leader == response.member_id {
                         return Ok((connection, response));
                     }
                 }
-                // The coordinator first gives us an id, and adds us to the group only when we join with this id (KIP-394).
+                // The coordinator first gives us an id, and adds us to the group only when we join
+                // with this id (KIP-394).
                 ErrorCode::MEMBER_ID_REQUIRED if self.member_id != response.member_id => {
                     self.member_id = response.member_id;
                 }
@@ -282,14 +292,16 @@ impl GroupMember {
         self.count_unowned();
         self.work_check_spacing = check_spacing(given.members.len(), given.partitions.len());
         self.schedule_work_check();
-        // The new membership is published before the lease opens, so that no decision uses the old one.
+        // The new membership is published before the lease opens, so that no decision uses the old
+        // one.
         self.take(generation, given);
         self.lease.open(sent);
         Ok(())
     }
 
-    /// Waits until the work is known. A process that has just started may lead before it knows the work. Without the wait, the
-    /// partitions that it had before its restart would have no owner until the next generation.
+    /// Waits until the work is known. A process that has just started may lead before it knows the
+    /// work. Without the wait, the partitions that it had before its restart would have no owner
+    /// until the next generation.
     async fn wait_for_work(&mut self) {
         if self.wanted_open {
             let known = self.wanted.wait_for(Option::is_some);
@@ -303,7 +315,8 @@ impl GroupMember {
         let leads = self.leading.is_some();
         let us = &self.options.identity;
         let known_as = given.members.iter().find(|m| m.sidecar_id == us.sidecar_id);
-        // The group may know our place with old data, such as the address before a restart. Then we join again to tell the others.
+        // The group may know our place with old data, such as the address before a restart. Then we
+        // join again to tell the others.
         let outdated = self.generation < 0 && known_as.is_some_and(|known| known != us);
         let needs_leaders = given.members.iter().any(|one| one.broker_id.is_some());
         self.take_offers(given.offers, needs_leaders);

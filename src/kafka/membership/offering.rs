@@ -1,5 +1,5 @@
-//! Tells the group which mirrors this member has, and reads the offers of the other members. Must not decide who gets a partition:
-//! `domain::assign::offers` does.
+//! Tells the group which mirrors this member has, and reads the offers of the other members. Must
+//! not decide who gets a partition: `domain::assign::offers` does.
 
 use std::sync::Arc;
 
@@ -70,7 +70,8 @@ impl GroupMember {
         Some(offer.sent(id, &known.group, known.needs_leaders))
     }
 
-    /// A restarted process goes on with the report that the group has of it, so its work stays where it is.
+    /// A restarted process goes on with the report that the group has of it, so its work stays
+    /// where it is.
     fn resume_report(&self, group: &Offers) {
         let known = group
             .get(&self.options.identity.sidecar_id)

@@ -15,7 +15,8 @@ use crate::network::connect::Address;
 use crate::network::connection::UnsupportedVersion;
 use crate::network::dial::Secured;
 
-/// All partitions that need an owner, with their leaders. `None` while they are unknown: then all members keep their partitions.
+/// All partitions that need an owner, with their leaders. `None` while they are unknown: then all
+/// members keep their partitions.
 pub type Wanted = Option<Arc<[Work]>>;
 
 /// The options of a group member.
@@ -27,8 +28,8 @@ pub struct GroupOptions {
     pub identity: Identity,
     /// The name of the state topic in messages to the group.
     pub state_topic: StateTopicName,
-    /// The coordinator removes a member after this time without a heartbeat. Must lie within the broker's
-    /// `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
+    /// The coordinator removes a member after this time without a heartbeat. Must lie within the
+    /// broker's `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
     pub session_timeout: Duration,
     /// The time to release revoked partitions. After it they count as released.
     pub give_up_timeout: Duration,
@@ -53,13 +54,15 @@ impl GroupOptions {
     }
 }
 
-/// The configured name of the state topic (`state.topic`). Messages to the group contain this name, because Kafka's tools ask
-/// brokers about every topic that a group has. Inside of a process the topic is called [`STATE_TOPIC`].
+/// The configured name of the state topic (`state.topic`). Messages to the group contain this name,
+/// because Kafka's tools ask brokers about every topic that a group has. Inside of a process the
+/// topic is called [`STATE_TOPIC`].
 #[derive(Clone, Debug)]
 pub struct StateTopicName(pub Arc<str>);
 
 impl StateTopicName {
-    /// Converts a name in either direction. Both names change places, because another member's state topic may have the default name.
+    /// Converts a name in either direction. Both names change places, because another member's
+    /// state topic may have the default name.
     pub(super) fn swapped(&self, topic: &Arc<str>) -> Arc<str> {
         match &**topic {
             STATE_TOPIC => Arc::clone(&self.0),

@@ -1,5 +1,5 @@
-//! Looks for another running process with our id before we join. Must not join: the coordinator gives the place to the process that
-//! joins last, even if the other one still works.
+//! Looks for another running process with our id before we join. Must not join: the coordinator
+//! gives the place to the process that joins last, even if the other one still works.
 
 use std::time::Duration;
 
@@ -14,12 +14,13 @@ use crate::cluster::Lane;
 use crate::network::connect::Address;
 use crate::network::peer;
 
-/// The time limit for the response of the other process. After it, the other process loses its place.
+/// The time limit for the response of the other process. After it, the other process loses its
+/// place.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl GroupMember {
-    /// The address at which another process with our id answers. `None` if there is none, or if the group or that process does not
-    /// answer.
+    /// The address at which another process with our id answers. `None` if there is none, or if the
+    /// group or that process does not answer.
     pub(super) async fn find_twin(&mut self) -> Option<Address> {
         let connection = self.calls.connection(Lane::Control).await.ok()?;
         let group = text(&self.options.group_id);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Pauses that double from `first` to `cap`. Each is shortened at random by up to half, so that callers that failed together do not
-/// retry together.
+/// Pauses that double from `first` to `cap`. Each is shortened at random by up to half, so that
+/// callers that failed together do not retry together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
     /// The pause after the first failure.

@@ -1,5 +1,5 @@
-//! Makes a byte stream to a host. Resolves the name anew at every attempt, and tries every address. Must not know the Kafka
-//! protocol, keep connections or decide when to retry.
+//! Makes a byte stream to a host. Resolves the name anew at every attempt, and tries every address.
+//! Must not know the Kafka protocol, keep connections or decide when to retry.
 
 use std::fmt;
 use std::io;
@@ -41,7 +41,8 @@ pub type Resolve =
 pub struct TcpConnector {
     /// The time limit for each address of a name, and for the resolver.
     pub connect_timeout: Duration,
-    /// The send and receive buffers of the socket in bytes; `None` leaves both to the system, which adapts them to the traffic.
+    /// The send and receive buffers of the socket in bytes; `None` leaves both to the system, which
+    /// adapts them to the traffic.
     pub socket_buffer_bytes: Option<u32>,
     /// Turns names into addresses.
     pub resolve: Resolve,

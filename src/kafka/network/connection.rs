@@ -1,9 +1,11 @@
-//! One connection to one broker. Requests go out in the order of the calls, and answers come back in that order. Every request has
-//! a deadline. A broken connection is poisoned with the reason and never used again, because the broker may or may not have done
-//! the requests on it. Must not reconnect, retry or interpret the requests.
+//! One connection to one broker. Requests go out in the order of the calls, and answers come back
+//! in that order. Every request has a deadline. A broken connection is poisoned with the reason and
+//! never used again, because the broker may or may not have done the requests on it. Must not
+//! reconnect, retry or interpret the requests.
 //!
-//! One task for each connection reads, writes and watches the deadlines. A call puts a whole frame into a bounded queue and waits
-//! for the response. If the caller gives up, the frame is still sent whole, and its response is dropped.
+//! One task for each connection reads, writes and watches the deadlines. A call puts a whole frame
+//! into a bounded queue and waits for the response. If the caller gives up, the frame is still sent
+//! whole, and its response is dropped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -39,9 +41,11 @@ pub struct ConnectionOptions {
     pub client_id: Arc<str>,
     /// The largest response frame that is accepted, in bytes.
     pub max_frame_bytes: usize,
-    /// The most memory that is reserved for a response before its bytes arrive, unless the caller names another size.
+    /// The most memory that is reserved for a response before its bytes arrive, unless the caller
+    /// names another size.
     pub expected_bytes: usize,
-    /// The most requests that may wait for responses at the same time. One more is refused with [`RequestError::QueueFull`].
+    /// The most requests that may wait for responses at the same time. One more is refused with
+    /// [`RequestError::QueueFull`].
     pub max_in_flight: usize,
 }
 
@@ -49,10 +53,12 @@ impl Default for ConnectionOptions {
     fn default() -> Self {
         Self {
             client_id: Arc::from("truemirror"),
-            // More than the largest Fetch that we request, because a broker may exceed that size by one batch.
+            // More than the largest Fetch that we request, because a broker may exceed that size by
+            // one batch.
             max_frame_bytes: 256 * 1024 * 1024,
             expected_bytes: 1024 * 1024,
-            // A lane for Produce sends few requests, each for some hundred partitions. The queue is for bursts of small requests.
+            // A lane for Produce sends few requests, each for some hundred partitions. The queue is
+            // for bursts of small requests.
             max_in_flight: 256,
         }
     }
@@ -61,8 +67,8 @@ impl Default for ConnectionOptions {
 /// Room in the queue for the requests of a login, which never has so many at the same time.
 const LOGIN_FRAMES: usize = 4;
 
-/// The largest response to a request of a login. The other side may not be a broker. The longest of these responses, the one to
-/// ApiVersions, has a few kilobytes.
+/// The largest response to a request of a login. The other side may not be a broker. The longest of
+/// these responses, the one to ApiVersions, has a few kilobytes.
 const LOGIN_FRAME_BYTES: usize = 256 * 1024;
 
 /// The response to a queued request, as a future. Dropping it does not take the request back.
@@ -118,7 +124,8 @@ struct Handle {
     peer: Arc<str>,
 }
 
-/// A handle on a connection. Cheap to clone. The connection closes when the last handle and the last [`Pending`] are dropped.
+/// A handle on a connection. Cheap to clone. The connection closes when the last handle and the
+/// last [`Pending`] are dropped.
 #[derive(Clone)]
 pub struct Connection {
     handle: Arc<Handle>,
@@ -137,11 +144,12 @@ impl fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// Takes `stream` and asks the broker for its versions. The connection is then ready for requests. `peer` is the name for the
-    /// log. The task of the connection belongs to `tasks`.
+    /// Takes `stream` and asks the broker for its versions. The connection is then ready for
+    /// requests. `peer` is the name for the log. The task of the connection belongs to `tasks`.
     ///
     /// # Errors
-    /// The error of the first request, ApiVersions. Each of its two possible tries has the time limit `timeout`.
+    /// The error of the first request, ApiVersions. Each of its two possible tries has the time
+    /// limit `timeout`.
     pub async fn establish<S>(
         stream: S,
         peer: &str,
@@ -152,8 +160,8 @@ impl Connection {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        // The queue has room for every request that may wait for a response, and for those of a login. So it is never full before
-        // that limit is reached.
+        // The queue has room for every request that may wait for a response, and for those of a
+        // login. So it is never full before that limit is reached.
         let (frames, queue) = mpsc::channel(options.max_in_flight.saturating_add(LOGIN_FRAMES));
         let shared = Arc::<Shared>::default();
         let peer: Arc<str> = peer.into();
@@ -193,21 +201,23 @@ impl Connection {
             })
     }
 
-    /// True if the broker supports this version of `R` or a later version, whether truemirror does or not.
+    /// True if the broker supports this version of `R` or a later version, whether truemirror does
+    /// or not.
     #[doc(hidden)]
     pub fn offers<R: Request>(&self, version: i16) -> bool {
         let broker = self.versions.get(&R::API_KEY);
         broker.is_some_and(|(_, highest)| *highest >= version)
     }
 
-    /// Queues `request`. The order of the calls is the order on the wire. Never waits: the returned future reports all errors. The
-    /// time limit begins now. A request that exceeds it poisons the connection.
+    /// Queues `request`. The order of the calls is the order on the wire. Never waits: the returned
+    /// future reports all errors. The time limit begins now. A request that exceeds it poisons the
+    /// connection.
     pub fn enqueue<R: Request>(&self, request: &R, timeout: Duration) -> Pending<R> {
         self.enqueue_expecting(request, timeout, self.handle.options.expected_bytes)
     }
 
-    /// Like `enqueue`, for a request with a large response. Reserves up to `expected_bytes` when the response begins, and more only as
-    /// it arrives.
+    /// Like `enqueue`, for a request with a large response. Reserves up to `expected_bytes` when
+    /// the response begins, and more only as it arrives.
     pub fn enqueue_expecting<R: Request>(
         &self,
         request: &R,
@@ -218,8 +228,8 @@ impl Connection {
         self.enqueue_in(Purpose::Usual, request, highest, timeout, expected_bytes)
     }
 
-    /// Queues a Fetch. With `by_name` the request contains topic names. Otherwise it contains topic ids, if the broker supports
-    /// them.
+    /// Queues a Fetch. With `by_name` the request contains topic names. Otherwise it contains topic
+    /// ids, if the broker supports them.
     pub fn enqueue_fetch(
         &self,
         request: &FetchRequest,
@@ -231,8 +241,9 @@ impl Connection {
         } else {
             LAST_FOR_CONSUMERS
         };
-        // `max_bytes` counts only the records, and a backlog uses all of it. If the fields around them did not fit, the whole frame
-        // would be copied for its last bytes. No more than the announced length is reserved.
+        // `max_bytes` counts only the records, and a backlog uses all of it. If the fields around
+        // them did not fit, the whole frame would be copied for its last bytes. No more than the
+        // announced length is reserved.
         let record_bytes = usize::try_from(request.max_bytes).unwrap_or(0);
         let expected_bytes = record_bytes.saturating_mul(2);
         self.enqueue_in(Purpose::Usual, request, highest, timeout, expected_bytes)
@@ -276,7 +287,8 @@ impl Connection {
             .await
     }
 
-    /// Holds back all requests except those of a login, until the returned guard is dropped. Then they are sent.
+    /// Holds back all requests except those of a login, until the returned guard is dropped. Then
+    /// they are sent.
     #[doc(hidden)]
     pub fn hold(&self) -> HoldGuard {
         let mut state = self.handle.shared.state();
@@ -325,7 +337,8 @@ impl Connection {
     /// Queues `request` and waits for its response.
     ///
     /// # Errors
-    /// See [`RequestError`]; [`RequestError::outcome_unknown`] tells whether the broker may have done the request.
+    /// See [`RequestError`]; [`RequestError::outcome_unknown`] tells whether the broker may have
+    /// done the request.
     pub async fn call<R: Request>(
         &self,
         request: &R,
@@ -344,7 +357,8 @@ impl Connection {
         self.handle.shared.state().lost.clone()
     }
 
-    /// Closes the connection for all its handles. Requests in flight end with [`RequestError::Lost`].
+    /// Closes the connection for all its handles. Requests in flight end with
+    /// [`RequestError::Lost`].
     pub fn close(&self) {
         self.poison(LostReason::Closed);
     }
@@ -354,7 +368,8 @@ impl Connection {
         self.handle.shared.state().waiters.len()
     }
 
-    /// How long the oldest request has waited for its response, without the pauses that the broker has asked for.
+    /// How long the oldest request has waited for its response, without the pauses that the broker
+    /// has asked for.
     pub(crate) fn waited(&self) -> Duration {
         let state = self.handle.shared.state();
         let oldest = state.waiters.front();
@@ -547,9 +562,9 @@ fn versions_request() -> ApiVersionsRequest {
     }
 }
 
-/// Requests the broker's versions. A broker that does not support our version of ApiVersions answers in version 0 with
-/// UNSUPPORTED_VERSION (35), usually with its range (KIP-511). Then the request is sent again in a version that the broker
-/// supports.
+/// Requests the broker's versions. A broker that does not support our version of ApiVersions
+/// answers in version 0 with UNSUPPORTED_VERSION (35), usually with its range (KIP-511). Then the
+/// request is sent again in a version that the broker supports.
 async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, RequestError> {
     let request = versions_request();
     let (min, max) = (
@@ -594,7 +609,8 @@ async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, 
     }
 }
 
-/// Reads a response to ApiVersions. A response with error 35 is always in version 0, and old brokers leave out the list in it.
+/// Reads a response to ApiVersions. A response with error 35 is always in version 0, and old
+/// brokers leave out the list in it.
 fn read_versions(version: i16, r: &mut Reader) -> Result<ApiVersionsResponse, DecodeError> {
     let mut code = r.clone();
     if code.i16() != Ok(ErrorCode::UNSUPPORTED_VERSION.0) {

@@ -1,5 +1,5 @@
-//! Makes a connection that is ready for requests: a stream, TLS over it, the broker's versions and the login. Must not keep
-//! connections or decide when to retry.
+//! Makes a connection that is ready for requests: a stream, TLS over it, the broker's versions and
+//! the login. Must not keep connections or decide when to retry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,12 @@ use crate::network::login::{Login, log_in};
 use crate::network::read_ahead::ReadAhead;
 use crate::network::view::View;
 
-/// The most bytes that rustls encrypts for one write to the socket. Its default is 64 KiB. It frees them when they are written.
+/// The most bytes that rustls encrypts for one write to the socket. Its default is 64 KiB. It frees
+/// them when they are written.
 const TLS_WRITE_BYTES: usize = 256 * 1024;
 
-/// How connections are secured: with TLS or not, with a login or not. Cheap to clone. Clones share the certificate files and the
-/// pauses after refused logins.
+/// How connections are secured: with TLS or not, with a login or not. Cheap to clone. Clones share
+/// the certificate files and the pauses after refused logins.
 #[derive(Clone, Debug, Default)]
 pub struct Secured {
     tls: Option<TlsClient>,
@@ -36,8 +37,9 @@ pub struct Secured {
 }
 
 impl Secured {
-    /// Takes the settings of the configuration. `whose` names the connections in the log. `on_read` receives the facts of our own
-    /// certificate. `limit` is the time limit of a request for a token. Reads no file before the first connection.
+    /// Takes the settings of the configuration. `whose` names the connections in the log. `on_read`
+    /// receives the facts of our own certificate. `limit` is the time limit of a request for a
+    /// token. Reads no file before the first connection.
     pub fn new(
         security: &Security,
         whose: &str,
@@ -61,7 +63,8 @@ impl Secured {
         }
     }
 
-    /// Like `new`, for a command. A command has no metrics, so nothing receives the facts of the certificate.
+    /// Like `new`, for a command. A command has no metrics, so nothing receives the facts of the
+    /// certificate.
     pub fn for_command(security: &Security, whose: &str, limit: Duration) -> Self {
         Self::new(security, whose, limit, Arc::new(|_| {}))
     }
@@ -80,7 +83,8 @@ impl Secured {
         self.tls.is_none() && self.login.is_none()
     }
 
-    /// True if the login is that of Amazon MSK with IAM. A policy grants its rights, and ACLs have no effect.
+    /// True if the login is that of Amazon MSK with IAM. A policy grants its rights, and ACLs have
+    /// no effect.
     #[doc(hidden)]
     pub const fn has_iam(&self) -> bool {
         self.has_iam
@@ -113,8 +117,8 @@ impl Secured {
         }
     }
 
-    /// Makes a connection over `stream` and logs in. The tasks of the connection belong to `tasks`. Each request has the time limit
-    /// `limit`.
+    /// Makes a connection over `stream` and logs in. The tasks of the connection belong to `tasks`.
+    /// Each request has the time limit `limit`.
     pub(crate) async fn establish(
         &self,
         stream: impl ByteStream,

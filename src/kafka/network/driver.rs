@@ -1,5 +1,6 @@
-//! The task of one connection. It reads, writes and watches deadlines. It shares a list of the waiting requests with the handles.
-//! Must not know messages: each waiting request has its own decoder.
+//! The task of one connection. It reads, writes and watches deadlines. It shares a list of the
+//! waiting requests with the handles. Must not know messages: each waiting request has its own
+//! decoder.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -22,15 +23,16 @@ use truemirror_wire::frame::{
 
 use crate::network::errors::{LostReason, RequestError};
 
-/// The longest pause that one response can impose. After a response far above a quota on bytes, a broker asks for minutes, and reads
-/// nothing from the connection until they are over. More than an hour is a fault.
+/// The longest pause that one response can impose. After a response far above a quota on bytes, a
+/// broker asks for minutes, and reads nothing from the connection until they are over. More than an
+/// hour is a fault.
 const MAX_THROTTLE: Duration = Duration::from_secs(3600);
 
 /// The most bytes of frames that are joined into one write.
 const JOINED_WRITE_BYTES: usize = 256 * 1024;
 
-/// The most segments of one write. A batch has two. tokio's `write_all_buf` takes 64, which makes small writes of a request with the
-/// small batches of many partitions.
+/// The most segments of one write. A batch has two. tokio's `write_all_buf` takes 64, which makes
+/// small writes of a request with the small batches of many partitions.
 const WRITE_SEGMENTS: usize = 512;
 
 /// The free space in the buffer when a read begins.
@@ -146,8 +148,8 @@ impl Shared {
         }
     }
 
-    /// Puts the pause of a broker in force. Later requests wait for its end. Waiting requests get more time, because a broker reads
-    /// nothing from a connection that it throttles (KIP-219).
+    /// Puts the pause of a broker in force. Later requests wait for its end. Waiting requests get
+    /// more time, because a broker reads nothing from a connection that it throttles (KIP-219).
     pub(super) fn throttle(&self, throttle_time_ms: i32) {
         let Ok(millis @ 1..) = u64::try_from(throttle_time_ms) else {
             return;
@@ -177,7 +179,8 @@ impl Shared {
     }
 }
 
-/// Poisons the connection when the task ends, also when the task is dropped. So no caller waits for ever.
+/// Poisons the connection when the task ends, also when the task is dropped. So no caller waits for
+/// ever.
 pub(super) struct PoisonAtEnd(Arc<Shared>);
 
 impl Drop for PoisonAtEnd {
@@ -198,7 +201,8 @@ pub(super) async fn run<S>(
     let poison = PoisonAtEnd(Arc::clone(&shared));
     // Only this task uses the two halves.
     let (read, write) = tokio::io::split(stream);
-    // The queue stays open until the reason is stored. A caller would take a closed queue for a full queue.
+    // The queue stays open until the reason is stored. A caller would take a closed queue for a
+    // full queue.
     let reason = tokio::select! {
         Err(reason) = read_responses(read, &shared) => reason,
         reason = write_frames(write, &mut queue, &shared) => reason,
@@ -207,7 +211,8 @@ pub(super) async fn run<S>(
     };
     let in_flight = shared.state().waiters.len();
     match &reason {
-        // No request is lost: we closed the connection, or the broker closed an idle one (`connections.max.idle.ms`).
+        // No request is lost: we closed the connection, or the broker closed an idle one
+        // (`connections.max.idle.ms`).
         LostReason::Closed => debug!(%peer, "connection closed"),
         LostReason::ClosedByPeer if in_flight == 0 => {
             debug!(%peer, "idle connection closed by the broker");
@@ -288,8 +293,9 @@ async fn read_responses(
     }
 }
 
-/// Reads the next frame, without its length, into one piece of memory. Memory grows with the bytes that arrive, not with the
-/// announced length. At most the size that the request expects is reserved ahead.
+/// Reads the next frame, without its length, into one piece of memory. Memory grows with the bytes
+/// that arrive, not with the announced length. At most the size that the request expects is
+/// reserved ahead.
 async fn read_frame(
     read: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
@@ -301,7 +307,8 @@ async fn read_frame(
     if let Some(other) = other_protocol(prefix) {
         return Err(LostReason::OtherProtocol(other));
     }
-    // If no request waits, a short frame is enough: the header already shows that the response is unexpected.
+    // If no request waits, a short frame is enough: the header already shows that the response is
+    // unexpected.
     let (expected, limit) = {
         let state = shared.state();
         state.waiters.front().map_or((0, READ_BYTES), |waiter| {
@@ -330,8 +337,8 @@ fn other_protocol(prefix: [u8; LENGTH_BYTES]) -> Option<&'static str> {
     }
 }
 
-/// Reads until `buffer` has `wanted` bytes. Reserves at most `ahead` bytes more, or as many more as have already arrived, whichever
-/// is larger.
+/// Reads until `buffer` has `wanted` bytes. Reserves at most `ahead` bytes more, or as many more as
+/// have already arrived, whichever is larger.
 async fn fill(
     read: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,

@@ -1,5 +1,5 @@
-//! The errors of connections, logins, tokens and requests. They are in one module because they contain each other. Must not decide
-//! what follows from an error.
+//! The errors of connections, logins, tokens and requests. They are in one module because they
+//! contain each other. Must not decide what follows from an error.
 
 use std::io;
 use std::sync::Arc;
@@ -52,7 +52,8 @@ pub enum LostReason {
     /// The frame is too short for a header.
     #[error("invalid response header")]
     Header(#[source] DecodeError),
-    /// The login could not be renewed. Brokers with `connections.max.reauth.ms` end a session that is not renewed in time.
+    /// The login could not be renewed. Brokers with `connections.max.reauth.ms` end a session that
+    /// is not renewed in time.
     #[error("the login could not be renewed")]
     Login(#[source] Arc<LoginError>),
     /// The task of the connection was stopped.
@@ -130,7 +131,8 @@ pub enum RequestError {
         #[source]
         source: EncodeError,
     },
-    /// A Produce with acks = 0 is never answered, so its outcome would stay unknown. Nothing was sent.
+    /// A Produce with acks = 0 is never answered, so its outcome would stay unknown. Nothing was
+    /// sent.
     #[error("Produce with acks = 0 is never answered and not sent")]
     NoAnswerAsked,
     /// Too many requests wait for responses. Nothing was sent.
@@ -281,8 +283,8 @@ pub enum ConnectError {
     Closed,
 }
 
-/// True if the host has refused the connection. An unreachable network, or a process without free descriptors, says nothing about the
-/// broker.
+/// True if the host has refused the connection. An unreachable network, or a process without free
+/// descriptors, says nothing about the broker.
 pub fn is_connection_refused(error: &ConnectError) -> bool {
     match error {
         ConnectError::Tcp { source, .. } => source.kind() == io::ErrorKind::ConnectionRefused,
@@ -330,7 +332,8 @@ pub enum LoginError {
         /// The broker's message, with the text that joins it to ours.
         words: String,
     },
-    /// The last login was refused a moment ago. The next one waits, so that the broker does not lock the account.
+    /// The last login was refused a moment ago. The next one waits, so that the broker does not
+    /// lock the account.
     #[error("no new login for {} s, because the last login failed: {last}", pause.as_secs_f64().ceil())]
     Paused {
         /// The rest of the pause.

@@ -1,4 +1,5 @@
-//! Connections to brokers and to other processes: sockets, TLS, logins and the order of requests. Must not know leaders.
+//! Connections to brokers and to other processes: sockets, TLS, logins and the order of requests.
+//! Must not know leaders.
 
 pub mod backoff;
 pub mod connect;

@@ -1,5 +1,5 @@
-//! Keeps one connection to the listener of each other sidecar. Connects at the first request, and again after the connection broke.
-//! Must not interpret the requests.
+//! Keeps one connection to the listener of each other sidecar. Connects at the first request, and
+//! again after the connection broke. Must not interpret the requests.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -13,7 +13,8 @@ use crate::network::connect::{Address, ConnectError};
 use crate::network::connection::{Connection, ConnectionOptions, RequestError};
 use crate::network::dial::Secured;
 
-/// The time limit of a connection attempt. Even the most distant listener accepts a connection sooner.
+/// The time limit of a connection attempt. Even the most distant listener accepts a connection
+/// sooner.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a request to a listener has no response.
@@ -35,10 +36,12 @@ pub enum PeerError {
     },
 }
 
-/// Connects to the listener at `address`, within `patience`. The task of the connection belongs to `tasks`.
+/// Connects to the listener at `address`, within `patience`. The task of the connection belongs to
+/// `tasks`.
 ///
 /// # Errors
-/// If nothing listens there, if the listener does not speak Kafka's protocol, or if it refuses the login.
+/// If nothing listens there, if the listener does not speak Kafka's protocol, or if it refuses the
+/// login.
 pub async fn connect(
     address: &Address,
     secured: &Secured,

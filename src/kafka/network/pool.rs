@@ -1,5 +1,5 @@
-//! Keeps a connection for each broker and lane. Connects at the first use, and again after a connection broke, with growing pauses.
-//! Must not know metadata, nor which broker to ask.
+//! Keeps a connection for each broker and lane. Connects at the first use, and again after a
+//! connection broke, with growing pauses. Must not know metadata, nor which broker to ask.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -19,12 +19,13 @@ use crate::network::connection::{Connection, ConnectionOptions, RequestError};
 use crate::network::dial::Secured;
 use crate::network::errors::is_connection_refused;
 
-/// The longest pause after a refused connection. Such an attempt costs no broker any work, and a stop needs several of them to learn that
-/// the source is dead.
+/// The longest pause after a refused connection. Such an attempt costs no broker any work, and a
+/// stop needs several of them to learn that the source is dead.
 const REFUSED_PAUSE: Duration = Duration::from_millis(250);
 
-/// The purpose of a connection. A broker handles the requests of one connection in order. A long poll, or a Produce that waits for
-/// replicas, delays all requests behind it. So different work has different connections.
+/// The purpose of a connection. A broker handles the requests of one connection in order. A long
+/// poll, or a Produce that waits for replicas, delays all requests behind it. So different work has
+/// different connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Lane {
     /// Metadata, configs, offsets.
@@ -89,7 +90,8 @@ pub async fn cluster_id_of(
 #[derive(Default)]
 struct Slot {
     open: Mutex<Option<(Address, Connection)>>,
-    /// The number of finished attempts. A caller that waited for the attempt of another caller takes its result.
+    /// The number of finished attempts. A caller that waited for the attempt of another caller
+    /// takes its result.
     attempts: AtomicU64,
     /// The caller that has this lock makes the attempt.
     dialing: tokio::sync::Mutex<Dialing>,
@@ -155,8 +157,8 @@ impl Pool {
         slot.usable()
     }
 
-    /// Returns the connection of `key`, and connects if necessary. Callers at the same time share one attempt. After a failure the
-    /// next caller waits for the end of the pause.
+    /// Returns the connection of `key`, and connects if necessary. Callers at the same time share
+    /// one attempt. After a failure the next caller waits for the end of the pause.
     pub(crate) async fn connection(
         &self,
         key: Key,
@@ -222,7 +224,8 @@ impl Pool {
         let connection = secured
             .establish(stream, address, options, &self.tasks, limit)
             .await?;
-        // Another cluster may answer at an address that a broker advertises. It may have topics of the same names.
+        // Another cluster may answer at an address that a broker advertises. It may have topics of
+        // the same names.
         if let Some(expected) = self.options.cluster_id.get() {
             let found = cluster_id_of(&connection, limit).await;
             let found = found.map_err(|source| ConnectError::Setup {
@@ -241,7 +244,8 @@ impl Pool {
         Ok(connection)
     }
 
-    /// Closes the connections to brokers that have a new address. Another broker may listen at the old one.
+    /// Closes the connections to brokers that have a new address. Another broker may listen at the
+    /// old one.
     pub(crate) fn close_moved(&self, address_of: impl Fn(BrokerId) -> Option<Address>) {
         for (key, slot) in self.slots().iter() {
             if let Key::Broker(id, _) = key

@@ -1,4 +1,5 @@
-//! Turns the small reads of rustls into large reads of the socket. Must not keep a buffer while it waits for the socket.
+//! Turns the small reads of rustls into large reads of the socket. Must not keep a buffer while it
+//! waits for the socket.
 
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
@@ -7,11 +8,13 @@ use std::task::{Context, Poll};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
-/// The most bytes of one read from the socket. By itself, rustls reads 4 KiB at a time, and at most one record.
+/// The most bytes of one read from the socket. By itself, rustls reads 4 KiB at a time, and at most
+/// one record.
 const READ_BYTES: usize = 256 * 1024;
 
-/// A stream with a buffer for reads. Unlike tokio's `BufReader`, it does not fill the buffer with zeros, and frees it whenever the
-/// socket is empty. So the buffer can be large, and the connections of a thread take turns with the same memory.
+/// A stream with a buffer for reads. Unlike tokio's `BufReader`, it does not fill the buffer with
+/// zeros, and frees it whenever the socket is empty. So the buffer can be large, and the
+/// connections of a thread take turns with the same memory.
 pub(crate) struct ReadAhead<S> {
     stream: S,
     buffer: BytesMut,

@@ -1,5 +1,6 @@
-//! Shows a source as its mirror needs it: each topic has the name of its copy, and each log starts where its copy starts. So no other
-//! code knows two names, or the records in front of a late start. Must not send requests.
+//! Shows a source as its mirror needs it: each topic has the name of its copy, and each log starts
+//! where its copy starts. So no other code knows two names, or the records in front of a late
+//! start. Must not send requests.
 
 use std::any::Any;
 use std::fmt;

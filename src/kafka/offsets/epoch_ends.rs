@@ -22,8 +22,8 @@ pub struct EpochQuery {
     pub epoch: LeaderEpoch,
 }
 
-/// For each partition, the last epoch up to the requested one, and the offset at which the next begins. Leaves out a partition whose
-/// leader is silent, refuses, or has only lower epochs.
+/// For each partition, the last epoch up to the requested one, and the offset at which the next
+/// begins. Leaves out a partition whose leader is silent, refuses, or has only lower epochs.
 #[truemirror_host::boxed]
 pub async fn epoch_ends(
     cluster: &Cluster,

@@ -23,7 +23,8 @@ pub async fn first_offsets(
     topics: &[Arc<str>],
     start: Start,
 ) -> BTreeMap<Arc<str>, Ends> {
-    // The ends come first, so that a record behind them is copied even if the look-up has not seen it.
+    // The ends come first, so that a record behind them is copied even if the look-up has not seen
+    // it.
     let ends = topic_ends(source, metadata, topics, OffsetKind::LastStable).await;
     let Start::Time(time) = start else {
         return ends;

@@ -1,6 +1,8 @@
-//! Reads where logs start and end, with one request for each leader and kind of offset. Must not retry, nor interpret the offsets.
+//! Reads where logs start and end, with one request for each leader and kind of offset. Must not
+//! retry, nor interpret the offsets.
 //!
-//! The caller names the kinds, and the broker reads them in this order. Several proofs depend on it: a later offset is not older.
+//! The caller names the kinds, and the broker reads them in this order. Several proofs depend on
+//! it: a later offset is not older.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +33,8 @@ pub enum EndsError {
 /// An offset for each kind.
 pub type Found<const N: usize> = Result<[i64; N], EndsError>;
 
-/// A partition with the leader epoch that the caller knows, so that a former leader refuses. [`LeaderEpoch::NONE`] checks nothing.
+/// A partition with the leader epoch that the caller knows, so that a former leader refuses.
+/// [`LeaderEpoch::NONE`] checks nothing.
 pub type InEpoch = (TopicPartition, LeaderEpoch);
 
 /// The partitions of each leader. Leaves out partitions without a leader.
@@ -139,7 +142,8 @@ async fn request(
     responses.map_err(|error| EndsError::Request(side, broker, error))
 }
 
-/// One offset of each partition of these topics, at the leaders in `metadata`. Leaves out a topic unless all of its leaders respond.
+/// One offset of each partition of these topics, at the leaders in `metadata`. Leaves out a topic
+/// unless all of its leaders respond.
 #[truemirror_host::boxed]
 pub async fn topic_ends(
     cluster: &Cluster,

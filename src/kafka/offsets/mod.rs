@@ -1,5 +1,5 @@
-//! Asks a leader where logs start and end and which producers it knows, and removes old records. Must not find the leader: the
-//! connection must lead to it.
+//! Asks a leader where logs start and end and which producers it knows, and removes old records.
+//! Must not find the leader: the connection must lead to it.
 
 pub mod epoch_ends;
 pub mod late_start;
@@ -37,8 +37,8 @@ pub enum OffsetKind {
     LogEnd,
 }
 
-/// A replica id that no broker has. For any id but -1 and -2 only the leader answers, with the log end (measured on Kafka 4.4.0).
-/// For -2 followers answer too, each with its own log end.
+/// A replica id that no broker has. For any id but -1 and -2 only the leader answers, with the log
+/// end (measured on Kafka 4.4.0). For -2 followers answer too, each with its own log end.
 const NO_REPLICA: BrokerId = BrokerId(-3);
 
 impl OffsetKind {
@@ -101,8 +101,8 @@ fn refused(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), PartitionEr
         .map_err(|code| PartitionError::Refused { code, message })
 }
 
-/// Requests one offset of each log. Each partition has the leader epoch that the caller knows, so that a former leader refuses.
-/// With [`LeaderEpoch::NONE`] the broker does not check.
+/// Requests one offset of each log. Each partition has the leader epoch that the caller knows, so
+/// that a former leader refuses. With [`LeaderEpoch::NONE`] the broker does not check.
 ///
 /// # Errors
 /// If the request as a whole has no response.
@@ -144,8 +144,8 @@ pub async fn list_offsets(
     Ok(in_order(parts.iter().map(|(tp, _)| tp), results))
 }
 
-/// Asks which producers the logs of the partitions know. Followers answer too, from their own logs, so the connection must lead to
-/// the leader.
+/// Asks which producers the logs of the partitions know. Followers answer too, from their own logs,
+/// so the connection must lead to the leader.
 ///
 /// # Errors
 /// If the request as a whole has no response.
@@ -208,7 +208,8 @@ pub async fn delete_records(
     Ok(in_order(parts.iter().map(|(tp, _)| tp), results))
 }
 
-/// The time limit that the broker gets: three quarters of ours, so that its timeout error still reaches us.
+/// The time limit that the broker gets: three quarters of ours, so that its timeout error still
+/// reaches us.
 pub(crate) fn broker_timeout_ms(timeout: Duration) -> i32 {
     i32::try_from(timeout.mul_f64(0.75).as_millis()).unwrap_or(i32::MAX)
 }

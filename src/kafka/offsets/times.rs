@@ -1,4 +1,5 @@
-//! Looks up times in a log, as `offsetsForTimes` of a `read_committed` consumer does. Must not retry.
+//! Looks up times in a log, as `offsetsForTimes` of a `read_committed` consumer does. Must not
+//! retry.
 //!
 //! An error is a message: the leader is unknown, has not responded, or refuses.
 
@@ -70,7 +71,8 @@ pub async fn look_up(
     }))
 }
 
-/// The latest time of a log, but at most `limit`; -1 if no record has a time. Bisects, because brokers before Kafka 3.0 do not tell it.
+/// The latest time of a log, but at most `limit`; -1 if no record has a time. Bisects, because
+/// brokers before Kafka 3.0 do not tell it.
 pub(crate) async fn latest_time(
     cluster: &Cluster,
     partition: &TopicPartition,

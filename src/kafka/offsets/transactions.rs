@@ -1,4 +1,5 @@
-//! Requests the transactional ids of producers, and the open transactions that coordinators and leaders know. Must not change a transaction.
+//! Requests the transactional ids of producers, and the open transactions that coordinators and
+//! leaders know. Must not change a transaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,13 +38,15 @@ const TRANSACTION_STATE: &str = "__transaction_state";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listing {
     Complete,
-    /// We lack Describe on all transactional ids. Coordinators leave out the others without an error.
+    /// We lack Describe on all transactional ids. Coordinators leave out the others without an
+    /// error.
     Denied,
     /// The brokers are older than Kafka 3.0, and list none.
     Unsupported,
 }
 
-/// The transactional ids of those producers that a broker names. A broker names only ids on which we have the right Describe.
+/// The transactional ids of those producers that a broker names. A broker names only ids on which
+/// we have the right Describe.
 pub async fn transactional_ids(
     cluster: &Cluster,
     producers: &[ProducerId],
@@ -68,8 +71,8 @@ pub async fn transactional_ids(
         .collect()
 }
 
-/// The partitions that open transactions have added, also without a record. A broker names only ids on which we have the right Describe, and
-/// none before Kafka 3.0.
+/// The partitions that open transactions have added, also without a record. A broker names only ids
+/// on which we have the right Describe, and none before Kafka 3.0.
 pub async fn open_transactions(
     cluster: &Cluster,
     timeout: Duration,
@@ -97,8 +100,9 @@ async fn open_at_each(
     Ok(open)
 }
 
-/// Like [`open_transactions`], but fails unless every coordinator is among the brokers that are asked. While a cluster starts, the
-/// transactions of a coordinator without a leader are in no response.
+/// Like [`open_transactions`], but fails unless every coordinator is among the brokers that are
+/// asked. While a cluster starts, the transactions of a coordinator without a leader are in no
+/// response.
 pub async fn pending_markers(
     cluster: &Cluster,
     timeout: Duration,
@@ -118,7 +122,8 @@ pub async fn pending_markers(
         .map(|broker| BrokerId(broker.node_id.0))
         .collect();
 
-    // The response has no partitions if the cluster never had a transaction, or if we may not describe the topic.
+    // The response has no partitions if the cluster never had a transaction, or if we may not
+    // describe the topic.
     let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     if let Some(unled) = partitions.find(|one| !brokers.contains(&BrokerId(one.leader_id.0))) {
         return Err(format!(
@@ -141,7 +146,8 @@ pub async fn listing(cluster: &Cluster, timeout: Duration) -> Result<Listing, St
         return Ok(Listing::Unsupported);
     }
 
-    // Only an ACL for all ids matches this name. Each broker checks the right before it looks for the id.
+    // Only an ACL for all ids matches this name. Each broker checks the right before it looks for
+    // the id.
     let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![text("*")]);
     let response = connection.call(&request, timeout).await;
     let response = response.map_err(|error| chain(&error).to_string())?;
@@ -270,7 +276,8 @@ pub fn awaited(cluster: &Cluster, marker: &PendingMarker) -> String {
     )
 }
 
-/// A coordinator that moves or loads may have transactions that it does not show. Other errors do not pass by a retry.
+/// A coordinator that moves or loads may have transactions that it does not show. Other errors do
+/// not pass by a retry.
 fn ensure_coordinator(code: ErrorCode) -> Result<(), String> {
     match code.is_of_coordinator() {
         true => Err(code.to_string()),

@@ -1,5 +1,6 @@
-//! Appends small batches to one partition, one at a time: the state log. Runs the effects of the append machine of `domain::append`.
-//! The data path in `mirror` drives thousands of such machines at once. Must not choose the records to append, nor compare logs.
+//! Appends small batches to one partition, one at a time: the state log. Runs the effects of the
+//! append machine of `domain::append`. The data path in `mirror` drives thousands of such machines
+//! at once. Must not choose the records to append, nor compare logs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,12 +33,14 @@ use crate::offsets::{OffsetKind, describe_producers};
 /// The longest wait for a leader before the next check.
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
 
-/// Since Kafka 4.0 brokers refuse timestamps that are more than an hour ahead of their clocks. After each refusal the next of these hours is
-/// taken off the host's time. After the last, records have no timestamp: brokers always accept that, but soon forget the producer.
+/// Since Kafka 4.0 brokers refuse timestamps that are more than an hour ahead of their clocks.
+/// After each refusal the next of these hours is taken off the host's time. After the last, records
+/// have no timestamp: brokers always accept that, but soon forget the producer.
 const HOURS_BACK: [i64; 6] = [0, 1, 2, 4, 8, 16];
 
-/// Says what a response to Produce means for the batch. A few codes refuse the batch. All other codes are transient, unknown ones
-/// too, because to append again is safe and to skip a batch is not.
+/// Says what a response to Produce means for the batch. A few codes refuse the batch. All other
+/// codes are transient, unknown ones too, because to append again is safe and to skip a batch is
+/// not.
 pub fn classify(response: &PartitionProduceResponse) -> Response {
     match response.error_code {
         ErrorCode::NONE => Response::Appended {
@@ -75,7 +78,8 @@ pub fn entry_of(producers: &[ProducerState], producer_id: ProducerId) -> Option<
 /// The appender's state, which determines the caller's next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// The caller must read the log up to this offset, exclusive, and then report the result ([`LogAppender::compared`]).
+    /// The caller must read the log up to this offset, exclusive, and then report the result
+    /// ([`LogAppender::compared`]).
     Compare {
         /// The destination's log end.
         log_end_offset: i64,
@@ -85,7 +89,8 @@ pub enum Standing {
         /// The next offset.
         cursor: i64,
     },
-    /// The append has failed. The next call begins again, because the broker may accept the batch by then.
+    /// The append has failed. The next call begins again, because the broker may accept the batch
+    /// by then.
     Failed(AppendFailure),
 }
 
@@ -97,10 +102,11 @@ pub enum Appended {
         /// The offset of its first record.
         base_offset: i64,
     },
-    /// The outcome is unknown, or another process has appended. The caller must read the log again, beginning with
-    /// [`LogAppender::settle`].
+    /// The outcome is unknown, or another process has appended. The caller must read the log again,
+    /// beginning with [`LogAppender::settle`].
     Doubt,
-    /// The broker refuses the batch, or another process writes to the log. The caller must read the log again here too.
+    /// The broker refuses the batch, or another process writes to the log. The caller must read the
+    /// log again here too.
     Failed(AppendFailure),
     /// The records do not fit into a batch.
     Impossible(EncodeError),
@@ -122,8 +128,8 @@ pub struct LogAppender {
 }
 
 impl LogAppender {
-    /// An appender that has not read the log yet. It writes only to the topic with this id. If the topic is deleted and created
-    /// again under the same name, this appender finds no leader.
+    /// An appender that has not read the log yet. It writes only to the topic with this id. If the
+    /// topic is deleted and created again under the same name, this appender finds no leader.
     pub fn new(
         cluster: Cluster,
         partition: TopicPartition,
@@ -160,8 +166,8 @@ impl LogAppender {
         }
     }
 
-    /// Runs the machine until the caller is needed. Waits while the partition has no leader. Cancel safe: an interrupted question
-    /// is requested again.
+    /// Runs the machine until the caller is needed. Waits while the partition has no leader. Cancel
+    /// safe: an interrupted question is requested again.
     #[truemirror_host::boxed]
     pub async fn settle(&mut self) -> Standing {
         loop {
@@ -206,13 +212,15 @@ impl LogAppender {
         self.next = self.machine.compared(comparison);
     }
 
-    /// Appends records at the cursor, and gives them their offsets. Call it only after [`LogAppender::settle`] returned `Ready`.
+    /// Appends records at the cursor, and gives them their offsets. Call it only after
+    /// [`LogAppender::settle`] returned `Ready`.
     #[truemirror_host::boxed]
     pub async fn append(&mut self, records: Vec<Record>) -> Appended {
         self.send(records, false).await
     }
 
-    /// Like [`LogAppender::append`], and gives the records the present time. Works also if the clock of this host is wrong.
+    /// Like [`LogAppender::append`], and gives the records the present time. Works also if the
+    /// clock of this host is wrong.
     #[doc(hidden)]
     pub async fn append_now(&mut self, mut records: Vec<Record>) -> Appended {
         self.stamp(&mut records);
@@ -226,8 +234,8 @@ impl LogAppender {
         for (offset, record) in (cursor..).zip(&mut records) {
             record.offset = offset;
         }
-        // The machine needs the size of the batch before it gives the sequence. So the batch is built twice: first for its size,
-        // then with the sequence.
+        // The machine needs the size of the batch before it gives the sequence. So the batch is
+        // built twice: first for its size, then with the sequence.
         let plain = match encode_batch(&records, cursor, &BatchOptions::plain(Codec::None)) {
             Ok(batch) => batch,
             Err(error) => return Appended::Impossible(error),
@@ -327,7 +335,8 @@ impl LogAppender {
         leaders.leader(&self.partition).filter(|_| same_topic)
     }
 
-    /// The leader's epoch and a connection to it. If no leader is known, waits a moment and returns `None`.
+    /// The leader's epoch and a connection to it. If no leader is known, waits a moment and returns
+    /// `None`.
     async fn leader(&self) -> Option<(LeaderEpoch, Connection)> {
         let Some((broker, epoch)) = self.known_leader() else {
             self.cluster.request_refresh();

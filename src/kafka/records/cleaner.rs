@@ -1,5 +1,6 @@
-//! Observes the log cleaner of the destination: whether it can remove fillers, whether brokers show the configs of a stage, and whether a
-//! replica still has a filler. Must not change configs: `sync::configs::bulk_fill` does.
+//! Observes the log cleaner of the destination: whether it can remove fillers, whether brokers show
+//! the configs of a stage, and whether a replica still has a filler. Must not change configs:
+//! `sync::configs::bulk_fill` does.
 //!
 //! An error is a message: a broker has not responded, and the caller sends the request again.
 
@@ -58,8 +59,8 @@ fn is_lasting(error: &AdminError) -> bool {
     error.code().is_some_and(lasts)
 }
 
-/// Why the fillers of a bulk fill might stay in this topic. `is_begun`: a partition of the topic has a stage, so a policy `delete` is
-/// truemirror's own.
+/// Why the fillers of a bulk fill might stay in this topic. `is_begun`: a partition of the topic
+/// has a stage, so a policy `delete` is truemirror's own.
 #[truemirror_host::boxed]
 pub async fn obstacle(
     destination: &Cluster,
@@ -162,8 +163,9 @@ pub async fn compaction_lag(
     )))
 }
 
-/// The latest time that a segment with fillers may have. The cleaner reads neither a segment that is younger than `lag_ms`, nor the
-/// active segment. So a record of the source must be late enough to roll it, and so must the control record of a stop.
+/// The latest time that a segment with fillers may have. The cleaner reads neither a segment that
+/// is younger than `lag_ms`, nor the active segment. So a record of the source must be late enough
+/// to roll it, and so must the control record of a stop.
 #[truemirror_host::boxed]
 pub async fn horizon(
     source: &Cluster,
@@ -176,7 +178,8 @@ pub async fn horizon(
     Ok(latest.saturating_sub(ROLL_MS))
 }
 
-/// `min.compaction.lag.ms` of the topic, if each of these brokers has the configs of the stage in force.
+/// `min.compaction.lag.ms` of the topic, if each of these brokers has the configs of the stage in
+/// force.
 pub async fn shows(
     destination: &Cluster,
     topic: &Arc<str>,

@@ -1,5 +1,5 @@
-//! Incremental fetch sessions (KIP-227): a request contains only the partitions that changed since the last one. Must not decide
-//! what to fetch.
+//! Incremental fetch sessions (KIP-227): a request contains only the partitions that changed since
+//! the last one. Must not decide what to fetch.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ pub struct Wanted {
     pub fetch_offset: i64,
     /// The last leader epoch that we know, so that a former leader refuses the request.
     pub current_leader_epoch: LeaderEpoch,
-    /// The epoch of the record before `fetch_offset`. With it the leader finds out whether the two logs have diverged.
+    /// The epoch of the record before `fetch_offset`. With it the leader finds out whether the two
+    /// logs have diverged.
     pub last_fetched_epoch: LeaderEpoch,
     /// The most bytes of this partition in one response. The first batch may be larger.
     pub partition_max_bytes: i32,
@@ -52,8 +53,8 @@ pub struct FetchSession {
 }
 
 impl FetchSession {
-    /// Makes the next request: all partitions if the session is new, otherwise those that changed since the last request. `wanted`
-    /// must not contain a partition twice.
+    /// Makes the next request: all partitions if the session is new, otherwise those that changed
+    /// since the last request. `wanted` must not contain a partition twice.
     pub fn request(&mut self, wanted: &[Wanted], limits: FetchLimits) -> FetchRequest {
         if self.epoch == 0 {
             // A request with the epoch 0 closes the session of its id.
@@ -75,7 +76,8 @@ impl FetchSession {
                 partition_max_bytes: one.partition_max_bytes,
                 ..FetchPartition::default()
             };
-            // The order decides which partitions fill the response, so a topic may stand in the request several times.
+            // The order decides which partitions fill the response, so a topic may stand in the
+            // request several times.
             match topics.last_mut() {
                 Some(last) if last.topic == one.partition.topic => last.partitions.push(partition),
                 _ => topics.push(FetchTopic {
@@ -89,7 +91,8 @@ impl FetchSession {
             self.sent.insert(one.partition.clone(), one.clone());
         }
         let mut forgotten: FxHashMap<Arc<str>, ForgottenTopic> = FxHashMap::default();
-        // If the session has no more partitions than `wanted`, it has none to forget. Mostly nothing has changed.
+        // If the session has no more partitions than `wanted`, it has none to forget. Mostly
+        // nothing has changed.
         if self.sent.len() > wanted.len() {
             let now: HashSet<&TopicPartition> = wanted.iter().map(|one| &one.partition).collect();
             self.sent.retain(|partition, one| {
@@ -129,15 +132,16 @@ impl FetchSession {
         self.names.contains_key(&TopicId::default())
     }
 
-    /// Notes the session of a response. Returns false if the broker has forgotten the session. Such a response has no data, and the
-    /// next request begins a new session.
+    /// Notes the session of a response. Returns false if the broker has forgotten the session. Such
+    /// a response has no data, and the next request begins a new session.
     pub fn answered(&mut self, error_code: ErrorCode, session_id: i32) -> bool {
         if !error_code.is_none() {
             self.reset();
             return false;
         }
         if session_id == 0 {
-            // The broker has no room for a session, so the next request contains all partitions. This answer still has data.
+            // The broker has no room for a session, so the next request contains all partitions.
+            // This answer still has data.
             (self.id, self.epoch) = (0, 0);
             return true;
         }
@@ -146,7 +150,8 @@ impl FetchSession {
         true
     }
 
-    /// Replaces the session with the next request. Its response has all partitions, also without a change.
+    /// Replaces the session with the next request. Its response has all partitions, also without a
+    /// change.
     #[doc(hidden)]
     pub fn renew(&mut self) {
         self.epoch = 0;
@@ -157,8 +162,8 @@ impl FetchSession {
         *self = Self::default();
     }
 
-    /// Finds the partition of a response, which gives the topic's name (before version 13) or its id. `None` if the session does not
-    /// contain the partition.
+    /// Finds the partition of a response, which gives the topic's name (before version 13) or its
+    /// id. `None` if the session does not contain the partition.
     pub fn partition_of(
         &self,
         name: &Arc<str>,

@@ -1,5 +1,5 @@
-//! Sends Fetch requests for many partitions to one broker, in a fetch session, and splits the responses into batches. Must not decide
-//! what the batches mean.
+//! Sends Fetch requests for many partitions to one broker, in a fetch session, and splits the
+//! responses into batches. Must not decide what the batches mean.
 
 use std::time::Duration;
 
@@ -110,7 +110,8 @@ impl FetchError {
 }
 
 impl Fetcher {
-    /// A fetcher whose partitions change with each request. A broker has room for a limited number of sessions.
+    /// A fetcher whose partitions change with each request. A broker has room for a limited number
+    /// of sessions.
     pub fn without_session() -> Self {
         Self {
             has_no_session: true,
@@ -131,8 +132,8 @@ impl Fetcher {
         total.saturating_sub(std::mem::replace(&mut self.throttled, total))
     }
 
-    /// The bytes of records in the last response, with the batches that the broker has cut off. Its whole batches keep them all in
-    /// memory.
+    /// The bytes of records in the last response, with the batches that the broker has cut off. Its
+    /// whole batches keep them all in memory.
     #[doc(hidden)]
     pub fn received_bytes(&self) -> usize {
         self.received_bytes
@@ -181,8 +182,8 @@ impl Fetcher {
             .as_ref()
             .is_none_or(|known| !known.same_as(&connection))
         {
-            // The broker keeps a session without its connection. But a new connection may lead to a broker that was restarted, so
-            // the session begins again.
+            // The broker keeps a session without its connection. But a new connection may lead to a
+            // broker that was restarted, so the session begins again.
             self.session.reset();
             self.connection = Some(connection.clone());
         }
@@ -202,7 +203,8 @@ impl Fetcher {
             if request.session_id == 0 {
                 return Err(FetchError::Refused { broker, code });
             }
-            // Do not return this as a response: the caller would conclude that there is no new data.
+            // Do not return this as a response: the caller would conclude that there is no new
+            // data.
             tracing::debug!(%broker, %code, "fetch session is gone, beginning a new one");
         };
         let mut outcome = FetchOutcome::default();

@@ -55,15 +55,17 @@ impl Log {
         VisibleReader::new(log.cluster, log.partition, log.topic_id, range, options)
     }
 
-    /// The batch at `offset` with the record there, also of an open or aborted transaction. `None` for a hole.
+    /// The batch at `offset` with the record there, also of an open or aborted transaction. `None`
+    /// for a hole.
     pub async fn batch_at(&self, offset: i64) -> Result<Option<VisibleBatch>, ReadError> {
         let reader = self.read(offset..offset.saturating_add(1), false);
         reader.sparing().next().await
     }
 
-    /// True if a client has written the batch at `offset`, or the first batch that the log still has behind it. A log that has lost
-    /// all these batches counts as written by a client. The marker of a client's transaction does not count: a coordinator writes it, also
-    /// long after the client has gone. The first batch behind such markers decides then.
+    /// True if a client has written the batch at `offset`, or the first batch that the log still
+    /// has behind it. A log that has lost all these batches counts as written by a client. The
+    /// marker of a client's transaction does not count: a coordinator writes it, also long after
+    /// the client has gone. The first batch behind such markers decides then.
     pub async fn is_of_client(&self, offset: i64) -> Result<bool, ReadError> {
         let batch = match self.batch_at(offset).await {
             Err(ReadError::OutOfRange {

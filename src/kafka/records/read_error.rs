@@ -122,10 +122,12 @@ pub enum TransientError {
     /// The broker answered with an retriable error.
     #[error("{0}")]
     Refused(ErrorCode),
-    /// The response does not contain the partition. Brokers send such responses when they throttle us.
+    /// The response does not contain the partition. Brokers send such responses when they throttle
+    /// us.
     #[error("the broker's answer does not contain the partition")]
     LeftOut,
-    /// The log has records there, but the responses hold none. The broker's tiered storage may be late.
+    /// The log has records there, but the responses hold none. The broker's tiered storage may be
+    /// late.
     #[error(
         "the broker has offsets up to {watermark}, but its answers hold no batch from there on"
     )]

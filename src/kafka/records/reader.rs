@@ -1,9 +1,11 @@
-//! Reads the records that a consumer would see in a range of one partition, batch by batch, with the producer of each batch. Must
-//! not decide whether two logs are equal, nor hold more than one response.
+//! Reads the records that a consumer would see in a range of one partition, batch by batch, with
+//! the producer of each batch. Must not decide whether two logs are equal, nor hold more than one
+//! response.
 //!
-//! `CompletedFetch` of Kafka's consumer defines which records a read_committed consumer sees. A response without a batch does not
-//! prove that the log has none: a broker with late tiered storage sends such a response, without an error. Only a batch that begins
-//! behind an offset proves that the log has nothing at this offset.
+//! `CompletedFetch` of Kafka's consumer defines which records a read_committed consumer sees. A
+//! response without a batch does not prove that the log has none: a broker with late tiered storage
+//! sends such a response, without an error. Only a batch that begins behind an offset proves that
+//! the log has nothing at this offset.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,8 +33,8 @@ pub use crate::records::read_error::{ReadError, TransientError};
 /// How long a broker may wait with its response until the log has grown.
 const LONG_POLL: Duration = Duration::from_millis(500);
 
-/// How many responses in a row may bring no progress before the reader gives up. Such responses are damaged, cut off or about other
-/// offsets.
+/// How many responses in a row may bring no progress before the reader gives up. Such responses are
+/// damaged, cut off or about other offsets.
 const FRUITLESS_RESPONSES: u32 = 4;
 
 /// The size of the first response of a [sparing](VisibleReader::sparing) reader, in bytes.
@@ -53,11 +55,13 @@ pub struct VisibleBatch {
     pub transactional: bool,
     /// For a control batch that ends a transaction: true if it aborts the transaction.
     pub aborts: Option<bool>,
-    /// True under read_committed for the records of an aborted transaction. A batch that the cleaner has emptied has no records either.
+    /// True under read_committed for the records of an aborted transaction. A batch that the
+    /// cleaner has emptied has no records either.
     pub is_aborted: bool,
     /// Bytes of the whole batch in the log.
     pub size_bytes: usize,
-    /// The records of the range, in order; none for control batches and, under read_committed, aborted transactions.
+    /// The records of the range, in order; none for control batches and, under read_committed,
+    /// aborted transactions.
     pub records: Vec<Record>,
 }
 
@@ -70,9 +74,11 @@ pub struct ReadOptions {
     pub fetch_bytes: i32,
     /// The time limit of a response, without the time that the broker may wait.
     pub request_timeout: Duration,
-    /// The time limit of one batch in all, with leader changes, lost connections and waits for the watermark.
+    /// The time limit of one batch in all, with leader changes, lost connections and waits for the
+    /// watermark.
     pub patience: Duration,
-    /// True to read up to the last stable offset, without aborted transactions. False to read up to the high watermark, with them.
+    /// True to read up to the last stable offset, without aborted transactions. False to read up to
+    /// the high watermark, with them.
     pub read_committed: bool,
     /// The largest batch that is accepted, in bytes, as stored and decompressed.
     pub max_batch_bytes: usize,
@@ -121,7 +127,8 @@ pub struct VisibleReader {
     end: i64,
     fetched: Option<FetchedBatches>,
     fetch_bytes: i32,
-    /// The size of a response unless a batch is larger. It doubles with each response, up to the size in the options.
+    /// The size of a response unless a batch is larger. It doubles with each response, up to the
+    /// size in the options.
     usual_bytes: i32,
     fruitless: u32,
     replica: Option<BrokerId>,
@@ -156,7 +163,8 @@ impl VisibleReader {
         self.expecting(0)
     }
 
-    /// Begins with a response for a range of about so many bytes. A broker fills a larger response with batches behind the range.
+    /// Begins with a response for a range of about so many bytes. A broker fills a larger response
+    /// with batches behind the range.
     pub fn expecting(mut self, bytes: usize) -> Self {
         let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
         self.usual_bytes = self.usual_bytes.min(bytes.saturating_add(SPARING_BYTES));
@@ -175,9 +183,11 @@ impl VisibleReader {
         self.position
     }
 
-    /// Returns the next batch of the range, also one without visible records, and `None` at the end of the range. Skips holes.
+    /// Returns the next batch of the range, also one without visible records, and `None` at the end
+    /// of the range. Skips holes.
     ///
-    /// Cancel safe: a dropped call loses nothing. After an error the next call continues at the same offset.
+    /// Cancel safe: a dropped call loses nothing. After an error the next call continues at the
+    /// same offset.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -305,8 +315,8 @@ impl VisibleReader {
         let backoff = Backoff::default();
         let mut failures = 0;
         let mut wait = Duration::ZERO;
-        // The batch behind the range may belong to an open transaction. A read_committed request does not return such a batch, so
-        // this request reads without that limit.
+        // The batch behind the range may belong to an open transaction. A read_committed request
+        // does not return such a batch, so this request reads without that limit.
         let mut reads_behind = false;
         loop {
             let sent_at = Instant::now();
@@ -358,7 +368,8 @@ impl VisibleReader {
                         });
                     }
                     if !wait.is_zero() {
-                        // Some brokers answer at once instead of waiting. This pause prevents a tight loop.
+                        // Some brokers answer at once instead of waiting. This pause prevents a
+                        // tight loop.
                         sleep_until((sent_at + backoff.first).min(deadline)).await;
                     }
                     wait = LONG_POLL.min(left);

@@ -1,4 +1,5 @@
-//! Reads the batches of one replica as they lie in its log, also at a follower (KIP-392). Must not decode their records, nor retry.
+//! Reads the batches of one replica as they lie in its log, also at a follower (KIP-392). Must not
+//! decode their records, nor retry.
 
 use std::time::Duration;
 
@@ -26,8 +27,9 @@ pub struct Replica<'a> {
 }
 
 impl Replica<'_> {
-    /// The next batches from `offset` on, and the offset at which to go on, which is always higher. Offsets below the log start have no
-    /// batches. A response without a batch proves nothing, so it is an error.
+    /// The next batches from `offset` on, and the offset at which to go on, which is always higher.
+    /// Offsets below the log start have no batches. A response without a batch proves nothing, so
+    /// it is an error.
     #[truemirror_host::boxed]
     pub async fn read(&self, offset: i64) -> Result<(Vec<RawBatch>, i64), String> {
         let (broker, partition) = (self.broker, self.partition);

@@ -7,10 +7,12 @@ use truemirror_wire::records::Record;
 use super::log::Log;
 use crate::records::reader::{ReadError, VisibleBatch, VisibleReader};
 
-/// The largest window that [`tail`] returns, in bytes. The last offset is returned whatever its size.
+/// The largest window that [`tail`] returns, in bytes. The last offset is returned whatever its
+/// size.
 const TAIL_BYTES: usize = 1 << 20;
 
-/// The windows of [`tail`], in offsets. A start reads a window of every partition, so the usual window is small.
+/// The windows of [`tail`], in offsets. A start reads a window of every partition, so the usual
+/// window is small.
 const USUAL_OFFSETS: i64 = 100;
 const LONG_OFFSETS: i64 = 1_000;
 const SHORT_OFFSETS: i64 = 10;
@@ -25,7 +27,8 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// An estimate of the window's bytes in the log. The first batch counts with its share of offsets in the window.
+    /// An estimate of the window's bytes in the log. The first batch counts with its share of
+    /// offsets in the window.
     pub fn stored_bytes(&self) -> usize {
         let share = |batch: &VisibleBatch| {
             let offsets = |from: i64| usize::try_from(batch.end_offset.saturating_sub(from)).ok();
@@ -37,8 +40,9 @@ impl Tail {
     }
 }
 
-/// Reads the last 100 offsets of `range`, or the last 1,000 if those records have fewer than `enough_bytes`. Reads fewer offsets if they
-/// take more than about 1 MiB, stored or decompressed. Always reads the last offset. Reads nothing below the start of the log.
+/// Reads the last 100 offsets of `range`, or the last 1,000 if those records have fewer than
+/// `enough_bytes`. Reads fewer offsets if they take more than about 1 MiB, stored or decompressed.
+/// Always reads the last offset. Reads nothing below the start of the log.
 ///
 /// # Errors
 /// See [`ReadError`].
@@ -55,7 +59,8 @@ pub async fn tail(
         let any_size = offsets == 1;
         loop {
             match window(log.read(from..end, read_committed), any_size).await {
-                // The log was trimmed meanwhile. The window begins higher in every round, so the loop ends.
+                // The log was trimmed meanwhile. The window begins higher in every round, so the
+                // loop ends.
                 Err(ReadError::OutOfRange { log_start, .. }) if log_start > from => {
                     from = log_start.min(end);
                 }
@@ -79,8 +84,9 @@ pub async fn tail(
     }))
 }
 
-/// The first offset that a comparison needs of a range that two logs have from an earlier copy. The last batch with records proves the
-/// common beginning. Transactions are compared too, because a stop leaves open transactions out.
+/// The first offset that a comparison needs of a range that two logs have from an earlier copy. The
+/// last batch with records proves the common beginning. Transactions are compared too, because a
+/// stop leaves open transactions out.
 ///
 /// # Errors
 /// See [`ReadError`].

@@ -1,5 +1,5 @@
-//! Times the responses of a destination broker while it takes a backlog. Must not decide how much the lane may send:
-//! `domain::throughput::back_off` does.
+//! Times the responses of a destination broker while it takes a backlog. Must not decide how much
+//! the lane may send: `domain::throughput::back_off` does.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Turns the failures of an append machine into reasons with a remedy. Must not decide about a retry.
+//! Turns the failures of an append machine into reasons with a remedy. Must not decide about a
+//! retry.
 
 use std::sync::Arc;
 
@@ -79,7 +80,8 @@ pub(crate) fn failed(
             ("refused", reason, Cause::Passing)
         }
         AppendFailure::TooLarge { .. } => {
-            // The source may have a higher limit by now, which must be held too. If the queue is full, the next try repeats the request.
+            // The source may have a higher limit by now, which must be held too. If the queue is
+            // full, the next try repeats the request.
             cx.parts.hold.try_send(Arc::clone(&name.topic)).ok();
             ("refused", Code::BatchTooLarge.with(reason), Cause::Passing)
         }

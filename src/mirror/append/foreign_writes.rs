@@ -1,4 +1,5 @@
-//! Finds the records of other writers while the source is idle, when no append shows them. Must not append.
+//! Finds the records of other writers while the source is idle, when no append shows them. Must not
+//! append.
 
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -12,7 +13,8 @@ use crate::response::{PartitionResponse, Response};
 
 const REMEDY: &str = "stop the program that writes to this topic on the destination";
 
-/// Takes the end of the destination's log. Reads the writer of a record that this process has not sent.
+/// Takes the end of the destination's log. Reads the writer of a record that this process has not
+/// sent.
 pub(crate) fn end_read(partition: &Partition, end: i64, cx: &Context, effects: &mut Effects) {
     let is_mirroring = partition.recorded().value().state == PartitionState::Mirroring
         && cx.ownership.holds(partition.name());

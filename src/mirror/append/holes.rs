@@ -1,5 +1,5 @@
-//! Fills offsets without records: holes with control batches, and a prefix with empty records. Must not decide which offsets are a hole:
-//! `domain::records::plan` does.
+//! Fills offsets without records: holes with control batches, and a prefix with empty records. Must
+//! not decide which offsets are a hole: `domain::records::plan` does.
 
 use std::sync::Arc;
 
@@ -17,9 +17,11 @@ use crate::memory::Memory;
 use crate::partition::{Partition, Queued};
 use crate::takeovers;
 
-/// Begins to fill the next hole of a partition, if this process may decide. True for the partition's first hole.
+/// Begins to fill the next hole of a partition, if this process may decide. True for the
+/// partition's first hole.
 pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
-    // The next owner could not tell a filled gap from a hole, so the gap is recorded first. The next tick tries again.
+    // The next owner could not tell a filled gap from a hole, so the gap is recorded first. The
+    // next tick tries again.
     let may_fill = cx.ownership.holds(partition.name()) && !partition.recorded().may_lack_gap();
     let Some(hole) = partition.queue().next_hole().filter(|_| may_fill) else {
         return false;

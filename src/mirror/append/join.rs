@@ -1,5 +1,5 @@
-//! Joins the queued batches of a partition before they are sent: uncompressed batches at once, and compressed batches on a worker. Must not
-//! wait for more of them.
+//! Joins the queued batches of a partition before they are sent: uncompressed batches at once, and
+//! compressed batches on a worker. Must not wait for more of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,14 +21,16 @@ use crate::memory::{Held, Memory};
 use crate::partition::{Entry, Partition, Partitions, Queued};
 use crate::response::{Joined, Response};
 
-/// The maximum size of a joined batch. It has room for all of a partition's batches in a Fetch response, and is below the brokers' default of
-/// `max.message.bytes`.
+/// The maximum size of a joined batch. It has room for all of a partition's batches in a Fetch
+/// response, and is below the brokers' default of `max.message.bytes`.
 const JOINED_BYTES: usize = 1024 * 1024;
 
-/// The largest uncompressed batch that is joined. The copy of a larger batch costs about as much as the broker saves.
+/// The largest uncompressed batch that is joined. The copy of a larger batch costs about as much as
+/// the broker saves.
 const COPIED_BYTES: usize = 128 * 1024;
 
-/// The largest compressed batch that is joined. The cost follows its size, and the broker's gain does not.
+/// The largest compressed batch that is joined. The cost follows its size, and the broker's gain
+/// does not.
 const RECOMPRESSED_BYTES: usize = 8 * 1024;
 
 /// The maximum size of the decompressed records of a job.
@@ -37,10 +39,12 @@ const PLAIN_BYTES: usize = 512 * 1024;
 /// With less room for decompressed records, a job would join too few batches.
 const FEWEST_PLAIN_BYTES: usize = 64 * 1024;
 
-/// The memory of a job, as a multiple of its decompressed records: the records, their compressed form, and the codec's tables.
+/// The memory of a job, as a multiple of its decompressed records: the records, their compressed
+/// form, and the codec's tables.
 const WORK_FACTOR: usize = 3;
 
-/// The rank of a partition that need not wait for the backlogs of its lane. Other partitions have the number of their response.
+/// The rank of a partition that need not wait for the backlogs of its lane. Other partitions have
+/// the number of their response.
 const AT_ONCE: u64 = 0;
 
 fn is_worth_joining(batch: &RawBatch) -> bool {
@@ -83,8 +87,8 @@ fn replace(partition: &mut Partition, (batch, count): (RawBatch, usize), held: H
     partition.queue_mut().join(count, joined);
 }
 
-/// Joins uncompressed batches. The memory of the joined batch must be free, because the frames that it was copied from are held until all
-/// of their batches are sent.
+/// Joins uncompressed batches. The memory of the joined batch must be free, because the frames that
+/// it was copied from are held until all of their batches are sent.
 fn copy(partition: &mut Partition, memory: &mut Memory, broker: BrokerId, request_bytes: usize) {
     let limit_bytes = JOINED_BYTES
         .min(request_bytes)
@@ -121,7 +125,8 @@ enum Stage {
 #[derive(Debug, Default)]
 pub(super) struct Joiner {
     stages: FxHashMap<PartitionKey, Stage>,
-    /// The ranks and partitions that wait in each lane. No set is empty. An entry is void if the partition's stage differs.
+    /// The ranks and partitions that wait in each lane. No set is empty. An entry is void if the
+    /// partition's stage differs.
     waiting: BTreeMap<LaneKey, BTreeSet<(u64, PartitionKey)>>,
     running: usize,
     /// The number of destination brokers with a lane, when the last job began.
@@ -130,8 +135,9 @@ pub(super) struct Joiner {
 }
 
 impl Joiner {
-    /// The batch that a lane sends next, joined if this pays. `None` if the partition waits for a worker, whose result lists it again.
-    /// `is_backlog` tells that the lane serves the partition among its backlogs.
+    /// The batch that a lane sends next, joined if this pays. `None` if the partition waits for a
+    /// worker, whose result lists it again. `is_backlog` tells that the lane serves the partition
+    /// among its backlogs.
     pub(super) fn next(
         &mut self,
         partition: &mut Partition,
@@ -191,8 +197,8 @@ impl Joiner {
         None
     }
 
-    /// Starts jobs while workers and memory are free, for the oldest response first. Returns the partitions that send their next batch as it
-    /// is instead.
+    /// Starts jobs while workers and memory are free, for the oldest response first. Returns the
+    /// partitions that send their next batch as it is instead.
     pub(super) fn start(
         &mut self,
         lanes: &FxHashMap<LaneKey, ProduceLane>,
@@ -248,7 +254,8 @@ impl Joiner {
         released
     }
 
-    /// The room for the decompressed records of the next job. Only a single job may take the memory that long polls wait for.
+    /// The room for the decompressed records of the next job. Only a single job may take the memory
+    /// that long polls wait for.
     fn plain_bytes(&self, memory: &Memory, broker: BrokerId) -> Option<usize> {
         let kept = if self.running > 0 {
             memory.poll_bytes()
@@ -259,7 +266,8 @@ impl Joiner {
         (bytes >= FEWEST_PLAIN_BYTES).then_some(bytes.min(PLAIN_BYTES))
     }
 
-    /// Gives the partition's next batches to a worker. `None` without memory, or without two batches.
+    /// Gives the partition's next batches to a worker. `None` without memory, or without two
+    /// batches.
     fn send(
         &self,
         partition: &Partition,
@@ -335,7 +343,8 @@ impl Joiner {
                 .entry(batch.header.codec_number())
                 .or_default()
                 .add(cpu_time, count);
-            // Offsets would not do: a queue that was dropped and fetched again may have other records at them.
+            // Offsets would not do: a queue that was dropped and fetched again may have other
+            // records at them.
             let address = |batch: &RawBatch| batch.bytes.as_ptr();
             let is_current = joinable(partition)
                 .take(count)
@@ -376,8 +385,8 @@ mod tests {
         harness.queue_batch(key, batch);
     }
 
-    /// Offers the partition to a busy lane. `meanwhile` happens while a worker has its batches. Returns the number of the source's batches
-    /// in the batch to send.
+    /// Offers the partition to a busy lane. `meanwhile` happens while a worker has its batches.
+    /// Returns the number of the source's batches in the batch to send.
     fn join_with(
         harness: &mut Harness,
         key: PartitionKey,

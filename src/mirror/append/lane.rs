@@ -1,4 +1,5 @@
-//! A lane: one connection to a destination broker, and the partitions that wait for it. Must not build a request.
+//! A lane: one connection to a destination broker, and the partitions that wait for it. Must not
+//! build a request.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -16,8 +17,8 @@ use crate::keys::{LaneKey, PartitionKey};
 use crate::partition::{Entry, Partition};
 use crate::response::{Produced, Response};
 
-/// The maximum number of Produce requests in flight on one lane. It is enough for every partition's batches in flight, and for requests of
-/// other partitions in between.
+/// The maximum number of Produce requests in flight on one lane. It is enough for every partition's
+/// batches in flight, and for requests of other partitions in between.
 const DEPTH: usize = 8;
 
 #[derive(Debug)]
@@ -32,8 +33,9 @@ pub(super) struct ProduceLane {
     replicating: usize,
     /// Partitions that may have something to send.
     listed: VecDeque<PartitionKey>,
-    /// The same for partitions with a backlog. They come last, and only as fast as `back_off` allows. The oldest response of the source is
-    /// appended first, because its memory is free only after its last batch.
+    /// The same for partitions with a backlog. They come last, and only as fast as `back_off`
+    /// allows. The oldest response of the source is appended first, because its memory is free only
+    /// after its last batch.
     behind: BTreeSet<(u64, PartitionKey)>,
     back_off: LaneBackOff,
 }
@@ -90,7 +92,8 @@ impl ProduceLane {
     pub(super) fn list(&mut self, partition: &Partition) {
         let is_behind = partition.unfetched() > 0 || partition.queue().is_backlog();
         match partition.queue().front() {
-            // Thousands of small backlogs strain a broker as a large backlog does. A failover does not back off.
+            // Thousands of small backlogs strain a broker as a large backlog does. A failover does
+            // not back off.
             Some(Entry::Batch(first))
                 if (is_behind || first.held.is_backlog()) && partition.is_copied() =>
             {
@@ -107,8 +110,8 @@ impl ProduceLane {
             .or_else(|| Some(self.behind.pop_first()?.1))
     }
 
-    /// With acks=1, the broker reads nothing more from the lane for holes while a request waits for the followers. The next batches share
-    /// one request behind it.
+    /// With acks=1, the broker reads nothing more from the lane for holes while a request waits for
+    /// the followers. The next batches share one request behind it.
     pub(super) fn has_room(&self, cx: &Context) -> bool {
         let is_for_holes = cx.parts.config.append.acks == Acks::Leader && self.key.number > 0;
         self.in_flight < DEPTH && !(is_for_holes && self.replicating > 0)
@@ -169,7 +172,8 @@ impl ProduceLane {
         self.notice_loss();
     }
 
-    /// After a lost connection, even an idle connection, the lane's partitions resume before they send anything again.
+    /// After a lost connection, even an idle connection, the lane's partitions resume before they
+    /// send anything again.
     fn notice_loss(&mut self) {
         if self
             .connection

@@ -1,4 +1,5 @@
-//! Follows the leaders of the destination: a partition resumes at each new leader. Must not send a request.
+//! Follows the leaders of the destination: a partition resumes at each new leader. Must not send a
+//! request.
 
 use std::time::Duration;
 

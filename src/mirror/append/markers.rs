@@ -1,5 +1,6 @@
-//! Writes control batches, with one request for all waiting partitions of a destination broker. New batches wait for the next request. Wide
-//! holes have a connection of their own, so that a small hole never waits for them. Must not decide which batches are written.
+//! Writes control batches, with one request for all waiting partitions of a destination broker. New
+//! batches wait for the next request. Wide holes have a connection of their own, so that a small
+//! hole never waits for them. Must not decide which batches are written.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,7 +24,8 @@ use crate::ownership::Permit;
 use crate::partition::{Partition, Partitions};
 use crate::response::Response;
 
-/// The maximum number of control batches in one request. A broker needs about 0.2 s for them. A single partition may ask for more.
+/// The maximum number of control batches in one request. A broker needs about 0.2 s for them. A
+/// single partition may ask for more.
 const MARKERS_PER_REQUEST: i64 = 5_000;
 
 /// More control batches than this, for one partition, go over the connection for wide holes.
@@ -88,8 +90,9 @@ impl Markers {
             });
     }
 
-    /// Sends the next request of each lane that has none in flight. Control batches have no sequence, so the broker cannot refuse an
-    /// outdated batch. Therefore the batches of replaced machines are dropped, and all batches if another process may own the partitions.
+    /// Sends the next request of each lane that has none in flight. Control batches have no
+    /// sequence, so the broker cannot refuse an outdated batch. Therefore the batches of replaced
+    /// machines are dropped, and all batches if another process may own the partitions.
     pub(crate) fn send(
         &mut self,
         partitions: &mut Partitions,
@@ -221,8 +224,9 @@ fn request(sent: &[Fillers]) -> WriteTxnMarkersRequest {
     }
 }
 
-/// Sorts a response by the partitions that were sent. The broker gives one result for each producer id and partition, however many markers there were. For
-/// a partition that the response leaves out, the outcome is unknown.
+/// Sorts a response by the partitions that were sent. The broker gives one result for each producer
+/// id and partition, however many markers there were. For a partition that the response leaves out,
+/// the outcome is unknown.
 fn responses(sent: &[Fillers], response: &WriteTxnMarkersResponse) -> Vec<FillResponse> {
     let mut codes: FxHashMap<(ProducerId, &str, i32), ErrorCode> =
         FxHashMap::with_capacity_and_hasher(sent.len(), FxBuildHasher);

@@ -1,5 +1,5 @@
-//! The destination side of a mirror: sends the queued batches over the lanes of their leaders, and passes the responses to the append
-//! machines. Must not fetch, nor decide where a batch belongs.
+//! The destination side of a mirror: sends the queued batches over the lanes of their leaders, and
+//! passes the responses to the append machines. Must not fetch, nor decide where a batch belongs.
 
 mod back_off;
 mod errors;
@@ -103,7 +103,8 @@ impl Appenders {
         active.map(|(key, _)| *key).collect()
     }
 
-    /// Notes the lost connections of the partition's lane. Call it before the machine reads the leader's log.
+    /// Notes the lost connections of the partition's lane. Call it before the machine reads the
+    /// leader's log.
     pub(super) fn note_losses(&self, partition: &mut Partition, cx: &Context) {
         if let Some(key) = partition.lane(cx) {
             let losses = self.lanes.get(&key).map_or(0, ProduceLane::losses);

@@ -1,5 +1,5 @@
-//! Looks for other producers at the destination while the mirror appends a backlog. Must not decide whether there are any:
-//! `domain::throughput::other_producers` does.
+//! Looks for other producers at the destination while the mirror appends a backlog. Must not decide
+//! whether there are any: `domain::throughput::other_producers` does.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Builds the Produce requests of a lane, sends them, and sorts their responses. Must not decide where a batch belongs: the append machine
-//! of its partition does.
+//! Builds the Produce requests of a lane, sends them, and sorts their responses. Must not decide
+//! where a batch belongs: the append machine of its partition does.
 
 use std::sync::Arc;
 
@@ -32,7 +32,8 @@ use crate::response::{BatchOutcome, Produced, Response, SentBatch};
 /// The maximum size of the records in one Produce request. A larger batch goes alone.
 pub(super) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
 
-/// A request of the lane for fills takes no further batch above this many offsets. With its last batch it has at most twice as many.
+/// A request of the lane for fills takes no further batch above this many offsets. With its last
+/// batch it has at most twice as many.
 const FILL_OFFSETS: i64 = 200_000;
 
 /// The next work of a lane.
@@ -163,7 +164,8 @@ pub(super) struct Request {
 }
 
 impl Request {
-    /// Adds the first queued batch of a partition, with the header that its machine gives it. The record bytes are not copied.
+    /// Adds the first queued batch of a partition, with the header that its machine gives it. The
+    /// record bytes are not copied.
     fn add(&mut self, partition: &Partition, send: append::Send, is_backlog: bool) {
         let Some(Entry::Batch(queued)) = partition.queue().front() else {
             return;
@@ -252,7 +254,8 @@ impl Request {
     }
 }
 
-/// Sorts a response by the batches that were sent. A partition that the response leaves out has an unknown outcome.
+/// Sorts a response by the batches that were sent. A partition that the response leaves out has an
+/// unknown outcome.
 fn outcomes(sent: Vec<SentBatch>, response: ProduceResponse) -> Vec<(SentBatch, BatchOutcome)> {
     let mut responses = FxHashMap::default();
     for topic in response.responses {

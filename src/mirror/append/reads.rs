@@ -1,5 +1,6 @@
-//! Reads the ends of the destination's logs and the state of our producers. There is one request for each broker, so that a thousand
-//! partitions cost a few requests. Must not interpret the responses.
+//! Reads the ends of the destination's logs and the state of our producers. There is one request
+//! for each broker, so that a thousand partitions cost a few requests. Must not interpret the
+//! responses.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -137,8 +138,8 @@ impl Reads {
     }
 }
 
-/// Returns the end if it counts. A deposed leader may not know its successor, and control batches go to the successor, whose log may
-/// differ.
+/// Returns the end if it counts. A deposed leader may not know its successor, and control batches
+/// go to the successor, whose log may differ.
 pub(crate) fn log_end_read(
     partition: &mut Partition,
     end: Option<EndRead>,
@@ -203,8 +204,8 @@ async fn read_producers(
     Response::Partitions(entries.collect())
 }
 
-/// How long the destination's brokers remember an idle producer (`producer.id.expiration.ms`). Retries until a broker responds; `None` if
-/// truemirror may not read it.
+/// How long the destination's brokers remember an idle producer (`producer.id.expiration.ms`).
+/// Retries until a broker responds; `None` if truemirror may not read it.
 pub(crate) async fn read_producer_expiration(
     (cluster, timeout): (Cluster, Duration),
 ) -> Option<Duration> {

@@ -1,5 +1,5 @@
-//! Puts a batch with fillers in the place of the holes and batches at the front of a queue, and holds back the entries that a bulk fill
-//! does not admit yet. Must not send a batch.
+//! Puts a batch with fillers in the place of the holes and batches at the front of a queue, and
+//! holds back the entries that a bulk fill does not admit yet. Must not send a batch.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use crate::effects::Effects;
 use crate::memory::Memory;
 use crate::partition::{Entry, Partition, Queued};
 
-/// The maximum number of entries in one batch. A queue without holes is searched this far for each request.
+/// The maximum number of entries in one batch. A queue without holes is searched this far for each
+/// request.
 const ENTRIES: usize = 4_096;
 
 /// The action of a lane for the front of a queue.
@@ -88,8 +89,9 @@ pub(crate) fn bulk_next(
     Front::Plain
 }
 
-/// The number of entries that the next batch can have. They end with a batch of the source, or with the last hole of the fill behind such
-/// a batch. So a record follows or accompanies all fillers, and the cleaner leaves no empty batch at the end of a segment.
+/// The number of entries that the next batch can have. They end with a batch of the source, or with
+/// the last hole of the fill behind such a batch. So a record follows or accompanies all fillers,
+/// and the cleaner leaves no empty batch at the end of a segment.
 fn fillable(partition: &Partition, bounds: Bounds, may_join: bool) -> usize {
     let mut count = 0;
     for (index, entry) in partition.queue().entries().take(ENTRIES).enumerate() {

@@ -1,4 +1,5 @@
-//! Looks for an obstacle before the bulk fills of a topic: anything that would leave fillers in a log. Must not begin a fill.
+//! Looks for an obstacle before the bulk fills of a topic: anything that would leave fillers in a
+//! log. Must not begin a fill.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +30,8 @@ pub(super) struct Candidate {
     pub(super) replicas: Vec<BrokerId>,
 }
 
-/// The obstacle that this process knows without a request. The cleaners of the `stuck` brokers have left fillers.
+/// The obstacle that this process knows without a request. The cleaners of the `stuck` brokers have
+/// left fillers.
 pub(super) fn known_obstacle(
     replicas: &[BrokerId],
     stuck: &BTreeSet<BrokerId>,

@@ -1,4 +1,5 @@
-//! Has workers encode the batches of bulk fills, and keeps each result until a lane takes it. Must not change a queue.
+//! Has workers encode the batches of bulk fills, and keeps each result until a lane takes it. Must
+//! not change a queue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,14 +51,16 @@ impl FillerBatch {
         matches!(self.encoding, Encoding::Running)
     }
 
-    /// False if the queue was dropped since the job began, and does not have the same records again.
+    /// False if the queue was dropped since the job began, and does not have the same records
+    /// again.
     fn is_current(&self, partition: &Partition) -> bool {
         let mut queued = partition.queue().entries().map(part);
         (self.parts.iter()).all(|part| queued.next().as_ref() == Some(part))
     }
 }
 
-/// The jobs of a mirror. Each destination broker has its own limit, so results that wait for a slow broker delay no other broker.
+/// The jobs of a mirror. Each destination broker has its own limit, so results that wait for a slow
+/// broker delay no other broker.
 #[derive(Debug, Default)]
 pub(crate) struct Encoder {
     jobs: BTreeMap<PartitionKey, FillerBatch>,
@@ -130,7 +133,8 @@ impl Encoder {
         }
     }
 
-    /// Frees the results of partitions that cannot append them now, so that other partitions get their turn.
+    /// Frees the results of partitions that cannot append them now, so that other partitions get
+    /// their turn.
     pub(crate) fn drop_unused(&mut self, partitions: &Partitions) {
         self.jobs.retain(|key, job| {
             job.is_running()

@@ -1,5 +1,6 @@
-//! The bulk fill of holes in the first copy of a compacted topic: sends the requests of [`Bulk`](truemirror_domain::partition::Bulk), and passes
-//! it their responses. Must not decide, nor change a config: the mirror's coordinator derives the configs from the recorded stages.
+//! The bulk fill of holes in the first copy of a compacted topic: sends the requests of
+//! [`Bulk`](truemirror_domain::partition::Bulk), and passes it their responses. Must not decide,
+//! nor change a config: the mirror's coordinator derives the configs from the recorded stages.
 
 mod batches;
 mod check;
@@ -31,7 +32,8 @@ use super::response::{BulkResponse, Response};
 /// The maximum number of scans at the same time. Each scan decompresses the batches that it reads.
 const SCANS: usize = 2;
 
-/// The requests of the bulk fills that are not sent yet. The partitions of a topic share their checks and observations.
+/// The requests of the bulk fills that are not sent yet. The partitions of a topic share their
+/// checks and observations.
 #[derive(Debug, Default)]
 pub(super) struct Bulks {
     checks: BTreeMap<Arc<str>, Vec<Candidate>>,
@@ -79,7 +81,8 @@ impl Bulks {
             BulkTask::Check => {
                 let leaders = cx.parts.destination.leaders();
                 let replicas = leaders.partition(&name).map(|one| one.replicas.clone());
-                // A fill that has begun needs only its horizon, and goes on while a broker restarts.
+                // A fill that has begun needs only its horizon, and goes on while a broker
+                // restarts.
                 let replicas = replicas
                     .filter(|_| partition.fill_stage() == FillStage::None)
                     .unwrap_or_default();
@@ -282,7 +285,8 @@ fn stage_of(topic: &Arc<str>, cx: &Context) -> Option<FillStage> {
     topics.get(topic).map(|(_, stage)| *stage)
 }
 
-/// The brokers that must show the configs of a stage. Only the leader validates fillers, but every replica rolls by itself.
+/// The brokers that must show the configs of a stage. Only the leader validates fillers, but every
+/// replica rolls by itself.
 fn observed_brokers(
     partition: &Partition,
     stage: FillStage,

@@ -1,4 +1,5 @@
-//! Compares both logs before a partition appends, a few partitions at a time. Must not decide whether they agree: `verify::alignment` does.
+//! Compares both logs before a partition appends, a few partitions at a time. Must not decide
+//! whether they agree: `verify::alignment` does.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::ready;
@@ -24,17 +25,21 @@ use crate::keys::{FetcherKey, Tag};
 use crate::partition::{Partition, Partitions};
 use crate::response::Response;
 
-/// The maximum number of comparisons at the same time for one pair of leaders. Each comparison reads up to 1 MiB from both sides. The limit
-/// is for each pair, so that a slow broker does not delay the comparisons of others.
+/// The maximum number of comparisons at the same time for one pair of leaders. Each comparison
+/// reads up to 1 MiB from both sides. The limit is for each pair, so that a slow broker does not
+/// delay the comparisons of others.
 const AT_ONCE: usize = 4;
 
-/// The comparison with an empty copy needs only the ends of both logs, and all partitions share the requests for them.
+/// The comparison with an empty copy needs only the ends of both logs, and all partitions share the
+/// requests for them.
 const EMPTY_AT_ONCE: usize = 1_000;
 
-/// A copy that was stopped while it was empty also reads the ends of the other partitions of its topic.
+/// A copy that was stopped while it was empty also reads the ends of the other partitions of its
+/// topic.
 const STOPPED_EMPTY_AT_ONCE: usize = 16;
 
-/// The reason of a partition whose topic is [outdated](truemirror_domain::topics::desired::TopicSet::outdated).
+/// The reason of a partition whose topic is
+/// [outdated](truemirror_domain::topics::desired::TopicSet::outdated).
 const NOT_LISTED: &str = "both clusters have not listed the topic since its start";
 
 #[derive(Debug, Default)]
@@ -148,7 +153,8 @@ fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
     {
         return Some("the offsets of mirror.topics.start are not recorded yet".to_owned());
     }
-    // A comparison would take fillers for records, and a first copy would not see its prefix and its holes.
+    // A comparison would take fillers for records, and a first copy would not see its prefix and
+    // its holes.
     let mirror = cx
         .upstream
         .filling(partition.name(), partition.source_topic_id())?;
@@ -253,7 +259,8 @@ fn evaluate(
         }
         Alignment::Stop(failure) => {
             let lasted = differs_since.get_or_insert_with(Instant::now).elapsed();
-            // A difference that may pass by itself does not count yet: both logs are compared again later.
+            // A difference that may pass by itself does not count yet: both logs are compared again
+            // later.
             if !failure.may_pass(!partition.recorded().is_new(), lasted) {
                 let recorded = RecordedFailure::of(&failure, cx.parts.config.policy.on_divergence);
                 return Comparison::Differs {

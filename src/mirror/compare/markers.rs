@@ -1,7 +1,9 @@
-//! Keeps a copy from continuing a log in which a transaction of the destination's own clients has not ended. Must not compare records.
+//! Keeps a copy from continuing a log in which a transaction of the destination's own clients has
+//! not ended. Must not compare records.
 //!
-//! A transaction that has added a partition and written no record leaves no trace in the log, so both logs can be equal. Its marker would
-//! land among the copied records, and move those behind it to wrong offsets. After the marker, a comparison finds the difference as usual.
+//! A transaction that has added a partition and written no record leaves no trace in the log, so
+//! both logs can be equal. Its marker would land among the copied records, and move those behind it
+//! to wrong offsets. After the marker, a comparison finds the difference as usual.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +17,8 @@ use truemirror_kafka::offsets::transactions::{awaited, pending_markers};
 use truemirror_verify::alignment::Request;
 use truemirror_verify::bounds::{Bounds, TIMEOUT};
 
-/// The comparisons that begin within this time share one request to each broker. Only a client that is alive can open a transaction
-/// meanwhile, and no check excludes such a client.
+/// The comparisons that begin within this time share one request to each broker. Only a client that
+/// is alive can open a transaction meanwhile, and no check excludes such a client.
 const SHARED_FOR: Duration = Duration::from_secs(1);
 
 /// The markers that the destination's coordinators will write, or why they are unknown.
@@ -47,12 +49,14 @@ impl Coordinators {
     }
 }
 
-/// True if the copy is about to continue a log that clients have used since an earlier round. A stop never waits for their transactions.
+/// True if the copy is about to continue a log that clients have used since an earlier round. A
+/// stop never waits for their transactions.
 pub(super) fn follows_clients(request: &Request) -> bool {
     request.shared.fact.is_some() && request.shared.adopted_below.is_none() && !request.stops
 }
 
-/// Why the copy may not begin although both logs are equal. `bounds` must have been read after `markers`.
+/// Why the copy may not begin although both logs are equal. `bounds` must have been read after
+/// `markers`.
 pub(super) fn cause_to_wait(
     destination: &Cluster,
     request: &Request,
@@ -73,7 +77,8 @@ pub(super) fn cause_to_wait(
         return Some(awaited(destination, marker));
     }
 
-    // A marker can have landed after the end of the log was read, and before the coordinators responded.
+    // A marker can have landed after the end of the log was read, and before the coordinators
+    // responded.
     let has_grown = bounds.destination_last_stable_offset() > request.destination_log_end_offset;
     has_grown.then(|| format!("{partition} has grown at the destination during the comparison"))
 }

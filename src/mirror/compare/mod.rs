@@ -1,4 +1,5 @@
-//! Compares copies with their source: before the first append, and in the background. Must not repair a difference.
+//! Compares copies with their source: before the first append, and in the background. Must not
+//! repair a difference.
 
 mod alignment;
 mod markers;

@@ -1,5 +1,6 @@
-//! Compares records of mirrored partitions with the source while the mirror works. A few partitions run at a time, and the partition that
-//! has waited longest comes first. Must not repair anything: a partition with a difference becomes FAILED.
+//! Compares records of mirrored partitions with the source while the mirror works. A few partitions
+//! run at a time, and the partition that has waited longest comes first. Must not repair anything:
+//! a partition with a difference becomes FAILED.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -33,7 +34,8 @@ pub(crate) struct Verifier {
 }
 
 impl Verifier {
-    /// Allows comparisons to read a share of the bytes that partitions mirrored since the last call.
+    /// Allows comparisons to read a share of the bytes that partitions mirrored since the last
+    /// call.
     pub(crate) fn earn(&mut self, partitions: &Partitions, cx: &Context) {
         let mirrored = partitions
             .iter()
@@ -135,7 +137,8 @@ fn compare(partition: &Partition, offsets: Range<i64>, cx: &Context, effects: &m
             ..VerifyOptions::default()
         },
     };
-    // This runs in a task of its own, because the mirror's task must not wait while records are decompressed and compared.
+    // This runs in a task of its own, because the mirror's task must not wait while records are
+    // decompressed and compared.
     let (mut task, tag) = (JoinSet::new(), partition.tag());
     task.spawn(sample.compare_with_history(partition.history(cx)));
     effects.send(async move {

@@ -1,5 +1,6 @@
-//! Fetches partitions that are behind, in turns and on connections of their own. So the long poll of all other partitions stays small and
-//! quick. Must not choose the sizes of requests: `domain::throughput::fetch_sizes` does.
+//! Fetches partitions that are behind, in turns and on connections of their own. So the long poll
+//! of all other partitions stays small and quick. Must not choose the sizes of requests:
+//! `domain::throughput::fetch_sizes` does.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,7 +19,8 @@ use crate::memory::Memory;
 use crate::partition::Partitions;
 use crate::response::Requested;
 
-/// The partitions that have their turn in a request. A broker looks at each of them, even if the response is full.
+/// The partitions that have their turn in a request. A broker looks at each of them, even if the
+/// response is full.
 const PARTITIONS_PER_REQUEST: usize = 32;
 
 /// A request names all waiting partitions this often, so that their lag stays current.
@@ -33,7 +35,8 @@ pub(super) struct Backlog {
     idle: Vec<(Lane, Fetcher)>,
     in_flight: usize,
     distance: Distance,
-    /// Of the last response with batches. Without it, tiny batches would take the memory that is meant for joining them.
+    /// Of the last response with batches. Without it, tiny batches would take the memory that is
+    /// meant for joining them.
     overhead: Overhead,
     /// The bytes that all requests together could have, at the last request.
     memory_bytes: usize,
@@ -92,7 +95,8 @@ impl Backlog {
         }
     }
 
-    /// Takes over the partitions for which a long poll has left records behind. The smallest backlog has the next turn.
+    /// Takes over the partitions for which a long poll has left records behind. The smallest
+    /// backlog has the next turn.
     pub(super) fn enter(&mut self, polled: &[Requested], partitions: &Partitions) {
         let polled = polled.iter().filter_map(|one| partitions.get(one.key));
         let behind =
@@ -172,7 +176,8 @@ impl Backlog {
         })
     }
 
-    /// Gives the partitions of a response their next turn. Returns the partitions that go back to the long poll.
+    /// Gives the partitions of a response their next turn. Returns the partitions that go back to
+    /// the long poll.
     pub(super) fn end_fetch(
         &mut self,
         mut requested: Vec<Requested>,

@@ -1,4 +1,5 @@
-//! Takes the batches of a response into the queue of their partition: as they are, by way of a worker, or as holes. Must not fetch.
+//! Takes the batches of a response into the queue of their partition: as they are, by way of a
+//! worker, or as holes. Must not fetch.
 
 use std::sync::Arc;
 
@@ -17,7 +18,8 @@ use crate::effects::Effects;
 use crate::memory::Held;
 use crate::partition::{Partition, Queued};
 
-/// Queues the batches that consumers of the source see, and holes for the offsets at which they see no record.
+/// Queues the batches that consumers of the source see, and holes for the offsets at which they see
+/// no record.
 pub(super) fn queue(
     partition: &mut Partition,
     batches: Vec<RawBatch>,
@@ -52,7 +54,8 @@ pub(super) fn queue(
             Some(Part::Hole(end_offset, epoch)) if !needs_worker => {
                 partition.push_hole(end_offset, epoch)
             }
-            // The whole response waits, so that the way to fill its first hole is chosen with all of its holes in view.
+            // The whole response waits, so that the way to fill its first hole is chosen with all
+            // of its holes in view.
             Some(part) => {
                 next = part.end().0;
                 parts.push(part);

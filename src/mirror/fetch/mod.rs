@@ -1,4 +1,5 @@
-//! The source side of a mirror: assigns partitions to fetchers, and sends their Fetch requests. Must not append.
+//! The source side of a mirror: assigns partitions to fetchers, and sends their Fetch requests.
+//! Must not append.
 
 mod backlog;
 mod batches;
@@ -34,7 +35,8 @@ use super::response::{FetchEnd, Recoded, Requested};
 /// The pause of a fetcher after an early response that brought nothing.
 const EMPTY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The wait of a long poll that leaves out a partition with a full queue or a backlog. The partition may return at any moment.
+/// The wait of a long poll that leaves out a partition with a full queue or a backlog. The
+/// partition may return at any moment.
 const CROWDED_WAIT: Duration = Duration::from_millis(20);
 
 /// The partitions of a pair of leaders: their long poll and their backlog.
@@ -70,7 +72,8 @@ pub(super) struct Records {
     frame_bytes: usize,
 }
 
-/// The memory of the queue entries for the batches of a response. An entry is larger than a batch with one short record.
+/// The memory of the queue entries for the batches of a response. An entry is larger than a batch
+/// with one short record.
 fn entry_bytes(outcome: &FetchOutcome) -> usize {
     let batches = outcome.partitions.iter().map(|one| one.batches.len());
     batches.sum::<usize>().saturating_mul(size_of::<Entry>())
@@ -148,7 +151,8 @@ impl Fetchers {
         memory.set_brokers(brokers);
     }
 
-    /// Wakes the fetcher of a partition. False if the partition needs another fetcher, because its isolation level has changed.
+    /// Wakes the fetcher of a partition. False if the partition needs another fetcher, because its
+    /// isolation level has changed.
     pub(super) fn wake_for(&mut self, partition: &Partition) -> bool {
         let fetcher = partition.source().fetcher();
         let fits = fetcher.is_none_or(|key| key.isolation == transactions::isolation(partition));
@@ -269,7 +273,8 @@ impl Fetchers {
             .filter(|one| one.destination == key.destination);
         let bytes = memory.poll_bytes() / rivals.count().max(1);
         let (max_bytes, partition_bytes) = config.sizes(self.rate_limit.request_bytes(bytes));
-        // Without room, the next acknowledgement of the destination broker wakes the fetcher, or the next tick.
+        // Without room, the next acknowledgement of the destination broker wakes the fetcher, or
+        // the next tick.
         let has_room = memory.has_room_for_poll(key.destination, max_bytes);
         let state = self
             .all
@@ -296,7 +301,8 @@ impl Fetchers {
         Some((request, (state.lane, fetcher)))
     }
 
-    /// Takes back the connection of a request. Returns the response for [`Self::queue`], if there is a response.
+    /// Takes back the connection of a request. Returns the response for [`Self::queue`], if there
+    /// is a response.
     pub(super) fn ended(
         &mut self,
         end: FetchEnd,
@@ -431,7 +437,8 @@ impl Fetchers {
     }
 }
 
-/// Notes for which partitions the source has responded. The response of a fetch session leaves out partitions with nothing new.
+/// Notes for which partitions the source has responded. The response of a fetch session leaves out
+/// partitions with nothing new.
 fn note_contact(
     outcome: &FetchOutcome,
     requested: &[Requested],
@@ -443,8 +450,9 @@ fn note_contact(
         let meant = outcome.partitions.iter().filter(|one| is_meant(one));
         meant.map(|one| &one.partition).collect()
     };
-    // A broker that refuses all partitions may belong to another cluster. Such a response does not show that the source is reachable.
-    // OFFSET_OUT_OF_RANGE does: only the leader of the partition knows its offsets.
+    // A broker that refuses all partitions may belong to another cluster. Such a response does not
+    // show that the source is reachable. OFFSET_OUT_OF_RANGE does: only the leader of the partition
+    // knows its offsets.
     let unknown =
         names(|one| ![ErrorCode::NONE, ErrorCode::OFFSET_OUT_OF_RANGE].contains(&one.error_code));
     if unknown.len() < requested.len() {
@@ -461,7 +469,8 @@ fn note_contact(
         {
             partition.source_mut().responded(now);
             partition.source_mut().set_listed_ends(None);
-            // The request had the epoch of our last record. A leader without this record would have responded that the logs diverge.
+            // The request had the epoch of our last record. A leader without this record would have
+            // responded that the logs diverge.
             if !diverged.contains(partition.name()) && partition.source_mut().confirm(one.epoch) {
                 effects.step(one.key, Step::Append);
             }

@@ -1,5 +1,5 @@
-//! Has workers encode the batches of a response again, and puts the result into the partition's queue. Must not decide which batches need
-//! it: `domain::records::plan` does.
+//! Has workers encode the batches of a response again, and puts the result into the partition's
+//! queue. Must not decide which batches need it: `domain::records::plan` does.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,8 +27,9 @@ const RATIO: usize = 8;
 /// The room for the decompressed records of even the smallest batch.
 const SMALLEST_ROOM: usize = 64 * 1024;
 
-/// The size of a job. The results of a large job would reach the broker all at once, and other partitions would wait behind them. A
-/// response with more bytes is a backlog, even if its partition keeps up.
+/// The size of a job. The results of a large job would reach the broker all at once, and other
+/// partitions would wait behind them. A response with more bytes is a backlog, even if its
+/// partition keeps up.
 const JOB_BYTES: usize = 128 * 1024;
 
 /// The next offsets of a response.
@@ -91,7 +92,8 @@ struct Recoding {
     pool: Pool,
     /// The limit for the decompressed records of one batch. `None` after a batch has exceeded it.
     room_bytes: Option<usize>,
-    /// The memory for the work: the results, and one batch's records as read, as written and compressed.
+    /// The memory for the work: the results, and one batch's records as read, as written and
+    /// compressed.
     work_bytes: usize,
 }
 
@@ -113,7 +115,8 @@ pub(super) struct Recoder {
 }
 
 impl Recoder {
-    /// Takes the parts from the partition's next offset on. Its queue keeps their place, and the next fetch continues behind them.
+    /// Takes the parts from the partition's next offset on. Its queue keeps their place, and the
+    /// next fetch continues behind them.
     pub(super) fn add(
         &mut self,
         partition: &mut Partition,
@@ -158,7 +161,8 @@ impl Recoder {
         }
     }
 
-    /// Starts jobs while workers and memory are free. One job of each pool runs in any case, because only its end frees its response.
+    /// Starts jobs while workers and memory are free. One job of each pool runs in any case,
+    /// because only its end frees its response.
     pub(super) fn start(
         &mut self,
         partitions: &Partitions,
@@ -314,7 +318,8 @@ fn entries(
     (entries, None)
 }
 
-/// The reason why a batch cannot be encoded again, with advice. A worker that has panicked leaves no error.
+/// The reason why a batch cannot be encoded again, with advice. A worker that has panicked leaves
+/// no error.
 fn unreadable(error: Option<&RecodeError>) -> String {
     let advice = match error {
         Some(RecodeError::Read(RecordsError::TooLarge { .. })) => {

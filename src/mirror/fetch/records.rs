@@ -1,4 +1,5 @@
-//! Handles the response to a Fetch for one partition: records, errors, a replaced log, or nothing. Must not send a Fetch.
+//! Handles the response to a Fetch for one partition: records, errors, a replaced log, or nothing.
+//! Must not send a Fetch.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ use crate::offsets::{READ_TIMEOUT, read_log};
 use crate::partition::Partition;
 use crate::response::PartitionResponse;
 
-/// The pause between two fetches of the fillers of another mirror. Each fetch decompresses a large batch.
+/// The pause between two fetches of the fillers of another mirror. Each fetch decompresses a large
+/// batch.
 const FILLERS_PAUSE: Duration = Duration::from_secs(2);
 
 /// Takes the response to a fetch from `offset` on. True if the partition advanced.
@@ -103,8 +105,8 @@ pub(super) fn take(
     partition.queue().reading().offset > offset
 }
 
-/// False if the partition was rewound or blocked since a request for `offset`, if its machine reads the destination's log again, or if
-/// it has begun to fill a gap as a prefix.
+/// False if the partition was rewound or blocked since a request for `offset`, if its machine reads
+/// the destination's log again, or if it has begun to fill a gap as a prefix.
 fn reads_at(partition: &Partition, offset: i64) -> bool {
     let reading = partition.queue().reading();
     partition.machine().is_positioned()
@@ -163,7 +165,8 @@ fn diverged(
         return;
     }
     if end >= offset {
-        // The leader has the records but does not know the epoch, so both logs are compared by their records.
+        // The leader has the records but does not know the epoch, so both logs are compared by
+        // their records.
         partition.queue_mut().reading_mut().epoch_is_unknown();
         return partition.drive(effects, AppendMachine::leader_moved);
     }
@@ -182,7 +185,8 @@ fn diverged(
     );
 }
 
-/// Takes the start and the end of the source's log, after the source refused `offset` as out of range.
+/// Takes the start and the end of the source's log, after the source refused `offset` as out of
+/// range.
 pub(crate) fn source_log_read(
     partition: &mut Partition,
     offset: i64,
@@ -190,7 +194,8 @@ pub(crate) fn source_log_read(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    // The ends say nothing about a later offset, nor about a copy that another owner has continued. The next fetch tries again.
+    // The ends say nothing about a later offset, nor about a copy that another owner has continued.
+    // The next fetch tries again.
     let is_current = partition.machine().is_positioned()
         && partition.queue().reading().offset == offset
         && cx.ownership.holds(partition.name());
@@ -216,8 +221,8 @@ pub(crate) fn source_log_read(
     }
 }
 
-/// Drops the queue, because the source's log was replaced after the fetch. True if the queue had batches: then the next fetch shows
-/// whether the source still has the copied records.
+/// Drops the queue, because the source's log was replaced after the fetch. True if the queue had
+/// batches: then the next fetch shows whether the source still has the copied records.
 fn fetch_queue_again(partition: &mut Partition, effects: &mut Effects) -> bool {
     let fetched_up_to = partition.queue().reading().offset;
     partition.drop_queue();
@@ -226,9 +231,9 @@ fn fetch_queue_again(partition: &mut Partition, effects: &mut Effects) -> bool {
     was_ahead
 }
 
-/// The source has responded to a fetch from `offset` on. A response without a batch proves nothing: a broker whose tiered storage is late
-/// gives such a response, and a filler in place of a record could not be taken back. So the fetch is repeated until a batch comes, or the
-/// log start rises.
+/// The source has responded to a fetch from `offset` on. A response without a batch proves nothing:
+/// a broker whose tiered storage is late gives such a response, and a filler in place of a record
+/// could not be taken back. So the fetch is repeated until a batch comes, or the log start rises.
 pub(super) fn check_progress(
     partition: &mut Partition,
     offset: i64,
@@ -247,7 +252,8 @@ pub(super) fn check_progress(
     if !is_owed || reading.offset != offset {
         return reading.may_be_silent();
     }
-    // A fetch of decided records leaves out open transactions, but the batch that proves the hole may belong to such a transaction.
+    // A fetch of decided records leaves out open transactions, but the batch that proves the hole
+    // may belong to such a transaction.
     if reading.is_silent(ends.high_watermark > readable && undecided_end.is_none()) {
         let (tag, name) = partition.target();
         let log = Log::new(&cx.parts.source, &name, partition.source_topic_id());

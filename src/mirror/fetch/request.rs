@@ -86,7 +86,8 @@ impl Request {
             )
         };
         let (requested, wanted) = partitions.among(&self.members).map(describe).unzip();
-        // A session leaves out an idle partition, also if this process has forgotten its ends with its membership.
+        // A session leaves out an idle partition, also if this process has forgotten its ends with
+        // its membership.
         if partitions
             .among(&self.members)
             .any(|one| one.logs().source_ends.is_none())
@@ -131,8 +132,8 @@ impl Request {
     }
 }
 
-/// Tries all brokers of a cluster that has been silent for longer than `patience`. Operators and a stop then know of a dead source before
-/// the next listing of its topics.
+/// Tries all brokers of a cluster that has been silent for longer than `patience`. Operators and a
+/// stop then know of a dead source before the next listing of its topics.
 async fn check_reachable(cluster: &Cluster, contact: &Contact, patience: Duration) {
     let seen = contact.view();
     if seen.reachable && seen.since_last_answer > Some(patience) {

@@ -1,6 +1,8 @@
-//! Holds back the open transactions of the source, and marks its aborted transactions. Must not queue batches.
+//! Holds back the open transactions of the source, and marks its aborted transactions. Must not
+//! queue batches.
 //!
-//! A fetch is read_committed, so the source sends nothing from its last stable offset on. Only a stop reads further.
+//! A fetch is read_committed, so the source sends nothing from its last stable offset on. Only a
+//! stop reads further.
 
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::aborted::Aborted;
@@ -22,8 +24,9 @@ pub(super) fn isolation(partition: &Partition) -> Isolation {
     }
 }
 
-/// During a stop: takes open transactions as aborted, and drops the batches behind the undecided offsets, whose transactions were not
-/// read. A dropped batch proves that no record is missing in front of it; then this returns the end of these offsets and its epoch.
+/// During a stop: takes open transactions as aborted, and drops the batches behind the undecided
+/// offsets, whose transactions were not read. A dropped batch proves that no record is missing in
+/// front of it; then this returns the end of these offsets and its epoch.
 pub(super) fn limit_to_undecided(
     partition: &Partition,
     fetched: &mut Fetched,
@@ -37,10 +40,11 @@ pub(super) fn limit_to_undecided(
     proof
 }
 
-/// The transactions of a response that are not copied, and for each batch whether it aborts a transaction.
+/// The transactions of a response that are not copied, and for each batch whether it aborts a
+/// transaction.
 ///
-/// An interrupted stop may have left out the first records of a transaction. Its end counts as an abort, even if the source has committed
-/// it since.
+/// An interrupted stop may have left out the first records of a transaction. Its end counts as an
+/// abort, even if the source has committed it since.
 pub(super) fn aborted(
     partition: &mut Partition,
     batches: &[RawBatch],

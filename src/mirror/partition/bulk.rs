@@ -1,4 +1,5 @@
-//! The bulk fill of a partition: collects the facts for [`Bulk`], and writes its stages. Must not send a request.
+//! The bulk fill of a partition: collects the facts for [`Bulk`], and writes its stages. Must not
+//! send a request.
 
 use tokio::time::Instant;
 use truemirror_domain::fill::{FillStage, Kind, Method, Stretch, Way, choose, is_slow};
@@ -22,7 +23,8 @@ impl Partition {
         &mut self.bulk
     }
 
-    /// Decides before the first record whether the partition copies under LOG_TRUNCATION. Only the first response shows its holes.
+    /// Decides before the first record whether the partition copies under LOG_TRUNCATION. Only the
+    /// first response shows its holes.
     pub(crate) fn consider_bulk(&mut self, cx: &Context) {
         if matches!(self.state(), State::Aligning { .. }) {
             let is_wanted = self.fill_stage().needs_cleaner() || self.may_need_bulk(cx);
@@ -35,7 +37,8 @@ impl Partition {
         if !self.recorded.is_new() || cx.topics.tombstones_kept(&name.topic).is_none() {
             return false;
         }
-        // Consumers may read an added partition already, and a stop waits for its additions only briefly.
+        // Consumers may read an added partition already, and a stop waits for its additions only
+        // briefly.
         let topic = cx.parts.states.model().topic(&cx.name, &name.topic);
         if topic.is_some_and(|topic| topic.has_added(name.partition) || topic.stop_adds.is_some()) {
             return false;
@@ -65,7 +68,8 @@ impl Partition {
         }
     }
 
-    /// Takes the next step of the bulk fill. Does the writes itself, and returns the task for its requests.
+    /// Takes the next step of the bulk fill. Does the writes itself, and returns the task for its
+    /// requests.
     pub(crate) fn advance_bulk(&mut self, cx: &Context, effects: &mut Effects) -> BulkTask {
         let was_shut = self.bulk.gate() == Gate::Shut;
         if self.bulk.is_running() && self.recorded.value().state == PartitionState::Mirroring {
@@ -74,7 +78,8 @@ impl Partition {
             self.report(Report::Mirroring { offset }, cx, effects);
         }
         let task = self.next_bulk_task(cx);
-        // A queue behind a shut gate is dropped, and is not fetched again. But only a fetch can name the goal.
+        // A queue behind a shut gate is dropped, and is not fetched again. But only a fetch can
+        // name the goal.
         if was_shut && self.bulk.gate() != Gate::Shut || self.logs.source_ends.is_none() {
             self.queue.end_stall();
             effects.step(self.key(), Step::Fetch);

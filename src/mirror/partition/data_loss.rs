@@ -1,4 +1,5 @@
-//! Records and deletions that the source removed before they were copied: applies `on_gap`. Must not look for them.
+//! Records and deletions that the source removed before they were copied: applies `on_gap`. Must
+//! not look for them.
 
 use std::time::Duration;
 
@@ -17,14 +18,16 @@ use crate::effects::{Effects, Step};
 const LAG_TOLERANCE: Duration = Duration::from_secs(2);
 
 impl Partition {
-    /// The source has removed the next offsets, up to `start`: fills them, or fails the partition. True if the partition goes on.
+    /// The source has removed the next offsets, up to `start`: fills them, or fails the partition.
+    /// True if the partition goes on.
     pub(crate) fn bridge_gap(&mut self, start: i64, cx: &Context, effects: &mut Effects) -> bool {
         let (from, last) = (self.queue.reading().offset, start.saturating_sub(1));
         if start <= from {
             return true;
         }
 
-        // Brokers list offsets by the name of a topic. The start of a new topic must not remove the copy of the deleted one.
+        // Brokers list offsets by the name of a topic. The start of a new topic must not remove the
+        // copy of the deleted one.
         if !self.has_same_topics(cx) {
             let reason = Code::SourceTopicRecreated
                 .with("the topic was deleted and created again on the source; its copy is kept");
@@ -41,13 +44,15 @@ impl Partition {
             return false;
         }
         self.note_gap(from, start, cx, effects);
-        // The epoch of removed records is not known. A leader that gets a wrong epoch responds that the logs diverge.
+        // The epoch of removed records is not known. A leader that gets a wrong epoch responds that
+        // the logs diverge.
         self.push_hole(start, LeaderEpoch::NONE);
         effects.step(self.key(), Step::Append);
         true
     }
 
-    /// A gap is filled as a prefix from `cursor` up to `start`. The source may have removed more records since the gap was recorded.
+    /// A gap is filled as a prefix from `cursor` up to `start`. The source may have removed more
+    /// records since the gap was recorded.
     pub(crate) fn widen_gap(
         &mut self,
         cursor: i64,
@@ -77,7 +82,8 @@ impl Partition {
         self.record_loss(self.recorded.data_loss().with_gap(from, start), effects);
     }
 
-    /// If the copy has lagged for longer than the source keeps deletions, it may have records that the source has deleted.
+    /// If the copy has lagged for longer than the source keeps deletions, it may have records that
+    /// the source has deleted.
     pub(crate) fn check_missed_deletions(
         &mut self,
         lag: Duration,

@@ -7,8 +7,9 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch};
 
 use crate::keys::LaneKey;
 
-/// The number of lanes for each broker with acks=all. A connection then stands still until the followers have its batches, so more
-/// connections help. With acks=1, one connection keeps a broker busy.
+/// The number of lanes for each broker with acks=all. A connection then stands still until the
+/// followers have its batches, so more connections help. With acks=1, one connection keeps a broker
+/// busy.
 const LANES_ACKS_ALL: i32 = 3;
 
 /// The destination's leader of a partition, as appends see it.
@@ -17,9 +18,11 @@ pub(crate) struct DestinationLeader {
     leader: Option<(BrokerId, LeaderEpoch)>,
     /// How often the lane had lost its connection when the machine last read the leader's log.
     lane_losses: u64,
-    /// This process has filled a hole of the partition. The batch in front of each further hole waits for the followers.
+    /// This process has filled a hole of the partition. The batch in front of each further hole
+    /// waits for the followers.
     has_holes: bool,
-    /// The broker whose lane lists the partition as ready to send. Entries in the lanes of earlier leaders are void.
+    /// The broker whose lane lists the partition as ready to send. Entries in the lanes of earlier
+    /// leaders are void.
     listed_at: Option<BrokerId>,
     /// The broker's error message about the last refused batch.
     refusal: Option<Arc<str>>,
@@ -38,7 +41,8 @@ impl DestinationLeader {
         self.leader = leader;
     }
 
-    /// With acks=1, partitions with holes have lane 1. Their batches wait for the followers, which must not delay other partitions.
+    /// With acks=1, partitions with holes have lane 1. Their batches wait for the followers, which
+    /// must not delay other partitions.
     pub(super) fn lane(&self, acks: Acks, partition: i32) -> Option<LaneKey> {
         let number = match acks {
             Acks::Leader => u16::from(self.has_holes),

@@ -1,5 +1,5 @@
-//! The offsets without records that lie ahead of a partition, and its recorded [`FillStage`]. Must not choose a way itself:
-//! [`choose`] does.
+//! The offsets without records that lie ahead of a partition, and its recorded [`FillStage`]. Must
+//! not choose a way itself: [`choose`] does.
 
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ impl Partition {
         self.recorded.value().fill_stage
     }
 
-    /// Does nothing while another write is under way. A refused write is not repeated, so the caller compares the stage at each tick.
+    /// Does nothing while another write is under way. A refused write is not repeated, so the
+    /// caller compares the stage at each tick.
     pub(crate) fn write_fill_stage(
         &mut self,
         stage: FillStage,
@@ -39,8 +40,8 @@ impl Partition {
         }
     }
 
-    /// The rest of the prefix; else the gap in front of the queue; else the holes up to the last stable offset, judged by the last
-    /// response. `None` if no hole is in sight.
+    /// The rest of the prefix; else the gap in front of the queue; else the holes up to the last
+    /// stable offset, judged by the last response. `None` if no hole is in sight.
     pub(crate) fn stretch(&self) -> Option<Stretch> {
         if let Some(prefix) = self.state().prefix() {
             let reached = self.machine.acknowledged_end().max(prefix.first_offset);

@@ -1,4 +1,5 @@
-//! The state of a partition's gap: whether a group reads the topic, and which empty records a stop removes. Must not send a request.
+//! The state of a partition's gap: whether a group reads the topic, and which empty records a stop
+//! removes. Must not send a request.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Reads and records the [history](truemirror_domain::failback::history) of a partition. Must not interpret the history.
+//! Reads and records the [history](truemirror_domain::failback::history) of a partition. Must not
+//! interpret the history.
 
 use tracing::warn;
 use truemirror_coordinator::{Earlier, compaction_notes};
@@ -61,7 +62,8 @@ impl Partition {
         stopped_ends(&shared, cx.parts.config.policy.on_divergence)
     }
 
-    /// The offset at which the destination's log is to start, if the source's log starts at `source_start`.
+    /// The offset at which the destination's log is to start, if the source's log starts at
+    /// `source_start`.
     pub(crate) fn start_for(&self, source_start: i64) -> i64 {
         if source_start <= self.kept_below {
             self.first_offset
@@ -87,7 +89,8 @@ impl Partition {
         let left_out = agreed.left_out.iter().map(|one| one.first_offset).min();
         self.queue.agreed(agreed.source_epoch, agreed.left_out);
         let equal_end = left_out.or(agreed.source_ends_at).unwrap_or(log_end);
-        // The queue may drop this epoch. If the round copies no batch, the way back has no other proof that the records were copied.
+        // The queue may drop this epoch. If the round copies no batch, the way back has no other
+        // proof that the records were copied.
         let (ids, shared, epoch) = (self.ids(), self.shared(cx), agreed.source_epoch);
         self.own.compared(ids, shared, (equal_end, log_end), epoch);
         if left_out.is_some() {

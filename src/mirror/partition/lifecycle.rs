@@ -1,4 +1,5 @@
-//! Passes events to the [lifecycle](truemirror_domain::partition::Lifecycle) of a partition, and carries out their effects. Must not decide.
+//! Passes events to the [lifecycle](truemirror_domain::partition::Lifecycle) of a partition, and
+//! carries out their effects. Must not decide.
 
 use tokio::time::Instant;
 use tracing::{debug, error, info};
@@ -63,7 +64,8 @@ impl Partition {
         );
     }
 
-    /// Fails a partition whose next batch cannot be copied, once everything in front of the batch is appended.
+    /// Fails a partition whose next batch cannot be copied, once everything in front of the batch
+    /// is appended.
     pub(crate) fn fail_if_blocked(&mut self, cx: &Context, effects: &mut Effects) {
         if let Some((kind, reason)) = self.queue.reading().blocked()
             && self.queue.is_empty()
@@ -123,8 +125,9 @@ impl Partition {
         }
     }
 
-    /// The request that shows whether the source still has the copied records, if a stop needs it. A paused partition does not fetch, so
-    /// it does not notice that a new leader of the source has lost records.
+    /// The request that shows whether the source still has the copied records, if a stop needs it.
+    /// A paused partition does not fetch, so it does not notice that a new leader of the source has
+    /// lost records.
     pub(crate) fn epoch_query(&self, cx: &Context) -> Option<EpochQuery> {
         let was_paused = matches!(
             self.recorded.value().previous_state,
@@ -225,7 +228,8 @@ impl Partition {
         }
     }
 
-    /// Writes the control record of a stop only if a request can still land. Some clients show a control record as a message.
+    /// Writes the control record of a stop only if a request can still land. Some clients show a
+    /// control record as a message.
     fn fence(&mut self, cx: &Context, effects: &mut Effects) {
         let log = LogAtStop {
             now: Instant::now(),

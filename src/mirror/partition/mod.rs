@@ -1,5 +1,5 @@
-//! The partitions that this process mirrors. A [`Partition`] joins the pieces of one partition, and each piece owns its state. Must not
-//! send a request.
+//! The partitions that this process mirrors. A [`Partition`] joins the pieces of one partition, and
+//! each piece owns its state. Must not send a request.
 
 mod bulk;
 mod data_loss;
@@ -53,7 +53,8 @@ use super::ownership::{AppendRight, Permit, Permits};
 
 /// One mirrored partition.
 ///
-/// Memory: about 1,200 bytes with its metric handles, and its queued batches, which are bounded by `limits.memory`.
+/// Memory: about 1,200 bytes with its metric handles, and its queued batches, which are bounded by
+/// `limits.memory`.
 #[derive(Debug)]
 pub(crate) struct Partition {
     tag: Tag,
@@ -65,7 +66,8 @@ pub(crate) struct Partition {
     machine: AppendMachine,
     /// Replaced with the machine.
     permits: Permits,
-    /// Rises each time the machine gets a position. Responses to earlier Produce requests are dropped.
+    /// Rises each time the machine gets a position. Responses to earlier Produce requests are
+    /// dropped.
     round: u64,
     source: SourceLeader,
     destination: DestinationLeader,
@@ -76,9 +78,11 @@ pub(crate) struct Partition {
     hole_pace: HolePace,
     /// The last WARN about too many transactions.
     warned_at: Option<Instant>,
-    /// The end of the source's log, while the destination is ahead by the control records of a stop. The source's next batch ends the wait.
+    /// The end of the source's log, while the destination is ahead by the control records of a
+    /// stop. The source's next batch ends the wait.
     source_ends_at: Option<i64>,
-    /// The end of the source's log at the last comparison or gap. No fetch has named it at these moments.
+    /// The end of the source's log at the last comparison or gap. No fetch has named it at these
+    /// moments.
     listed_source_end: i64,
     /// The first offset of a late start.
     first_offset: i64,
@@ -250,7 +254,8 @@ impl Partition {
         &self.logs
     }
 
-    /// The logs with the newest ends of the source. Only for operators: no fetch has shown that these ends belong to the copied log.
+    /// The logs with the newest ends of the source. Only for operators: no fetch has shown that
+    /// these ends belong to the copied log.
     pub(crate) fn shown_logs(&self) -> Logs {
         let newest = |fetched| self.source.listed_ends().unwrap_or(fetched);
         Logs {
@@ -330,7 +335,8 @@ impl Partition {
         Ok(send)
     }
 
-    /// Takes the start of the destination's log as raised, at most to `wanted`. Returns the offset for DeleteRecords, if the start may rise.
+    /// Takes the start of the destination's log as raised, at most to `wanted`. Returns the offset
+    /// for DeleteRecords, if the start may rise.
     pub(crate) fn raise_start(&mut self, wanted: i64) -> Option<i64> {
         let high_watermark = self.logs.destination_high_watermark?;
         let start = self.machine.raise_start(wanted, high_watermark);
@@ -352,8 +358,8 @@ impl Partition {
         self.bulk.end();
     }
 
-    /// Drops the queue to free its memory. The batches are fetched again from the machine's cursor, or from the end of the hole that it
-    /// fills.
+    /// Drops the queue to free its memory. The batches are fetched again from the machine's cursor,
+    /// or from the end of the hole that it fills.
     pub(crate) fn drop_queue(&mut self) {
         self.queue
             .clear(self.machine.cursor(), self.machine.is_filling());
@@ -365,7 +371,8 @@ impl Partition {
             .push_hole(end_offset, epoch, self.machine.is_filling());
     }
 
-    /// A partition that cannot append for some time drops its queue. A hole stays if this process may not fill it now.
+    /// A partition that cannot append for some time drops its queue. A hole stays if this process
+    /// may not fill it now.
     pub(crate) fn free_stalled_queue(&mut self, now: Instant) {
         let cursor = self.machine.cursor();
         let is_held_back = match self.bulk.gate() {
@@ -389,7 +396,8 @@ impl Partition {
             && !self.takeover.is_led()
     }
 
-    /// True if the copy is complete and waits for nothing, so that a tick has no work. Most partitions of a cluster are idle.
+    /// True if the copy is complete and waits for nothing, so that a tick has no work. Most
+    /// partitions of a cluster are idle.
     pub(crate) fn is_idle(&self) -> bool {
         let (state, recorded) = (self.state(), self.recorded.value().state);
         matches!(
@@ -411,7 +419,8 @@ impl Partition {
         self.logs.destination_high_watermark >= Some(self.machine.acknowledged_end())
     }
 
-    /// True if the destination has all records of the source up to the machine's cursor, and must keep them.
+    /// True if the destination has all records of the source up to the machine's cursor, and must
+    /// keep them.
     pub(crate) fn is_copied(&self) -> bool {
         self.shown_state() == PartitionState::Mirroring && self.machine.is_positioned()
     }
@@ -422,12 +431,14 @@ impl Partition {
             || self.bulk.is_running() && self.state().copies()
     }
 
-    /// True if fetched batches may be appended. A new leader of the source must first confirm the copied records.
+    /// True if fetched batches may be appended. A new leader of the source must first confirm the
+    /// copied records.
     pub(crate) fn may_append(&self) -> bool {
         self.state().copies() && self.source.unconfirmed_since().is_none()
     }
 
-    /// True if the next batch may be sent with this `right`. A stop needs the lease, because the next owner may end it at a lower offset.
+    /// True if the next batch may be sent with this `right`. A stop needs the lease, because the
+    /// next owner may end it at a lower offset.
     pub(crate) fn may_send(&self, right: AppendRight, now_ms: i64) -> bool {
         match right {
             AppendRight::All => true,
@@ -454,7 +465,8 @@ impl Partition {
         end.map_or(0, |end| end.saturating_sub(self.queue.reading().offset))
     }
 
-    /// False if a cluster has deleted or replaced the topic. The offsets of both logs then have nothing to do with each other.
+    /// False if a cluster has deleted or replaced the topic. The offsets of both logs then have
+    /// nothing to do with each other.
     pub(crate) fn has_same_topics(&self, cx: &Context) -> bool {
         let gate = cx
             .topics
@@ -495,7 +507,8 @@ impl Partition {
 
     // ---- lag
 
-    /// The decided offsets of the source that the copy lacks. Offsets behind a difference are no copies.
+    /// The decided offsets of the source that the copy lacks. Offsets behind a difference are no
+    /// copies.
     pub(crate) fn lag_records(&self) -> Option<i64> {
         let mut logs = self.shown_logs();
         if let (Some(end), Some(offset)) = (

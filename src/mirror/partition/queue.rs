@@ -1,4 +1,5 @@
-//! The batches and holes of a partition between their fetch and their acknowledgement, in the order of their offsets. Must not fetch or send.
+//! The batches and holes of a partition between their fetch and their acknowledgement, in the order
+//! of their offsets. Must not fetch or send.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -139,7 +140,8 @@ enum Flow {
     Free,
     /// The partition cannot append since this time.
     Stalled(Instant),
-    /// The queue was dropped to free its memory. The partition is not fetched until its appends go on.
+    /// The queue was dropped to free its memory. The partition is not fetched until its appends go
+    /// on.
     Dropped,
 }
 
@@ -171,7 +173,8 @@ pub(crate) struct Queue {
     reading: Reading,
     /// The source's epoch of the batch before the append machine's cursor.
     cursor_epoch: LeaderEpoch,
-    /// Transactions whose first records an interrupted stop left out. Their other records are left out too.
+    /// Transactions whose first records an interrupted stop left out. Their other records are left
+    /// out too.
     left_out: Vec<Hidden>,
     /// The next batch continues an older copy, so its timestamp tells how far the copy is behind.
     continues_copy: bool,
@@ -224,7 +227,8 @@ impl Queue {
         std::mem::take(&mut self.continues_copy)
     }
 
-    /// Both logs have the same records. If the source's leader does not know their epoch, the next fetch names no epoch.
+    /// Both logs have the same records. If the source's leader does not know their epoch, the next
+    /// fetch names no epoch.
     pub(super) fn agreed(&mut self, source_epoch: LeaderEpoch, left_out: Vec<Hidden>) {
         self.cursor_epoch = match self.reading.has_unknown_epoch() {
             true => LeaderEpoch::NONE,
@@ -261,7 +265,8 @@ impl Queue {
         self.bytes
     }
 
-    /// True from a long queue until its last batch. The ends of thousands of queues would strain a broker too.
+    /// True from a long queue until its last batch. The ends of thousands of queues would strain a
+    /// broker too.
     pub(crate) fn is_backlog(&self) -> bool {
         self.peak_bytes > BACKLOG_BYTES
     }
@@ -308,8 +313,9 @@ impl Queue {
         self.flow == Flow::Dropped
     }
 
-    /// The holes from the front of the queue up to `end_offset`, if the log goes on like the last response. An earlier response may have
-    /// brought the hole in front, so this hole is the minimum.
+    /// The holes from the front of the queue up to `end_offset`, if the log goes on like the last
+    /// response. An earlier response may have brought the hole in front, so this hole is the
+    /// minimum.
     pub(super) fn holes_up_to(&self, end_offset: i64) -> Option<Stretch> {
         let fetched = self.reading.offset;
         let first = self.first_offset().unwrap_or(fetched);
@@ -353,8 +359,8 @@ impl Queue {
         self.peak_bytes = self.peak_bytes.max(self.bytes);
     }
 
-    /// Adds a hole from the next offset to fetch up to `end_offset`. Adjacent holes become one, but a hole that `is_filling` must not grow,
-    /// because the machine already knows its width.
+    /// Adds a hole from the next offset to fetch up to `end_offset`. Adjacent holes become one, but
+    /// a hole that `is_filling` must not grow, because the machine already knows its width.
     pub(super) fn push_hole(&mut self, end_offset: i64, epoch: LeaderEpoch, is_filling: bool) {
         let first_offset = self.reading.offset;
         if end_offset <= first_offset {
@@ -410,7 +416,8 @@ impl Queue {
         self.peak_bytes = self.peak_bytes.max(self.bytes);
     }
 
-    /// Puts the entries of a job in its place. With a `failure`, the batch behind them cannot be copied, and the queue ends there.
+    /// Puts the entries of a job in its place. With a `failure`, the batch behind them cannot be
+    /// copied, and the queue ends there.
     pub(crate) fn end_job(
         &mut self,
         id: u64,
@@ -536,7 +543,8 @@ impl Queue {
         counted
     }
 
-    /// Frees the room of entries that are gone. Otherwise each partition would keep the room of its longest queue for ever.
+    /// Frees the room of entries that are gone. Otherwise each partition would keep the room of its
+    /// longest queue for ever.
     fn shrink(&mut self) {
         if self.entries.len() <= self.entries.capacity() / 4 {
             self.entries.shrink_to_fit();
@@ -549,7 +557,8 @@ impl Queue {
         }
     }
 
-    /// Removes the offsets below `end_offset` from the hole in front, because they are filled. Returns their number.
+    /// Removes the offsets below `end_offset` from the hole in front, because they are filled.
+    /// Returns their number.
     fn trim_hole(&mut self, end_offset: i64) -> u64 {
         let Some(Entry::Hole(hole)) = self.entries.front_mut() else {
             return 0;
@@ -570,7 +579,8 @@ impl Queue {
 
     // ---- fetching again
 
-    /// The append machine is ready at `cursor`. The queue stays if it continues there. Returns the number of offsets that were filled.
+    /// The append machine is ready at `cursor`. The queue stays if it continues there. Returns the
+    /// number of offsets that were filled.
     pub(super) fn position(&mut self, cursor: i64, continues_copy: bool) -> u64 {
         self.continues_copy |= continues_copy;
         self.in_flight.clear();
@@ -591,8 +601,8 @@ impl Queue {
         filled
     }
 
-    /// Drops all entries to free their memory, but keeps a hole that `is_filling`. The batches are fetched again from the machine's cursor, or
-    /// from the end of the hole.
+    /// Drops all entries to free their memory, but keeps a hole that `is_filling`. The batches are
+    /// fetched again from the machine's cursor, or from the end of the hole.
     pub(super) fn clear(&mut self, cursor: Option<i64>, is_filling: bool) {
         self.keep(usize::from(is_filling), cursor);
     }
@@ -615,8 +625,9 @@ impl Queue {
         self.flow = Flow::Free;
     }
 
-    /// Frees the memory of a queue that stands still for too long. If `comes_first`, something in front of the batches has to be done before
-    /// they can be appended, and they are not fetched until then. A hole in front stays: it takes no memory, and it still has to be filled.
+    /// Frees the memory of a queue that stands still for too long. If `comes_first`, something in
+    /// front of the batches has to be done before they can be appended, and they are not fetched
+    /// until then. A hole in front stays: it takes no memory, and it still has to be filled.
     pub(super) fn check_stall(
         &mut self,
         is_stalled: bool,

@@ -9,7 +9,8 @@ use truemirror_domain::records::verification::Verified;
 use truemirror_domain::status::VerifiedStatus;
 use truemirror_domain::types::TopicId;
 
-/// The pause after a failed second read of offsets that differed. Other partitions are compared meanwhile.
+/// The pause after a failed second read of offsets that differed. Other partitions are compared
+/// meanwhile.
 const READ_AGAIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -20,7 +21,8 @@ pub(crate) struct Samples {
     /// When the last comparison began.
     begun_at: Option<Instant>,
     is_running: bool,
-    /// Offsets that differed. They are compared once more before the partition is FAILED, and again after a recover.
+    /// Offsets that differed. They are compared once more before the partition is FAILED, and again
+    /// after a recover.
     differed: Option<Range<i64>>,
     not_before: Option<Instant>,
     /// When offsets were last found equal.
@@ -54,7 +56,8 @@ impl Samples {
         (self.begun_at, self.is_running) = (Some(now), true);
     }
 
-    /// A difference stays until a read has confirmed or disproved it. True if these offsets had differed before.
+    /// A difference stays until a read has confirmed or disproved it. True if these offsets had
+    /// differed before.
     pub(crate) fn end(&mut self, is_read: bool) -> bool {
         self.is_running = false;
         let had_differed = self.differed.is_some();

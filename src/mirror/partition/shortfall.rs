@@ -1,4 +1,5 @@
-//! The records that a stop leaves at the source, and the WARN that counts them. Must not decide to leave them.
+//! The records that a stop leaves at the source, and the WARN that counts them. Must not decide to
+//! leave them.
 
 use tracing::warn;
 use truemirror_domain::partition::Shortfall;
@@ -13,7 +14,8 @@ pub(super) struct LeftBehind {
     cause: Shortfall,
     /// The source's high watermark, if the source has named it during the stop.
     source_end: Option<i64>,
-    /// The end of the last copied leader epoch at the source, if the source has named it during the stop.
+    /// The end of the last copied leader epoch at the source, if the source has named it during the
+    /// stop.
     epoch_end: Option<i64>,
     /// The end of the copy in the last WARN.
     warned_end: Option<i64>,
@@ -42,8 +44,9 @@ impl LeftBehind {
         self.epoch_end.is_some_and(|epoch_end| epoch_end >= end)
     }
 
-    /// Warns if the source has or may have records that the copy lacks. The destination's log ends at `end`. Call it before each fence: the
-    /// next owner cannot tell a fence from a copied offset. It warns again if an election has shortened the copy since. `has_new_epoch` says
+    /// Warns if the source has or may have records that the copy lacks. The destination's log ends
+    /// at `end`. Call it before each fence: the next owner cannot tell a fence from a copied
+    /// offset. It warns again if an election has shortened the copy since. `has_new_epoch` says
     /// that the source had an election which no fetch has checked.
     pub(super) fn warn(
         &mut self,
@@ -84,7 +87,8 @@ impl LeftBehind {
     }
 }
 
-/// The count for the WARN; `None` if the copy lacks nothing. A destination that is ahead is not compared, so it can differ earlier.
+/// The count for the WARN; `None` if the copy lacks nothing. A destination that is ahead is not
+/// compared, so it can differ earlier.
 fn missing_offsets(source_end: Option<i64>, end: i64, differs: bool) -> Option<String> {
     match source_end {
         Some(source_end) if source_end > end => Some(source_end.saturating_sub(end).to_string()),

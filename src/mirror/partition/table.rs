@@ -1,4 +1,5 @@
-//! The table of the partitions that this process owns, and their arrival and departure. Must not work on their logs.
+//! The table of the partitions that this process owns, and their arrival and departure. Must not
+//! work on their logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,8 +82,9 @@ impl Partitions {
         }
     }
 
-    /// Begins all partitions as a new owner does, because another process may have copied, trimmed or stopped them. The new keys drop all
-    /// responses to earlier requests, and all states that are not written yet.
+    /// Begins all partitions as a new owner does, because another process may have copied, trimmed
+    /// or stopped them. The new keys drop all responses to earlier requests, and all states that
+    /// are not written yet.
     pub(crate) fn reset(&mut self) {
         for key in self.keys.values_mut() {
             if let Some(old) = self.by_key.swap_remove(key) {
@@ -99,7 +101,8 @@ impl Partitions {
         }
     }
 
-    /// Takes the partitions of the mirror's topics that the group has assigned to this process, and lets the others go.
+    /// Takes the partitions of the mirror's topics that the group has assigned to this process, and
+    /// lets the others go.
     pub(crate) fn assign(&mut self, membership: &Membership, cx: &Context, effects: &mut Effects) {
         let topics = &cx.topics.topics;
         let all = topics.iter().flat_map(|(topic, entry)| {

@@ -1,6 +1,8 @@
-//! A partition while it waits for a takeover, and during this takeover. Must not decide whether it needs a takeover, nor lead.
+//! A partition while it waits for a takeover, and during this takeover. Must not decide whether it
+//! needs a takeover, nor lead.
 //!
-//! Such a partition has an idle append machine. So it fetches, appends, fills and verifies nothing, and ignores new leaders.
+//! Such a partition has an idle append machine. So it fetches, appends, fills and verifies nothing,
+//! and ignores new leaders.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -108,7 +110,8 @@ impl Leading {
         })
     }
 
-    /// A waiting partition is free at once. In a running takeover, it gets nothing more, and stays led until the takeover ends.
+    /// A waiting partition is free at once. In a running takeover, it gets nothing more, and stays
+    /// led until the takeover ends.
     pub(super) fn withdraw(&mut self) {
         self.led.take_if(|led| led.begun_at.is_none());
         if let Some(led) = &mut self.led {
@@ -134,7 +137,8 @@ impl Partition {
         }));
     }
 
-    /// Returns the job of a waiting partition, the right to do it, and the counter for its progress.
+    /// Returns the job of a waiting partition, the right to do it, and the counter for its
+    /// progress.
     pub(crate) fn begin_takeover(
         &mut self,
         cx: &Context,
@@ -164,7 +168,8 @@ impl Partition {
         }
     }
 
-    /// The real brokers have the partition back. Returns the error that pauses its takeovers, if there is such an error.
+    /// The real brokers have the partition back. Returns the error that pauses its takeovers, if
+    /// there is such an error.
     pub(crate) fn end_takeover(
         &mut self,
         outcome: TakeoverOutcome,
@@ -191,8 +196,8 @@ impl Partition {
         pauses.then_some(error)
     }
 
-    /// Notes the offsets that all replicas have got. False if there are none. A stop may end without another comparison, so the history
-    /// needs them now.
+    /// Notes the offsets that all replicas have got. False if there are none. A stop may end
+    /// without another comparison, so the history needs them now.
     fn take_served(&mut self, led: &Led, outcome: &TakeoverOutcome, cx: &Context) -> bool {
         let (job, reached) = (&led.job, led.reached.load(Ordering::Relaxed));
         let served = match job.records {

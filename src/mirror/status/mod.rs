@@ -1,4 +1,5 @@
-//! Shows a mirror to operators: status, gauges, and a summary in the log every minute. Must not change the work of a partition.
+//! Shows a mirror to operators: status, gauges, and a summary in the log every minute. Must not
+//! change the work of a partition.
 
 mod open_transactions;
 mod reasons;
@@ -24,7 +25,8 @@ pub(super) use self::unfetched::{read_unfetched_ends, unfetched_ends_read};
 use super::context::Context;
 use super::partition::{Partition, Partitions, UNKNOWN};
 
-/// The interval of status and gauges. They are half of the work of an idle process. A changed state is shown at the next tick already.
+/// The interval of status and gauges. They are half of the work of an idle process. A changed state
+/// is shown at the next tick already.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// The minimum interval of the summary in the log.

@@ -1,4 +1,5 @@
-//! Names the open transactions of the source that hold partitions back: the producer, and since when. Must not end them.
+//! Names the open transactions of the source that hold partitions back: the producer, and since
+//! when. Must not end them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +20,8 @@ use crate::offsets::READ_TIMEOUT;
 use crate::partition::{Partition, Partitions};
 use crate::response::{PartitionResponse, Response};
 
-/// If the last stable offset stands still for this long with records behind it, truemirror reads the reason at the source.
+/// If the last stable offset stands still for this long with records behind it, truemirror reads
+/// the reason at the source.
 const STANDS_STILL: Duration = Duration::from_secs(5);
 
 /// The pause between two such reads.

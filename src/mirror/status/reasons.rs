@@ -131,7 +131,8 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         })
 }
 
-/// The partition waits for its takeover, has this takeover, or needs a takeover and may not have it.
+/// The partition waits for its takeover, has this takeover, or needs a takeover and may not have
+/// it.
 fn takeover(partition: &Partition, now: Instant) -> Option<String> {
     let reason = partition.takeover().reason(now)?;
     if partition.takeover().is_led() {
@@ -203,7 +204,8 @@ fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) ->
     })
 }
 
-/// The side that limits a copy which no setting holds back: records wait in the queue only for the destination.
+/// The side that limits a copy which no setting holds back: records wait in the queue only for the
+/// destination.
 fn slow_side(partition: &Partition, now: Instant, cx: &Context) -> Option<String> {
     if !partition.is_copied() || partition.stands_still() || partition.lag(now) <= EXPLAINED_LAG {
         return None;

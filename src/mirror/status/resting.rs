@@ -1,4 +1,5 @@
-//! Reads the ends of both logs of FAILED and PAUSED partitions. No fetch tells their lag. Must not change a state.
+//! Reads the ends of both logs of FAILED and PAUSED partitions. No fetch tells their lag. Must not
+//! change a state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -10,10 +10,12 @@ use super::reasons::{Limits, status};
 use crate::context::Context;
 use crate::partition::{Partition, Partitions};
 
-/// The maximum number of partitions that the log names at the same time. A dead broker halts thousands.
+/// The maximum number of partitions that the log names at the same time. A dead broker halts
+/// thousands.
 const NAMED_AT_ONCE: usize = 20;
 
-/// True unless the copy is known to be complete, or the partition rests. A FAILED partition has its own line in the log.
+/// True unless the copy is known to be complete, or the partition rests. A FAILED partition has its
+/// own line in the log.
 fn waits(partition: &Partition, now: Instant, long_poll: Duration) -> bool {
     match partition.state() {
         State::Resting | State::Failed(_) => false,

@@ -1,5 +1,6 @@
-//! Reads the ends of the source for partitions that wait long for their next fetch, as with a full queue. Without these reads their lag
-//! would seem to fall while it grows. Must not change the work of a partition.
+//! Reads the ends of the source for partitions that wait long for their next fetch, as with a full
+//! queue. Without these reads their lag would seem to fall while it grows. Must not change the work
+//! of a partition.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The way of a partition to STOPPED: collects the facts for `domain::partition`, and reads where the source's log ends. Must not decide
-//! when a partition is stopped.
+//! The way of a partition to STOPPED: collects the facts for `domain::partition`, and reads where
+//! the source's log ends. Must not decide when a partition is stopped.
 
 mod source_liveness;
 mod undecided;
@@ -64,7 +64,8 @@ impl Stops {
     }
 }
 
-/// The facts for the next step of a stop. A partition that `is_in_backlog` waits for its next fetch, not for the source.
+/// The facts for the next step of a stop. A partition that `is_in_backlog` waits for its next
+/// fetch, not for the source.
 pub(super) fn inputs(
     partition: &Partition,
     is_in_backlog: bool,
@@ -73,7 +74,8 @@ pub(super) fn inputs(
     let (now, machine, name) = (Instant::now(), partition.machine(), partition.name());
     let found = cx.parts.destination.leaders().topic_id(&name.topic);
     let can_append = machine.cursor().is_some() || partition.state().incomparable().is_some();
-    // The control record waits until it rolls the segment, and the end of the stop waits for the cleaner.
+    // The control record waits until it rolls the segment, and the end of the stop waits for the
+    // cleaner.
     let has_fillers = partition.fill_stage().needs_cleaner();
     StopInputs {
         now,
@@ -152,7 +154,8 @@ fn take_source_ends(
                 cause: Cause::Diverged { offset },
             }
         }
-        // The source has lost records. The next fetch finds the offset from which both logs differ, and the WARN counts from there.
+        // The source has lost records. The next fetch finds the offset from which both logs differ,
+        // and the WARN counts from there.
         (Ok(ends), None)
             if partition.machine().is_positioned()
                 && ends.high_watermark < partition.machine().acknowledged_end() =>
@@ -165,7 +168,8 @@ fn take_source_ends(
             partition.source_mut().set_listed_ends(Some(ends));
             Event::SourceEnds(ends)
         }
-        // The request has timed out while the process stood still, so it says nothing about the source.
+        // The request has timed out while the process stood still, so it says nothing about the
+        // source.
         (Err(_), _) if effects.was_frozen() => {
             partition.source_mut().responded(Instant::now());
             Event::SourceSilent

@@ -1,4 +1,5 @@
-//! Finds out during a stop whether the source is dead. Must not set the time limits: `domain::failover::source_liveness` has them.
+//! Finds out during a stop whether the source is dead. Must not set the time limits:
+//! `domain::failover::source_liveness` has them.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -49,8 +50,8 @@ pub(super) fn is_gone(partition: &Partition, error: NoEnds, cx: &Context) -> boo
     }
 }
 
-/// Reads the ends of the source's logs. If their leader gives none and the whole source is silent, any broker may show that the source
-/// lives.
+/// Reads the ends of the source's logs. If their leader gives none and the whole source is silent,
+/// any broker may show that the source lives.
 pub(super) fn read_ends(
     leader: Option<BrokerId>,
     wanted: Vec<(Tag, TopicPartition)>,
@@ -90,7 +91,8 @@ pub(super) fn read_ends(
     }
 }
 
-/// Tells `contact` if any broker accepts a new connection. An older connection may hang although its broker is back.
+/// Tells `contact` if any broker accepts a new connection. An older connection may hang although
+/// its broker is back.
 async fn connect_to_any(cluster: &Cluster, contact: &Contact) -> NoEnds {
     match tokio::time::timeout(TIMEOUT, cluster.any(Lane::Probe)).await {
         Ok(Ok(connection)) => {

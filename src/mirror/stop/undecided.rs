@@ -1,7 +1,9 @@
-//! Reads the undecided records of the source, which are behind its last stable offset, when a partition is stopped. Other producers may
-//! have finished records between the records of an open transaction. Must not run before all decided records are copied.
+//! Reads the undecided records of the source, which are behind its last stable offset, when a
+//! partition is stopped. Other producers may have finished records between the records of an open
+//! transaction. Must not run before all decided records are copied.
 //!
-//! A stop does not wait for transactions. An open transaction counts as aborted, so that the destination has nothing undecided.
+//! A stop does not wait for transactions. An open transaction counts as aborted, so that the
+//! destination has nothing undecided.
 
 use std::ops::Range;
 

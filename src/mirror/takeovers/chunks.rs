@@ -1,5 +1,5 @@
-//! Turns the batches of the source into the bytes that followers get: the records that an append would give them, with the holes left in.
-//! Must not fetch, nor wait.
+//! Turns the batches of the source into the bytes that followers get: the records that an append
+//! would give them, with the holes left in. Must not fetch, nor wait.
 
 use std::collections::VecDeque;
 
@@ -76,8 +76,8 @@ impl Chunks {
         self.ready.pop_front()
     }
 
-    /// Takes the batches of a response. After an error, the batches in front of it stay. The append path then finds the error again, and
-    /// reports it with its remedy.
+    /// Takes the batches of a response. After an error, the batches in front of it stay. The append
+    /// path then finds the error again, and reports it with its remedy.
     pub(super) fn take(
         &mut self,
         batches: &[RawBatch],
@@ -144,8 +144,8 @@ impl Chunks {
         }
     }
 
-    /// Ends the hole behind the last batch with a control record. A log ends only behind a batch, and kafka-go misreads a log that ends
-    /// with an empty batch.
+    /// Ends the hole behind the last batch with a control record. A log ends only behind a batch,
+    /// and kafka-go misreads a log that ends with an empty batch.
     pub(super) fn end_hole(&mut self) -> Result<(), String> {
         if self.reading.offset <= self.sum.end_offset {
             return Ok(());
@@ -250,7 +250,8 @@ mod tests {
         Chunks::new(reading, OURS, limits, chunk_bytes)
     }
 
-    /// A batch of the source. The time of each record is its offset, unless the broker has set the time 99.
+    /// A batch of the source. The time of each record is its offset, unless the broker has set the
+    /// time 99.
     fn batch(offsets: &[i64], flags: i16) -> RawBatch {
         let record = |offset: &i64| Record {
             offset: *offset,

@@ -1,5 +1,5 @@
-//! Reads the source for the partitions of a takeover, and passes their chunks to the takeover. Must not lead, nor repair an error: a feed
-//! ends, and the append path finds the error again.
+//! Reads the source for the partitions of a takeover, and passes their chunks to the takeover. Must
+//! not lead, nor repair an error: a feed ends, and the append path finds the error again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -39,10 +39,12 @@ const QUEUED_CHUNKS: usize = 32;
 /// More memory does not make a feed faster.
 const FEED_BYTES_AT_MOST: usize = 32 << 20;
 
-/// Clients of the destination wait during a takeover, so a takeover does not wait for the source for longer.
+/// Clients of the destination wait during a takeover, so a takeover does not wait for the source
+/// for longer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// A hole that takes this long to read is ended, so that the end of the takeover does not lose the work.
+/// A hole that takes this long to read is ended, so that the end of the takeover does not lose the
+/// work.
 const LONG_HOLE: Duration = Duration::from_secs(5);
 
 /// The pause after a response without partitions. A quota causes such a response.
@@ -61,7 +63,8 @@ pub(super) struct Feed {
     topic_id: TopicId,
     job: RecordsOrder,
     chunks: Chunks,
-    /// The last stable offset of the first response. A busy source would otherwise make each takeover as long as possible.
+    /// The last stable offset of the first response. A busy source would otherwise make each
+    /// takeover as long as possible.
     until: Option<i64>,
     has_ended: bool,
     /// Dropping it tells the takeover that no more chunks come.
@@ -75,8 +78,8 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    /// A feed from offset `end` on. Of its `memory_bytes`, a quarter is for a response, a quarter for the chunks of this response, and a
-    /// half for the chunks that the followers fetch.
+    /// A feed from offset `end` on. Of its `memory_bytes`, a quarter is for a response, a quarter
+    /// for the chunks of this response, and a half for the chunks that the followers fetch.
     pub(super) fn new(
         partition: &Partition,
         (end, job): (i64, RecordsOrder),
@@ -113,7 +116,8 @@ impl Feed {
         (feed, receiver)
     }
 
-    /// Another leader refuses this request, because it names the epoch of the leader that has confirmed the copy.
+    /// Another leader refuses this request, because it names the epoch of the leader that has
+    /// confirmed the copy.
     fn wanted(&self, partition_bytes: usize) -> Wanted {
         let (reading, bytes) = (self.chunks.reading(), partition_bytes.min(self.fetch_bytes));
         Wanted {
@@ -130,7 +134,8 @@ impl Feed {
         (self.error, self.has_ended) = (Some(error), true);
     }
 
-    /// Takes the partition's part of a response. Only the partition that `is_first` in the request is sure to get a batch, if there is one.
+    /// Takes the partition's part of a response. Only the partition that `is_first` in the request
+    /// is sure to get a batch, if there is one.
     fn take(&mut self, fetched: Fetched, is_first: bool) -> Result<(), String> {
         let (offset, code) = (self.chunks.reading().offset, fetched.error_code);
         if !code.is_none() {
@@ -230,7 +235,8 @@ impl Source {
         join_all(readers).await;
     }
 
-    /// A request names the feeds whose chunks are all passed on, so a partition with slow followers delays no other partition.
+    /// A request names the feeds whose chunks are all passed on, so a partition with slow followers
+    /// delays no other partition.
     async fn read_broker(&self, broker: BrokerId, mut ready: VecDeque<&mut Feed>) {
         let mut delivering = FuturesUnordered::new();
         let mut request_bytes = CHUNK_BYTES;
@@ -313,8 +319,8 @@ impl Source {
         (response, took)
     }
 
-    /// Returns the feeds that have advanced or ended. A broker fills its response in the order of the request, so the other feeds go to
-    /// the front of `ready`.
+    /// Returns the feeds that have advanced or ended. A broker fills its response in the order of
+    /// the request, so the other feeds go to the front of `ready`.
     fn take<'f>(
         &self,
         response: Result<FetchOutcome, String>,

@@ -1,5 +1,6 @@
-//! Takeovers: gathers the partitions whose offsets without records are left out, and gives them to [`takeover`](truemirror_takeover),
-//! one takeover at a time. Gives back the partitions that a dead process has led. Must not choose between a takeover and fillers:
+//! Takeovers: gathers the partitions whose offsets without records are left out, and gives them to
+//! [`takeover`](truemirror_takeover), one takeover at a time. Gives back the partitions that a dead
+//! process has led. Must not choose between a takeover and fillers:
 //! [`choose`](truemirror_domain::fill::choose) does.
 
 mod chunks;
@@ -31,19 +32,23 @@ use super::partition::{Order, Partition, Partitions, RecordsOrder};
 use super::rate_limit::SharedPace;
 use super::response::{Response, TakeoverOutcome};
 
-/// The partitions of a topic ask for their takeover at almost the same time. They share a takeover if the first partition waits this long.
+/// The partitions of a topic ask for their takeover at almost the same time. They share a takeover
+/// if the first partition waits this long.
 const GATHER: Duration = Duration::from_millis(300);
 
 const LONGEST_REST: Duration = Duration::from_secs(5);
 
-/// The shortest pause after a takeover with an error. The longest is twice this time, so that two processes do not collide again.
+/// The shortest pause after a takeover with an error. The longest is twice this time, so that two
+/// processes do not collide again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The pause between two attempts to give back the partitions of a dead process, and the same after a refusal.
+/// The pause between two attempts to give back the partitions of a dead process, and the same after
+/// a refusal.
 const TIDY_PAUSE: Duration = Duration::from_secs(2);
 const REFUSED_TIDY_PAUSE: Duration = Duration::from_secs(60);
 
-/// True if the partition's next offsets without records are left to a takeover, now or soon. Then no filler may go out.
+/// True if the partition's next offsets without records are left to a takeover, now or soon. Then
+/// no filler may go out.
 pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
     let fill = cx.parts.config.fill;
     let takeover = cx.parts.takeover.as_ref();
@@ -90,7 +95,8 @@ fn job(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Optio
         return jump(prefix.end_offset);
     }
     let (queue, logs) = (partition.queue(), partition.logs());
-    // A stop reads undecided records with its own list of transactions, and a fill with a stage must end as it has begun.
+    // A stop reads undecided records with its own list of transactions, and a fill with a stage
+    // must end as it has begun.
     if partition.undecided().is_some() || partition.fill_stage() != FillStage::None {
         return None;
     }
@@ -99,7 +105,8 @@ fn job(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Optio
     if let Some(start) = logs.source_start.filter(|start| *start > end) {
         return jump(start.min(hole.end_offset));
     }
-    // A feed would serve the rest of a transaction whose beginning an interrupted stop has left out.
+    // A feed would serve the rest of a transaction whose beginning an interrupted stop has left
+    // out.
     if queue.leaves_out_from(end) {
         return None;
     }
@@ -119,7 +126,8 @@ fn job(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Optio
     })
 }
 
-/// True if the log stands still on all replicas, and this process may change it. Each tick asks again.
+/// True if the log stands still on all replicas, and this process may change it. Each tick asks
+/// again.
 fn is_ready(partition: &Partition, cx: &Context) -> bool {
     let name = partition.name();
     // Only a partition that knows its position can fix the goal of its stop.
@@ -159,7 +167,8 @@ pub(super) struct Takeovers {
     waiting: VecDeque<PartitionKey>,
     /// No takeover begins before this time.
     begin_at: Instant,
-    /// After a takeover that has caught up, clients get their partitions until this time, and further partitions gather.
+    /// After a takeover that has caught up, clients get their partitions until this time, and
+    /// further partitions gather.
     rest_until: Instant,
     running: Option<Running>,
     /// The memory of the feeds, and its size.
@@ -221,7 +230,8 @@ impl Takeovers {
         effects.wake_at(self.begin_at, Timer::Takeover);
     }
 
-    /// Watches the partitions that wait or are led, and begins the next takeover or tidy if it is due.
+    /// Watches the partitions that wait or are led, and begins the next takeover or tidy if it is
+    /// due.
     pub(super) fn advance(
         &mut self,
         partitions: &mut Partitions,
@@ -244,8 +254,8 @@ impl Takeovers {
             Some(Running::Tidy) => {}
             None => {
                 self.tidy(takeover, partitions, cx, effects);
-                // A takeover fails for a partition that is not given back yet. If a tidy does not change that, these failures let
-                // appends take over.
+                // A takeover fails for a partition that is not given back yet. If a tidy does not
+                // change that, these failures let appends take over.
                 let awaits_tidy = self.is_running() || self.may_have_leftovers && !self.is_tidied;
                 if self.waiting.is_empty() {
                     self.reserved = None;
@@ -257,7 +267,8 @@ impl Takeovers {
         }
     }
 
-    /// The partitions of the next takeover, and the memory for each feed. Jumps take a moment, so they do not wait in a takeover with records.
+    /// The partitions of the next takeover, and the memory for each feed. Jumps take a moment, so
+    /// they do not wait in a takeover with records.
     fn next_members(
         &mut self,
         partitions: &Partitions,
@@ -339,7 +350,8 @@ impl Takeovers {
             members,
             begun_at: Instant::now(),
         });
-        // In a task of its own, because the mirror's task must not wait while batches are copied or encoded again.
+        // In a task of its own, because the mirror's task must not wait while batches are copied or
+        // encoded again.
         let mut task = JoinSet::new();
         task.spawn(lead(takeover.clone(), loads, self.source.clone(), feeds));
         effects.send(async move {
@@ -348,7 +360,8 @@ impl Takeovers {
         });
     }
 
-    /// Whatever the outcome, each partition of the takeover reads the end of its log again, and compares it.
+    /// Whatever the outcome, each partition of the takeover reads the end of its log again, and
+    /// compares it.
     pub(super) fn ended(
         &mut self,
         mut outcomes: BTreeMap<TopicPartition, TakeoverOutcome>,
@@ -412,8 +425,8 @@ impl Takeovers {
         self.pause(pause, effects);
     }
 
-    /// Gives back the partitions that have a replica on the broker id. A live process keeps its partitions, because it has the
-    /// registration.
+    /// Gives back the partitions that have a replica on the broker id. A live process keeps its
+    /// partitions, because it has the registration.
     fn tidy(
         &mut self,
         takeover: &Takeover,

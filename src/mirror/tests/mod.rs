@@ -1,6 +1,8 @@
-//! A mirror without brokers. Tests decide which responses arrive, and when. Must not define the expected results.
+//! A mirror without brokers. Tests decide which responses arrive, and when. Must not define the
+//! expected results.
 //!
-//! No request of the mirror is ever sent. Time stands still except in [`Harness::pass`], so tests run under a paused clock.
+//! No request of the mirror is ever sent. Time stands still except in [`Harness::pass`], so tests
+//! run under a paused clock.
 
 #![cfg(test)]
 
@@ -142,7 +144,8 @@ impl Harness {
         }
     }
 
-    /// The group gives the partition to this process, and the state topic has `state`, which `previous_state` came before.
+    /// The group gives the partition to this process, and the state topic has `state`, which
+    /// `previous_state` came before.
     pub(super) fn own(
         &mut self,
         previous_state: PartitionState,
@@ -240,7 +243,8 @@ impl Harness {
         self.handle(Response::LogEnds(vec![(tag, Some(read))]));
     }
 
-    /// A machine that has just been started finds that the destination's log ends at `end`, and that both logs agree up to there.
+    /// A machine that has just been started finds that the destination's log ends at `end`, and
+    /// that both logs agree up to there.
     pub(super) fn align(&mut self, key: PartitionKey, end: i64) {
         self.mirror.work();
         self.end_read(key, end);

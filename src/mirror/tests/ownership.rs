@@ -35,7 +35,8 @@ async fn without_the_lease_a_process_only_continues_its_own_appends() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     assert_eq!(harness.mirror.cx.ownership.append_right(), AppendRight::All);
-    // The machine has read its sequence from the broker, so another process may have written the last batch.
+    // The machine has read its sequence from the broker, so another process may have written the
+    // last batch.
     assert!(!harness.partition(key).may_send(AppendRight::Continue, 0));
     harness.mirror.cx.parts.group.set_contact(false);
     let right = harness.mirror.cx.ownership.append_right();

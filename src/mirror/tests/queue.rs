@@ -117,7 +117,8 @@ async fn a_fetcher_that_found_no_memory_looks_again() {
 
 #[tokio::test(start_paused = true)]
 async fn fillers_need_a_whole_and_replicated_log() {
-    // Whether the batch before has acks=all, start of the source's log, end and high watermark of the copy.
+    // Whether the batch before has acks=all, start of the source's log, end and high watermark of
+    // the copy.
     for (case, acks_all, source_start, log_end_offset, high_watermark, is_filled) in [
         ("the answer is the proof", true, 0, 0, 0, true),
         ("acks=1", false, 0, 15, 15, true),

@@ -143,7 +143,8 @@ async fn a_source_that_refuses_connections_holds_up_a_stop_for_less_time_than_a_
 
 #[tokio::test(start_paused = true)]
 async fn a_source_that_was_dead_is_asked_once_more_before_a_stop_gives_up_its_records() {
-    // Whether the source has ever answered this process, its silence in seconds, its answer now, and whether the stop gives up.
+    // Whether the source has ever answered this process, its silence in seconds, its answer now,
+    // and whether the stop gives up.
     for (has_answered, silent_for, answer, gives_up) in [
         (false, 0, Ok(50), false),
         (false, 30, Ok(50), false),

@@ -1,7 +1,8 @@
-//! A search over all orders of the events in a small pair: one topic, two sites, and a few commands and faults. The planner and the
-//! decisions of the state topic are the real ones.
+//! A search over all orders of the events in a small pair: one topic, two sites, and a few commands
+//! and faults. The planner and the decisions of the state topic are the real ones.
 //!
-//! No step is ever forced. So a dead site, split sites and a late view are all orders in which some steps come late or never. The laws:
+//! No step is ever forced. So a dead site, split sites and a late view are all orders in which some
+//! steps come late or never. The laws:
 //!
 //! 1. Nothing is removed or fenced at the cluster of the last successful command.
 //! 2. A failover makes the topic writable, whatever its site has read.
@@ -30,7 +31,8 @@ fn key(world: &World) -> u64 {
     hasher.finish()
 }
 
-/// Lets the faults end, and checks that the pair becomes ready. `ready` has the states from which it is known to.
+/// Lets the faults end, and checks that the pair becomes ready. `ready` has the states from which
+/// it is known to.
 fn settle(mut world: World, ready: &mut HashSet<u64>) -> Result<(), Fault> {
     const MOST_EVENTS: usize = 60;
     world.budget = Budget::default();
@@ -59,7 +61,8 @@ fn settle(mut world: World, ready: &mut HashSet<u64>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Visits each state once, the nearest first. Returns the number of states, or the shortest way to a fault.
+/// Visits each state once, the nearest first. Returns the number of states, or the shortest way to
+/// a fault.
 fn search(first: World) -> Result<usize, Fault> {
     let mut seen = HashSet::from([key(&first)]);
     let mut ready = HashSet::new();

@@ -1,4 +1,5 @@
-//! The rule by which version 0.3.0 takes turns, for one topic with numbered turns. It knows the records of topics, and no commands.
+//! The rule by which version 0.3.0 takes turns, for one topic with numbered turns. It knows the
+//! records of topics, and no commands.
 
 use truemirror_domain::state_topic::values::{Claim, TopicValue};
 
@@ -7,7 +8,8 @@ pub(super) fn is_free(theirs: Option<&TopicValue>) -> bool {
     theirs.is_none_or(|theirs| !theirs.is_unfinished() && theirs.claim.is_none())
 }
 
-/// True if the mirror takes its turn: the pair has stopped the topic last, or the destination lacks a new topic.
+/// True if the mirror takes its turn: the pair has stopped the topic last, or the destination lacks
+/// a new topic.
 pub(super) fn takes_turn(
     ours: Option<&TopicValue>,
     theirs: Option<&TopicValue>,

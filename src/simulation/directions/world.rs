@@ -1,4 +1,5 @@
-//! The events of the search, each as the daemon, an operator or an application does it. The mirror of a site copies into that site.
+//! The events of the search, each as the daemon, an operator or an application does it. The mirror
+//! of a site copies into that site.
 
 use std::sync::Arc;
 
@@ -168,7 +169,8 @@ impl World {
         is_ready_with(self.clients) || (self.is_command_lost && is_ready_with(1 - self.clients))
     }
 
-    /// The first step of a daemon that changes something, else the remedy of an operator who knows where the clients are.
+    /// The first step of a daemon that changes something, else the remedy of an operator who knows
+    /// where the clients are.
     pub(super) fn next_without_faults(&self) -> Option<(usize, Event, Outcome)> {
         for event in Event::ALL {
             for side in 0..2 {
@@ -396,7 +398,8 @@ impl World {
         });
     }
 
-    /// The logs of the source and of the destination, unless the mirror has stopped or one of its topics was replaced.
+    /// The logs of the source and of the destination, unless the mirror has stopped or one of its
+    /// topics was replaced.
     fn copied_logs(&self, side: usize) -> Option<(&Log, Option<&Log>)> {
         let site = &self.sites[side];
         let source = self.sites[1 - side].log.as_ref()?;
@@ -644,7 +647,8 @@ impl World {
     /// An administrator deletes the topic at both clusters, and creates it for the applications.
     fn create_topic_again(&mut self, side: usize) -> Step {
         let is_starting = |site: &Site| site.take.is_some_and(|take| take.is_by_operator);
-        // After `start` or a release by hand, the commands for the old topic and for new topics can name different clusters.
+        // After `start` or a release by hand, the commands for the old topic and for new topics can
+        // name different clusters.
         require(
             side == self.clients && side == self.new_clients && !self.sites.iter().any(is_starting),
         )?;

@@ -55,7 +55,8 @@ impl Announcements {
         self.certain.insert((topic.into(), destruction));
     }
 
-    /// True if exactly the announced topics have lost records. The `outdated` topics may have kept them.
+    /// True if exactly the announced topics have lost records. The `outdated` topics may have kept
+    /// them.
     pub(super) fn are(
         &self,
         destroyed: &BTreeSet<(Arc<str>, Destruction)>,

@@ -1,6 +1,7 @@
-//! The applications of the active cluster: plain and transactional producers, and consumer groups that remember every record that they
-//! have read. Each record has a number of its own as its value, and a tombstone as a header. Consumers have Kafka's default
-//! `auto.offset.reset=latest`. Must not know truemirror.
+//! The applications of the active cluster: plain and transactional producers, and consumer groups
+//! that remember every record that they have read. Each record has a number of its own as its
+//! value, and a tombstone as a header. Consumers have Kafka's default `auto.offset.reset=latest`.
+//! Must not know truemirror.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -133,7 +134,8 @@ impl Applications {
         partitions.collect()
     }
 
-    /// Begins to follow the commits of the active cluster. The way back can overwrite them there before a switch has ended.
+    /// Begins to follow the commits of the active cluster. The way back can overwrite them there
+    /// before a switch has ended.
     pub(super) fn follow_commits(&mut self) {
         self.last_commits = commits(&self.cluster);
     }
@@ -262,13 +264,15 @@ impl Applications {
         }
     }
 
-    /// A plain producer writes to the first partition of the first topic, also if that partition is quiet.
+    /// A plain producer writes to the first partition of the first topic, also if that partition is
+    /// quiet.
     pub(super) fn write_to_first_partition(&mut self) {
         let partition = self.partitions().remove(0);
         self.write_batch(&partition, None, None);
     }
 
-    /// Writes a batch behind offsets that the cleaner has emptied. Without compaction, partition 0 gets a whole transaction.
+    /// Writes a batch behind offsets that the cleaner has emptied. Without compaction, partition 0
+    /// gets a whole transaction.
     pub(super) fn write_with_hole(&mut self, partition: &TopicPartition, time: i64) {
         if self.topics[&partition.topic].configs["cleanup.policy"].contains("compact") {
             log(&mut self.cluster.state(), partition).skip(one_of(&[0, 1, 9, 80]));
@@ -335,7 +339,8 @@ impl Applications {
         });
     }
 
-    /// [`FORGOTTEN`] writes a record to a cluster that the applications have left. Returns its number, if the partition exists.
+    /// [`FORGOTTEN`] writes a record to a cluster that the applications have left. Returns its
+    /// number, if the partition exists.
     pub(super) fn write_as_forgotten(
         &mut self,
         cluster: &Kafka,
@@ -391,7 +396,8 @@ impl Applications {
         }
     }
 
-    /// The offset at which a group goes on; without a valid commit, the end of the log. No unread record may lie below a commit.
+    /// The offset at which a group goes on; without a valid commit, the end of the log. No unread
+    /// record may lie below a commit.
     fn position(&self, group: usize, partition: &TopicPartition) -> i64 {
         let (name, mut state) = (GROUPS[group], self.cluster.state());
         let committed = state.group(name).offsets.get(partition);
@@ -420,7 +426,8 @@ impl Applications {
         }
     }
 
-    /// The first record that a group would pass without having read it, if it went to the end of this log.
+    /// The first record that a group would pass without having read it, if it went to the end of
+    /// this log.
     pub(super) fn first_unread(&self, group: usize, log: &Log) -> Option<Record> {
         let is_unread = |number| !self.read[group].contains(&number);
         log.committed()
@@ -428,7 +435,8 @@ impl Applications {
             .find(|record| number(record).is_some_and(is_unread))
     }
 
-    /// Both groups read a partition. Returns the offset below which the applications delete its records then, if they run at `cluster`.
+    /// Both groups read a partition. Returns the offset below which the applications delete its
+    /// records then, if they run at `cluster`.
     pub(super) fn read_to_delete(
         &mut self,
         cluster: &Kafka,
@@ -445,7 +453,8 @@ impl Applications {
             .min()
     }
 
-    /// Takes the records that a cleaner has removed at `now_ms`. The owner of the topic relies on its `min.compaction.lag.ms`.
+    /// Takes the records that a cleaner has removed at `now_ms`. The owner of the topic relies on
+    /// its `min.compaction.lag.ms`.
     pub(super) fn assert_cleanable(
         &self,
         partition: &TopicPartition,
@@ -500,7 +509,8 @@ impl Applications {
     }
 
     fn commit(&mut self, group: usize, partition: &TopicPartition, offset: i64) {
-        // Nothing promises a commit behind the write fence: a switch may have copied its last commits.
+        // Nothing promises a commit behind the write fence: a switch may have copied its last
+        // commits.
         if self.is_fenced(partition) {
             return;
         }

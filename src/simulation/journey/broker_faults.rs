@@ -1,5 +1,5 @@
-//! Elections and single brokers that go down, in clusters with several brokers. Half of the takeovers meet such a fault. Must not lose a
-//! record, nor stop the last broker.
+//! Elections and single brokers that go down, in clusters with several brokers. Half of the
+//! takeovers meet such a fault. Must not lose a record, nor stop the last broker.
 
 use std::time::Duration;
 

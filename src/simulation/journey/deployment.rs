@@ -1,4 +1,5 @@
-//! The truemirror processes of one mirror, and the operator's commands for them. Must not know the runbook.
+//! The truemirror processes of one mirror, and the operator's commands for them. Must not know the
+//! runbook.
 
 use std::cell::Cell;
 use std::cell::RefCell;

@@ -1,5 +1,6 @@
-//! Compares the logs of a destination with its state topic after each change: no consumer of a MIRRORING or STOPPED partition sees a
-//! filler. Reads the cluster directly, not through truemirror.
+//! Compares the logs of a destination with its state topic after each change: no consumer of a
+//! MIRRORING or STOPPED partition sees a filler. Reads the cluster directly, not through
+//! truemirror.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -102,7 +103,8 @@ impl Watch {
                 _ => continue,
             }
             assert_eq!(stage, FillStage::None, "{name} is {}", value.state);
-            // A disturbed stop before the first MIRRORING can leave the empty records of the prefix, as `docs/reference/mirroring.md` says.
+            // A disturbed stop before the first MIRRORING can leave the empty records of the
+            // prefix, as `docs/reference/mirroring.md` says.
             let may_keep_prefix = !self.was_mirroring.contains(key);
 
             let mut shown = partition.log.committed().into_iter();

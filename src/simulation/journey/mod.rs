@@ -1,7 +1,9 @@
-//! A simulation of whole journeys: failovers and ways back, again and again, with applications that remember what they wrote and read.
+//! A simulation of whole journeys: failovers and ways back, again and again, with applications that
+//! remember what they wrote and read.
 //!
-//! The processes and the operator's commands are the real ones. Two or three Kafka clusters, the network and the clocks are in memory. The
-//! clock stands still while there is work, so a journey of minutes takes a fraction of a second. A seed repeats exactly.
+//! The processes and the operator's commands are the real ones. Two or three Kafka clusters, the
+//! network and the clocks are in memory. The clock stands still while there is work, so a journey
+//! of minutes takes a fraction of a second. A seed repeats exactly.
 //!
 //! | file | content |
 //! |---|---|
@@ -110,7 +112,8 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
     let travelling = Box::pin(async {
         let _recording = story.record();
         simulated::start();
-        // One more branch below would change the order of the polls, and with it the story of each seed.
+        // One more branch below would change the order of the polls, and with it the story of each
+        // seed.
         if kind == Kind::OldSources {
             return Box::pin(copy_old_sources(story.clone(), seed)).await;
         }
@@ -132,7 +135,8 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<Ways, String>) {
     (story.since(0), result)
 }
 
-/// Runs `count` journeys, unless `TRUEMIRROR_JOURNEYS` says another number. Unless they are fewer, they must take all of the `wanted` ways.
+/// Runs `count` journeys, unless `TRUEMIRROR_JOURNEYS` says another number. Unless they are fewer,
+/// they must take all of the `wanted` ways.
 fn assert_all_pass(kind: Kind, count: u64, wanted: &[(Phase, Fill)]) {
     let seeds = seeds::from_env("TRUEMIRROR_JOURNEYS", count);
     let taken = Mutex::new(Ways::new());

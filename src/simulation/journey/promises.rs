@@ -1,4 +1,5 @@
-//! The facts that must hold between a source and its copy. Reads the clusters directly, not through truemirror.
+//! The facts that must hold between a source and its copy. Reads the clusters directly, not through
+//! truemirror.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -54,9 +55,10 @@ impl Pair<'_> {
         logs.collect()
     }
 
-    /// The topics in which a change of the source's `logs` can have ended a difference. A later record of a key makes a record on one side
-    /// a matter of compaction, and an aborted record equals a control record of the copy. The middle of a chain follows the log start of
-    /// its own source late, so it can remove the records that differ.
+    /// The topics in which a change of the source's `logs` can have ended a difference. A later
+    /// record of a key makes a record on one side a matter of compaction, and an aborted record
+    /// equals a control record of the copy. The middle of a chain follows the log start of its own
+    /// source late, so it can remove the records that differ.
     pub(super) fn may_have_converged(
         &self,
         logs: &[(TopicPartition, Range<i64>)],
@@ -83,8 +85,9 @@ impl Pair<'_> {
         topics
     }
 
-    /// True if the source has offsets that its stopped copy did not get, with or without records. If the copy does not end with a record, its
-    /// last offset may be the control record of the stop.
+    /// True if the source has offsets that its stopped copy did not get, with or without records.
+    /// If the copy does not end with a record, its last offset may be the control record of the
+    /// stop.
     pub(super) fn lacks_offsets(&self) -> bool {
         let ends = self.source_ends();
         let mut copy = self.copy.state();
@@ -113,7 +116,8 @@ impl Pair<'_> {
         }
     }
 
-    /// The copy has every offset of the source. Unless its stop `is_clean`, control records may follow them.
+    /// The copy has every offset of the source. Unless its stop `is_clean`, control records may
+    /// follow them.
     pub(super) fn has_equal_ends(&self, is_clean: bool) -> Result<(), String> {
         for partition in self.applications.partitions() {
             let [source, copy] = [&self.source, &self.copy].map(|cluster| {
@@ -211,8 +215,9 @@ impl Pair<'_> {
             if arrived.is_some_and(is_right) {
                 continue;
             }
-            // Two unrelated logs count as equal if the source's cleaner has removed all their common offsets. A first copy lowers no
-            // commit of another client, and the group passes no record of the source.
+            // Two unrelated logs count as equal if the source's cleaner has removed all their
+            // common offsets. A first copy lowers no commit of another client, and the group passes
+            // no record of the source.
             let configs = &self.applications.topics()[&partition.topic].configs;
             let found = source.partition(&partition.topic, partition.partition);
             let first = found
@@ -230,8 +235,8 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// No group of the source would go to the end of a stopped copy and pass unread records. If the operator `is_warned`, a group may lack
-    /// all commits of a topic.
+    /// No group of the source would go to the end of a stopped copy and pass unread records. If the
+    /// operator `is_warned`, a group may lack all commits of a topic.
     pub(super) fn has_valid_commits(&self, is_warned: bool) -> Result<(), String> {
         let (mut source, mut copy) = (self.source.state(), self.copy.state());
         for (index, group) in GROUPS.into_iter().enumerate() {
@@ -325,8 +330,8 @@ fn finds_times(copy: &Log) -> Result<(), String> {
         offset, timestamp, ..
     } in copy.committed()
     {
-        // Brokers give control records the time of the copy, and their cleaners leave the time in an empty batch. `verify` names a
-        // look-up that fails for this reason.
+        // Brokers give control records the time of the copy, and their cleaners leave the time in
+        // an empty batch. `verify` names a look-up that fails for this reason.
         let is_of_broker = copy
             .batch_at(timestamp)
             .is_some_and(|first| first.has(BatchHeader::CONTROL) || first.record_count == 0);

@@ -1,5 +1,5 @@
-//! The clusters of a journey with their mirrors and applications, and the events that happen to them at any moment. Must not know the
-//! runbook.
+//! The clusters of a journey with their mirrors and applications, and the events that happen to
+//! them at any moment. Must not know the runbook.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,7 +26,8 @@ const BROKERS: [i32; 5] = [1, 1, 1, 2, 3];
 pub(super) enum Events {
     /// None, and the applications wait too.
     None,
-    /// Kills of truemirror and of single brokers, and elections. The logs change only at their ends.
+    /// Kills of truemirror and of single brokers, and elections. The logs change only at their
+    /// ends.
     Kills,
     /// Also retention, compaction, new topics and partitions, and resets of groups.
     All,
@@ -119,8 +120,9 @@ impl World {
             removals: one_of(&[0, 4, 12]),
             dropped: RefCell::default(),
         };
-        // A mirror reads the history of its two clusters only. If records have passed a third cluster, and retention has made the logs begin
-        // at different offsets, nothing proves that the logs belong together. The runbook asks for a policy that repairs such a topic.
+        // A mirror reads the history of its two clusters only. If records have passed a third
+        // cluster, and retention has made the logs begin at different offsets, nothing proves that
+        // the logs belong together. The runbook asks for a policy that repairs such a topic.
         if names.len() > 2 && world.has_retention() && settings.on_divergence == "fail" {
             settings.on_divergence = "recreate";
             for mirror in &world.mirrors {
@@ -237,7 +239,8 @@ impl World {
         }
     }
 
-    /// Retention or the cleaner changes a log. The records that go are nobody's fault, unless the topic guarantees them.
+    /// Retention or the cleaner changes a log. The records that go are nobody's fault, unless the
+    /// topic guarantees them.
     pub(super) fn shrink(
         &self,
         cluster: &Kafka,
@@ -272,7 +275,8 @@ impl World {
         }
     }
 
-    /// Kills a process between the effect of a request and its response, or after a second without such a request.
+    /// Kills a process between the effect of a request and its response, or after a second without
+    /// such a request.
     async fn kill_in_the_middle(&self) {
         let mirror = &self.mirrors[below(self.mirrors.len())];
         let destination = mirror.borrow().destination.clone();
@@ -288,7 +292,8 @@ impl World {
         }
     }
 
-    /// Retention, the cleaner or the applications remove records of any cluster, as far as the configs in force allow it.
+    /// Retention, the cleaner or the applications remove records of any cluster, as far as the
+    /// configs in force allow it.
     fn remove_records(&self) {
         let partition = one_of(&self.applications.borrow().partitions());
         let copies: Vec<Vec<Record>> = (self.clusters.iter())
@@ -387,7 +392,8 @@ impl World {
             .expire(&before - &self.records());
     }
 
-    /// A partition loses the end of its log, or all of it. Its groups notice that by the leader epoch, and go back.
+    /// A partition loses the end of its log, or all of it. Its groups notice that by the leader
+    /// epoch, and go back.
     pub(super) fn lose_tail(&self, cluster: &Kafka) {
         let partition = one_of(&self.applications.borrow().partitions());
         let others = self
@@ -413,8 +419,9 @@ impl World {
                 offset_between(start, end),
                 (end - 3).max(start),
             ]));
-            // A limit in docs/internals/design.md: a fetch does not show that a copied transaction has lost its commit marker behind the end of the
-            // copy. So the records of this transaction go too.
+            // A limit in docs/internals/design.md: a fetch does not show that a copied transaction
+            // has lost its commit marker behind the end of the copy. So the records of this
+            // transaction go too.
             while copied_end <= found.log.end()
                 && let Some(offset) = first_undone(&before, &found.log)
             {
@@ -459,8 +466,8 @@ impl World {
     }
 }
 
-/// The records that only `copy` has, if all of them lie in holes of a `log` that was cleaned up to `end`. No comparison can tell them from
-/// records that the cleaner has removed.
+/// The records that only `copy` has, if all of them lie in holes of a `log` that was cleaned up to
+/// `end`. No comparison can tell them from records that the cleaner has removed.
 fn seemingly_cleaned(copy: &[Record], log: &Log, end: i64) -> Numbers {
     let kept = log.committed();
     let kept: BTreeMap<_, _> = kept.iter().map(|one| (one.offset, number(one))).collect();
@@ -474,7 +481,8 @@ fn seemingly_cleaned(copy: &[Record], log: &Log, end: i64) -> Numbers {
     }
 }
 
-/// The offset of the first record that was committed `before`, and whose transaction is open again in `log`.
+/// The offset of the first record that was committed `before`, and whose transaction is open again
+/// in `log`.
 fn first_undone(before: &[Record], log: &Log) -> Option<i64> {
     let kept = numbers(log);
     let mut left = before

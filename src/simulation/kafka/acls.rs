@@ -1,4 +1,5 @@
-//! The authorizer of the cluster. It enforces only the ACLs that deny Write on a topic. Nobody is a super user.
+//! The authorizer of the cluster. It enforces only the ACLs that deny Write on a topic. Nobody is a
+//! super user.
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;

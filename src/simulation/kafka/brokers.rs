@@ -1,5 +1,5 @@
-//! The brokers of a cluster: their ports and connections, their deaths, slow followers and the faults of requests. Must not know the
-//! content of a request.
+//! The brokers of a cluster: their ports and connections, their deaths, slow followers and the
+//! faults of requests. Must not know the content of a request.
 
 use std::time::Duration;
 
@@ -37,7 +37,8 @@ pub(crate) struct Faults {
     pub(crate) denied: usize,
     /// Control records are written, and the connection is closed seconds later without an answer.
     pub(crate) unconfirmed: usize,
-    /// While the request waits, the leader is deposed, loses its records above the high watermark, and is elected again.
+    /// While the request waits, the leader is deposed, loses its records above the high watermark,
+    /// and is elected again.
     pub(crate) deposed: usize,
 }
 
@@ -92,7 +93,8 @@ impl Kafka {
         }
     }
 
-    /// From now on, the followers of the present partitions catch up a moment after each append. Otherwise they do so at once.
+    /// From now on, the followers of the present partitions catch up a moment after each append.
+    /// Otherwise they do so at once.
     pub(crate) fn delay_followers(&self) {
         let replicate = |state: &mut State| state.partitions().for_each(|one| one.log.replicate());
         self.change(replicate);
@@ -111,7 +113,8 @@ impl Kafka {
         });
     }
 
-    /// True once the logs are replicated up to their present ends; false if that takes too long, or after an election.
+    /// True once the logs are replicated up to their present ends; false if that takes too long, or
+    /// after an election.
     pub(super) async fn replicated(&self, timeout_ms: i32) -> bool {
         let ends: Vec<_> = self
             .state()

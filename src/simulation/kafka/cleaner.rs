@@ -59,7 +59,8 @@ impl State {
         }
     }
 
-    /// True if the configs make the cleaner work on a partition at once. With the usual dirty ratio, the time of a pass is unknown.
+    /// True if the configs make the cleaner work on a partition at once. With the usual dirty
+    /// ratio, the time of a pass is unknown.
     pub(crate) fn is_to_be_cleaned(&mut self, partition: &TopicPartition) -> bool {
         let topic = &*partition.topic;
         if !self.topics.contains_key(topic) {
@@ -75,7 +76,8 @@ impl State {
             && is_zero("min.cleanable.dirty.ratio")
     }
 
-    /// True if a pass over any part of this log is possible by chance. Records without a key never go by chance: a copy cannot wait for it.
+    /// True if a pass over any part of this log is possible by chance. Records without a key never
+    /// go by chance: a copy cannot wait for it.
     pub(crate) fn may_compact(&mut self, topic: &str, index: i32) -> bool {
         match self.cleaner {
             None => true,

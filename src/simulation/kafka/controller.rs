@@ -1,4 +1,5 @@
-//! The controller: elections, reassignments, and the broker that registers for a takeover, the guest. Must not change a log.
+//! The controller: elections, reassignments, and the broker that registers for a takeover, the
+//! guest. Must not change a log.
 
 use std::sync::Arc;
 use std::time::Duration;

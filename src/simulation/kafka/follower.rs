@@ -1,5 +1,5 @@
-//! A real broker as a follower of the guest: it truncates, jumps and appends as Kafka's `AbstractFetcherThread` does. Must not elect a
-//! leader.
+//! A real broker as a follower of the guest: it truncates, jumps and appends as Kafka's
+//! `AbstractFetcherThread` does. Must not elect a leader.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -73,7 +73,8 @@ impl Group {
         }
     }
 
-    /// Removes members without a session, and begins the next generation when all others have joined.
+    /// Removes members without a session, and begins the next generation when all others have
+    /// joined.
     fn advance(&mut self) {
         let (before, waits) = (self.members.len(), self.is_rebalancing);
         self.members.retain(|_, member| {

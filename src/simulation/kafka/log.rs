@@ -1,5 +1,5 @@
-//! The log of one partition as a broker keeps it: offsets, leader epochs, producers, transactions, retention and compaction. Must not know
-//! requests.
+//! The log of one partition as a broker keeps it: offsets, leader epochs, producers, transactions,
+//! retention and compaction. Must not know requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -46,7 +46,8 @@ pub(crate) struct Log {
     end: i64,
     /// The first offset of each leader epoch.
     epochs: Vec<(LeaderEpoch, i64)>,
-    /// Each batch that was appended, and whether it aborts. A truncation rebuilds the producers from them.
+    /// Each batch that was appended, and whether it aborts. A truncation rebuilds the producers
+    /// from them.
     appended: Vec<(BatchHeader, bool)>,
     producers: BTreeMap<ProducerId, Producer>,
     /// Aborted transactions, from their first offset to their control record.
@@ -96,7 +97,8 @@ impl Log {
         }
     }
 
-    /// The records by their offsets as if none had been removed from the start, without aborted transactions.
+    /// The records by their offsets as if none had been removed from the start, without aborted
+    /// transactions.
     pub(crate) fn visible(&self) -> BTreeMap<i64, Record> {
         let is_hidden =
             |header: &BatchHeader| header.has(BatchHeader::CONTROL) || self.is_aborted(header);
@@ -202,7 +204,8 @@ impl Log {
         found.map(|record| record.offset)
     }
 
-    /// Checks the sequence of a batch. Returns the header from the log if the batch is a repetition.
+    /// Checks the sequence of a batch. Returns the header from the log if the batch is a
+    /// repetition.
     pub(crate) fn check(&self, sent: &BatchHeader) -> Result<Option<BatchHeader>, ErrorCode> {
         let Some(known) = self.producers.get(&sent.producer_id) else {
             return Ok(None);
@@ -287,7 +290,8 @@ impl Log {
         self.add(batch, false);
     }
 
-    /// Kafka's `truncateFullyAndStartAt`: the log forgets its records, its epochs and its producers.
+    /// Kafka's `truncateFullyAndStartAt`: the log forgets its records, its epochs and its
+    /// producers.
     pub(crate) fn start_anew(&mut self, start: i64) {
         *self = Self {
             start,
@@ -301,7 +305,8 @@ impl Log {
         self.end += offsets;
     }
 
-    /// Kafka's `LogSegment.shouldRoll` for the last batch. Only the times of the records count, not the broker's clock.
+    /// Kafka's `LogSegment.shouldRoll` for the last batch. Only the times of the records count, not
+    /// the broker's clock.
     pub(crate) fn roll(&mut self, segment_ms: i64) {
         if let (Some(first), Some(last)) = (self.active, self.batches.last())
             && (last.header.max_timestamp - first.max_timestamp > segment_ms
@@ -344,7 +349,8 @@ impl Log {
         headers.find(|header| header.max_timestamp >= time)
     }
 
-    /// Kafka's `UnifiedLog.searchOffsetInLocalLog`: it searches only the first segment that has such a time.
+    /// Kafka's `UnifiedLog.searchOffsetInLocalLog`: it searches only the first segment that has
+    /// such a time.
     pub(crate) fn record_at(&self, time: i64) -> Option<Record> {
         let batches = self.segment(self.batch_at(time)?.base_offset);
         let mut found = batches
@@ -359,7 +365,8 @@ impl Log {
             .map_or(self.end, |young| self.segment_start(young.base_offset))
     }
 
-    /// The end of the offsets that the cleaner may read: never the active segment, nor a segment with a `young` time.
+    /// The end of the offsets that the cleaner may read: never the active segment, nor a segment
+    /// with a `young` time.
     fn cleanable_end(&self, young: i64) -> i64 {
         let closed_end = self.active.map_or(self.end, |first| first.base_offset);
         closed_end
@@ -410,7 +417,8 @@ impl Log {
         known.window.push(header);
     }
 
-    /// Removes each batch that ends behind `end`. As in Kafka, a log whose local part begins behind `end` becomes empty.
+    /// Removes each batch that ends behind `end`. As in Kafka, a log whose local part begins behind
+    /// `end` becomes empty.
     pub(crate) fn truncate(&mut self, end: i64) {
         if end >= self.end {
             return;
@@ -467,7 +475,8 @@ impl Log {
         self.expired_end = self.expired_end.max(end);
     }
 
-    /// One pass of the cleaner over the batches below `end`. Control records go a pass later than the records of their transaction.
+    /// One pass of the cleaner over the batches below `end`. Control records go a pass later than
+    /// the records of their transaction.
     pub(crate) fn compact(&mut self, end: i64) {
         let end = end.min(self.last_stable());
         let count = self
@@ -502,7 +511,8 @@ impl Log {
                 // Kafka's `Cleaner.shouldRetainRecord` keeps no record without a key.
                 kept.retain(|one| one.key.is_some() && newest.get(&one.key) == Some(&one.offset));
             }
-            // The cleaner keeps the last batch of its range and of each producer, also without records.
+            // The cleaner keeps the last batch of its range and of each producer, also without
+            // records.
             let last_of_producer = self.producers.get(&by).and_then(|one| one.window.last());
             let is_last = index + 1 == count
                 || last_of_producer.is_some_and(|last| last.base_offset == header.base_offset);

@@ -1,5 +1,5 @@
-//! A Kafka cluster in memory: a controller and one or more brokers, which speak Kafka's protocol on simulated ports. Must not know its
-//! clients.
+//! A Kafka cluster in memory: a controller and one or more brokers, which speak Kafka's protocol on
+//! simulated ports. Must not know its clients.
 
 mod acls;
 mod brokers;
@@ -232,8 +232,8 @@ fn encoded<R: Request>(header: &RequestHeader, response: &R::Response) -> Bytes 
     frame.copy_to_bytes(frame.len())
 }
 
-/// The requests that the cluster knows, each with its method: of [`State`] if it reads or changes, of [`Kafka`] if it waits. The
-/// methods of `reads_at` and `waits` also get the broker.
+/// The requests that the cluster knows, each with its method: of [`State`] if it reads or changes,
+/// of [`Kafka`] if it waits. The methods of `reads_at` and `waits` also get the broker.
 macro_rules! requests {
     (
         reads { $($read:ty => $reader:ident,)* }

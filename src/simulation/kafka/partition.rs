@@ -1,6 +1,8 @@
-//! The replicas and the leader of a partition, by the rules of Kafka's controller. Must not know requests.
+//! The replicas and the leader of a partition, by the rules of Kafka's controller. Must not know
+//! requests.
 //!
-//! Real followers have the log of their leader, so a partition keeps one log. While the guest leads, each follower has its own.
+//! Real followers have the log of their leader, so a partition keeps one log. While the guest
+//! leads, each follower has its own.
 
 use std::collections::BTreeMap;
 
@@ -122,10 +124,12 @@ impl Partition {
         self.reassignment = Some((before, target));
     }
 
-    /// Shrinks and grows the ISR, completes a reassignment, and elects a leader if the partition needs it.
+    /// Shrinks and grows the ISR, completes a reassignment, and elects a leader if the partition
+    /// needs it.
     pub(super) fn settle(&mut self, electorate: &Electorate) {
         let is_live = |id: &i32| electorate.live.contains(id);
-        // Kafka's `PartitionReassignmentReplicas`: new replicas must be in sync, and all replicas if they become fewer.
+        // Kafka's `PartitionReassignmentReplicas`: new replicas must be in sync, and all replicas
+        // if they become fewer.
         let complete = self.reassignment.take_if(|(before, target)| {
             let may_lag = |id| before.contains(id) && target.len() >= before.len();
             target.iter().all(|id| self.isr.contains(id) || may_lag(id))

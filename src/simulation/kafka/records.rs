@@ -25,7 +25,8 @@ use super::log::{Log, only_batch, records};
 use super::{Fill, Kafka, State, TRUEMIRROR};
 use crate::chance::chance;
 
-/// No journey fills so many offsets with records. A process that tries it would keep the test busy for hours.
+/// No journey fills so many offsets with records. A process that tries it would keep the test busy
+/// for hours.
 const MOST_FILLED: i64 = 50_000;
 
 impl Kafka {

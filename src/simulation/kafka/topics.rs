@@ -99,7 +99,8 @@ impl State {
         self.topics[name].id
     }
 
-    /// Each broker gets a replica. The first two partitions of a topic have one leader, so they share their requests.
+    /// Each broker gets a replica. The first two partitions of a topic have one leader, so they
+    /// share their requests.
     pub(crate) fn widen(&mut self, name: &str, count: usize) {
         let (electorate, first) = (self.electorate(), self.topics.len());
         let partitions = &mut self.topics.get_mut(name).unwrap().partitions;

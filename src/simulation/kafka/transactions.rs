@@ -1,4 +1,5 @@
-//! The transaction coordinator of the cluster. It knows a transaction from its first record on, and every broker responds for it.
+//! The transaction coordinator of the cluster. It knows a transaction from its first record on, and
+//! every broker responds for it.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The clusters of a schedule: two brokers and the topic `t`, with up to three partitions. The faults of a log hit partition 0. Must not
-//! choose an event.
+//! The clusters of a schedule: two brokers and the topic `t`, with up to three partitions. The
+//! faults of a log hit partition 0. Must not choose an event.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,7 +119,8 @@ impl Log {
     }
 }
 
-/// A network in which a dead broker has no address. So no refusal tells a stop that the source is dead; journeys have that case.
+/// A network in which a dead broker has no address. So no refusal tells a stop that the source is
+/// dead; journeys have that case.
 #[derive(Debug)]
 pub(super) struct Network;
 

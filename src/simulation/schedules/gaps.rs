@@ -1,4 +1,5 @@
-//! Schedules in which each gap counts as slow, so it is filled like a prefix. Must not check the results.
+//! Schedules in which each gap counts as slow, so it is filled like a prefix. Must not check the
+//! results.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

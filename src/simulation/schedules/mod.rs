@@ -1,9 +1,12 @@
-//! Mirrors against clusters in memory, over many random schedules: brokers die or freeze, leaders move, responses are lost, late or empty, retention
-//! runs, processes freeze, die and come back, two of them overlap, and an operator pauses, resumes and stops. The copy never differs from
-//! what consumers of the source see, and once nothing disturbs any more, the partition reaches what the operator wants.
+//! Mirrors against clusters in memory, over many random schedules: brokers die or freeze, leaders
+//! move, responses are lost, late or empty, retention runs, processes freeze, die and come back,
+//! two of them overlap, and an operator pauses, resumes and stops. The copy never differs from what
+//! consumers of the source see, and once nothing disturbs any more, the partition reaches what the
+//! operator wants.
 //!
-//! The mirror is the real one, with its client and its decisions; only brokers, the group and the state topic are models. Its clock stands
-//! still while there is work to do, so a schedule of minutes takes milliseconds.
+//! The mirror is the real one, with its client and its decisions; only brokers, the group and the
+//! state topic are models. Its clock stands still while there is work to do, so a schedule of
+//! minutes takes milliseconds.
 //!
 //! This file has the events, `schedule` and `gaps` their order, and `promises` the invariants.
 
@@ -303,7 +306,8 @@ impl World {
         self.processes[at].assign(at == self.owner);
     }
 
-    /// The group gives the partition to the other process: once the owner has released it, or when the owner's session has ended.
+    /// The group gives the partition to the other process: once the owner has released it, or when
+    /// the owner's session has ended.
     async fn hand_over(&mut self) {
         let (from, to) = (self.owner, 1 - self.owner);
         if self.processes[to].is_frozen() {
@@ -338,8 +342,8 @@ impl World {
         self.destination.change(|state| state.faults.deposed = 0);
     }
 
-    /// The owner is frozen for longer than its session. The other process copies and removes records meanwhile. The former owner wakes
-    /// up, and needs some time to join again.
+    /// The owner is frozen for longer than its session. The other process copies and removes
+    /// records meanwhile. The former owner wakes up, and needs some time to join again.
     async fn freeze_beyond_session(&mut self) {
         let (from, to) = (self.owner, 1 - self.owner);
         self.note(format!("process {from} is frozen beyond its session"));
@@ -392,7 +396,8 @@ impl World {
             .await;
     }
 
-    /// An operator's `recover` overtakes some of the next writes of the owner. If it clears a gap, the coordinator refuses the write.
+    /// An operator's `recover` overtakes some of the next writes of the owner. If it clears a gap,
+    /// the coordinator refuses the write.
     async fn recover_during_writes(&mut self) {
         for _ in 0..4 {
             let request = timeout(Duration::from_secs(2), self.states.request.notified());

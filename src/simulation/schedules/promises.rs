@@ -20,7 +20,8 @@ const SETTLED: Duration = Duration::from_secs(600);
 pub(super) struct Exceptions {
     /// The source's log started here when the mirror began.
     pub(super) prefix_end: i64,
-    /// The stop came before the first MIRRORING. If the stop is disturbed, the prefix can stay, as `docs/reference/mirroring.md` says.
+    /// The stop came before the first MIRRORING. If the stop is disturbed, the prefix can stay, as
+    /// `docs/reference/mirroring.md` says.
     pub(super) may_keep_prefix: bool,
     /// The copy was MIRRORING when it ended here, so later empty records belong to gaps.
     pub(super) mirrored_from: Option<i64>,
@@ -79,7 +80,8 @@ impl World {
         (!is_whole).then(|| format!("the source has {from:?}, the copy {to:?}"))
     }
 
-    /// The partition reaches the wanted state. A diverged copy becomes FAILED in place of MIRRORING.
+    /// The partition reaches the wanted state. A diverged copy becomes FAILED in place of
+    /// MIRRORING.
     pub(super) async fn settles(&mut self, wanted: PartitionState) {
         let begun = Instant::now();
         while let Some(lacks) = self.lacks(wanted) {
@@ -100,7 +102,8 @@ impl World {
         self.only_owners_wrote();
     }
 
-    /// The empty records of a gap exist only while the state topic has the stage that tells the next owner to remove them.
+    /// The empty records of a gap exist only while the state topic has the stage that tells the
+    /// next owner to remove them.
     pub(super) fn no_empty_record_is_shown(&self) {
         if self.exceptions.mirrored_from.is_none() {
             return;
@@ -160,7 +163,8 @@ impl World {
         assert!(is_logged, "no WARN of a standstill: {lines:?}\n{story}");
     }
 
-    /// No process has written to the copy before it got the partition, or after it released the partition.
+    /// No process has written to the copy before it got the partition, or after it released the
+    /// partition.
     pub(super) fn only_owners_wrote(&self) {
         for (at, process) in self.processes.iter().enumerate() {
             let (writes, story) = (process.witness.unowned_writes(), &self.story);
@@ -168,8 +172,8 @@ impl World {
         }
     }
 
-    /// At every offset the copy has the record that consumers of the source see, or none where they see none. Removed offsets count too,
-    /// because consumers of the copy may have passed them.
+    /// At every offset the copy has the record that consumers of the source see, or none where they
+    /// see none. Removed offsets count too, because consumers of the copy may have passed them.
     fn compare(&self) {
         let has_diverged = self.has_diverged();
         let (source, destination) = (self.source.state(), self.destination.state());

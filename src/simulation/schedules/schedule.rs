@@ -1,4 +1,5 @@
-//! The order of events: disorder, then an ending that chance alone would seldom reach. Must not check the results.
+//! The order of events: disorder, then an ending that chance alone would seldom reach. Must not
+//! check the results.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,7 +18,8 @@ const SCHEDULES: u64 = 2_000;
 
 async fn schedule(world: &mut World) {
     if world.chance(15) {
-        // The stop comes before the partition is MIRRORING, or right after it. It counts only replicated records.
+        // The stop comes before the partition is MIRRORING, or right after it. It counts only
+        // replicated records.
         world.source.change(|state| state.log_mut().replicate());
         world.pause(900).await;
         world.exceptions.may_keep_prefix = world.recorded().state != PartitionState::Mirroring;
@@ -62,7 +64,8 @@ async fn schedule(world: &mut World) {
         for _ in 0..world.rng.random_range(0..4) {
             world.write();
         }
-        // A stop takes open transactions for aborted, and records that are not replicated are not the source's yet.
+        // A stop takes open transactions for aborted, and records that are not replicated are not
+        // the source's yet.
         world.calm();
         // A slow follower may have been on its way.
         sleep(Duration::from_secs(5)).await;
@@ -100,7 +103,8 @@ impl World {
         self.standstill_is_logged(side);
     }
 
-    /// The source returns right before the stop, with records that only the stop can copy. The destination may lose them once more.
+    /// The source returns right before the stop, with records that only the stop can copy. The
+    /// destination may lose them once more.
     async fn leave_the_last_records(&mut self) {
         self.note("the source is away");
         self.source.die();
@@ -236,7 +240,8 @@ impl World {
         self.write_after_stop().await;
     }
 
-    /// The owner is frozen beyond its session, and the other process stops the partition. The former owner wakes up with a living source.
+    /// The owner is frozen beyond its session, and the other process stops the partition. The
+    /// former owner wakes up with a living source.
     async fn stop_beside_frozen_owner(&mut self) {
         let from = self.owner;
         self.note(format!("process {from} is frozen beyond its session"));

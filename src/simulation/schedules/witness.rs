@@ -1,4 +1,5 @@
-//! Notes the writes that a process sends to the destination while it does not own the partition. Must not delay or change a request.
+//! Notes the writes that a process sends to the destination while it does not own the partition.
+//! Must not delay or change a request.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use truemirror_kafka::network::connect::{BoxStream, Connect, ConnectError};
 
 use super::clusters::Network;
 
-/// Stands between a process and the destination. A broker could not judge: it may handle a request long after the process has sent it.
+/// Stands between a process and the destination. A broker could not judge: it may handle a request
+/// long after the process has sent it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Witness {
     /// True from an assignment until the process itself has released the partition.

@@ -1,4 +1,5 @@
-//! Errors of requests about ACLs, with the command that grants a missing right. Must not send a request.
+//! Errors of requests about ACLs, with the command that grants a missing right. Must not send a
+//! request.
 
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
@@ -30,7 +31,8 @@ impl From<Unavailable> for AclError {
     }
 }
 
-/// Makes an error of a cluster's response. If a right is missing, the text names the command that grants `operation` on the cluster.
+/// Makes an error of a cluster's response. If a right is missing, the text names the command that
+/// grants `operation` on the cluster.
 pub fn acl_error(tools: &Tools, error: &AdminError, operation: &str) -> AclError {
     let (side, message) = (tools.side(), chain(error).to_string());
     AclError::Round(match error.code() {
@@ -49,7 +51,8 @@ pub(crate) fn at_destination(destination: &Cluster, error: &AdminError) -> AclEr
     acl_error(&destination.tools(), error, "Alter")
 }
 
-/// The command that grants the right to change rules, if this refusal says that the right is missing.
+/// The command that grants the right to change rules, if this refusal says that the right is
+/// missing.
 pub(crate) fn remedy(tools: &Tools, refusal: &Refusal) -> String {
     match refusal.code {
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {

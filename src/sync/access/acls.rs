@@ -1,11 +1,15 @@
-//! Copies ACLs: the source's ACLs that the configuration selects are created at the destination, and removed there when the source
-//! removes them. Must not decide which: `domain::access::acls` does. Must not touch an ACL without a record.
+//! Copies ACLs: the source's ACLs that the configuration selects are created at the destination,
+//! and removed there when the source removes them. Must not decide which: `domain::access::acls`
+//! does. Must not touch an ACL without a record.
 //!
-//! A round compares the ACLs of both clusters with those that the state topic lists as the mirror's. An ACL is listed before it is
-//! created, and taken off the list after it is removed. After a crash in between, the list has an ACL that does not exist: the next round
-//! creates it or forgets it. If all topics of a mirror are stopped, it has failed over, and its ACLs stay as they are.
+//! A round compares the ACLs of both clusters with those that the state topic lists as the
+//! mirror's. An ACL is listed before it is created, and taken off the list after it is removed.
+//! After a crash in between, the list has an ACL that does not exist: the next round creates it or
+//! forgets it. If all topics of a mirror are stopped, it has failed over, and its ACLs stay as they
+//! are.
 //!
-//! Each mirror of a destination that wants a copied ACL lists that ACL. The last mirror that takes it off its list deletes it at the destination.
+//! Each mirror of a destination that wants a copied ACL lists that ACL. The last mirror that takes
+//! it off its list deletes it at the destination.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -83,8 +87,8 @@ struct AclCopy {
     filter: AclFilter,
     upstream: Upstream,
     begun: Instant,
-    /// The mirror's ACLs that the last round found unwanted. An ACL is removed only if two rounds in a row find it unwanted: a broker
-    /// that lags may not show a new ACL yet.
+    /// The mirror's ACLs that the last round found unwanted. An ACL is removed only if two rounds
+    /// in a row find it unwanted: a broker that lags may not show a new ACL yet.
     unwanted: BTreeSet<AclRule>,
     /// The cluster without an authorizer that the log has named last.
     without_authorizer: Option<Side>,
@@ -119,7 +123,8 @@ impl Round for AclCopy {
 }
 
 impl AclCopy {
-    /// True if the mirror has a topic that is not to be stopped, and the source is still the cluster that the mirror began with.
+    /// True if the mirror has a topic that is not to be stopped, and the source is still the
+    /// cluster that the mirror began with.
     fn is_due(&self) -> bool {
         self.context
             .has_topic(|desired| desired != DesiredState::Stopped)
@@ -139,7 +144,8 @@ impl AclCopy {
             destination.map_err(|error| at_destination(&self.context.destination, &error))?;
         let mirror = Arc::clone(&self.context.mirror);
         let mut owned = self.context.states.copied_acls_here(mirror).await?;
-        // The ACLs that test for a super user are not copies: `sync::access::super_user` removes them.
+        // The ACLs that test for a super user are not copies: `sync::access::super_user` removes
+        // them.
         owned.retain(|rule| !is_probe(rule));
         let returning = self.returning().await?;
         let is_meant = |rule: &AclRule| self.filter.matches(rule) && !returning.contains(rule);
@@ -215,8 +221,9 @@ impl AclCopy {
         }
         self.forget(shared.clone()).await?;
 
-        // Two mirrors can give up an ACL at the same moment, and then nobody would remove it. Each reads the lists again after its own
-        // write, so at least one of them finds the ACL on no list.
+        // Two mirrors can give up an ACL at the same moment, and then nobody would remove it. Each
+        // reads the lists again after its own write, so at least one of them finds the ACL on no
+        // list.
         let states = &self.context.states;
         if !states.read_to_end(self.context.request_timeout).await {
             self.own(shared).await?;
@@ -244,7 +251,8 @@ impl AclCopy {
         (!is_listed || is_loading) && self.begun.elapsed() < LOAD_TIMEOUT
     }
 
-    /// The ACLs that the source has from the destination. Their copies would bring a revoked right back.
+    /// The ACLs that the source has from the destination. Their copies would bring a revoked right
+    /// back.
     async fn returning(&self) -> Result<BTreeSet<AclRule>, AclError> {
         if self.context.source.view().prefix().is_empty() {
             return Ok(BTreeSet::new());
@@ -262,7 +270,8 @@ impl AclCopy {
             .unwrap_or_default())
     }
 
-    /// The ACLs of the source that deny Write and belong to no write fence. A copy of a fence would keep clients out after the next switch.
+    /// The ACLs of the source that deny Write and belong to no write fence. A copy of a fence would
+    /// keep clients out after the next switch.
     async fn denials_of_administrators(&self) -> Result<BTreeSet<AclRule>, AclError> {
         if self.awaits_source_states() {
             return Ok(BTreeSet::new());
@@ -349,7 +358,8 @@ impl AclCopy {
                     copied += 1;
                 }
                 Err(refusal) => {
-                    // Forget the ACL: if an operator creates it by hand now, it is not the mirror's.
+                    // Forget the ACL: if an operator creates it by hand now, it is not the
+                    // mirror's.
                     if is_certain(&refusal) {
                         not_there.push(rule.clone());
                     }
@@ -396,7 +406,8 @@ impl AclCopy {
     }
 }
 
-/// Checks the right to change ACLs before any is written down. Otherwise every round would write down ACLs that are then refused.
+/// Checks the right to change ACLs before any is written down. Otherwise every round would write
+/// down ACLs that are then refused.
 async fn may_alter(
     destination: &Cluster,
     to: &Connection,

@@ -1,4 +1,5 @@
-//! Creates and removes ACLs that deny Write on topics, and waits until the brokers apply the change. Must not decide which, nor record them.
+//! Creates and removes ACLs that deny Write on topics, and waits until the brokers apply the
+//! change. Must not decide which, nor record them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -57,7 +58,8 @@ impl Denials<'_> {
         Ok(())
     }
 
-    /// Waits until every broker applies these denials. An unreachable broker is an error: clients may still reach it.
+    /// Waits until every broker applies these denials. An unreachable broker is an error: clients
+    /// may still reach it.
     pub async fn wait_until_applied(self, rules: &[AclRule]) -> Result<(), AclError> {
         self.wait(rules, true).await
     }

@@ -1,8 +1,10 @@
-//! Removes the write fence of a switch from the cluster that a failover sends the clients back to, if no mirror has taken that fence over.
-//! Must not remove an ACL that the record of a topic has: the stop of the topic does.
+//! Removes the write fence of a switch from the cluster that a failover sends the clients back to,
+//! if no mirror has taken that fence over. Must not remove an ACL that the record of a topic has:
+//! the stop of the topic does.
 //!
-//! Only the state topic of the other cluster tells the fence from an equal ACL of an administrator, and that cluster can be dead. A failover
-//! must make its topics writable. So the ACL stays only if it is known to be an administrator's.
+//! Only the state topic of the other cluster tells the fence from an equal ACL of an administrator,
+//! and that cluster can be dead. A failover must make its topics writable. So the ACL stays only if
+//! it is known to be an administrator's.
 
 use std::sync::Arc;
 

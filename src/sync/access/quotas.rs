@@ -1,7 +1,8 @@
-//! Copies client quotas from the source to the destination. Must not decide which: `domain::access::quotas` does.
+//! Copies client quotas from the source to the destination. Must not decide which:
+//! `domain::access::quotas` does.
 //!
-//! One loop for each mirror runs on the mirror's coordinator, while at least one topic is mirrored. After a failover the destination
-//! keeps its own quotas.
+//! One loop for each mirror runs on the mirror's coordinator, while at least one topic is mirrored.
+//! After a failover the destination keeps its own quotas.
 
 use std::sync::Arc;
 
@@ -25,7 +26,8 @@ use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::rounds::{Round, Schedule, rounds};
 
-/// Copies quotas until the mirror stops. `client_id` is the name under which brokers know the mirror itself.
+/// Copies quotas until the mirror stops. `client_id` is the name under which brokers know the
+/// mirror itself.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext, client_id: Arc<str>) {
     let schedule = Schedule {
@@ -41,7 +43,8 @@ pub async fn run(context: MirrorContext, client_id: Arc<str>) {
     rounds(&context, JobName::Quotas, schedule, job).await;
 }
 
-/// For a mirror that copies no quotas: removes the claims of an earlier configuration, which would keep the quotas of other mirrors high.
+/// For a mirror that copies no quotas: removes the claims of an earlier configuration, which would
+/// keep the quotas of other mirrors high.
 #[truemirror_host::boxed]
 pub async fn withdraw_claims(context: MirrorContext) {
     let rounds = async {
@@ -175,7 +178,8 @@ impl QuotaCopy {
     }
 }
 
-/// The error as a message, with a remedy for the operator. `operation` is the ACL operation that the request needs.
+/// The error as a message, with a remedy for the operator. `operation` is the ACL operation that
+/// the request needs.
 fn round_error(error: &AdminError, tools: &Tools, operation: &str) -> RoundError {
     let (side, message) = (tools.side(), chain(error));
     match error {

@@ -1,9 +1,11 @@
-//! Makes mirrored topics read-only: an ACL denies Write to everybody if the configuration says so (`mirror.read_only = "acl"`). Also
-//! removes these ACLs. Must not decide: `domain::topics::read_only` does. Must not touch an ACL that the mirror did not create.
+//! Makes mirrored topics read-only: an ACL denies Write to everybody if the configuration says so
+//! (`mirror.read_only = "acl"`). Also removes these ACLs. Must not decide:
+//! `domain::topics::read_only` does. Must not touch an ACL that the mirror did not create.
 //!
-//! A job on the mirror's coordinator creates the ACLs soon after the topics are held, many in one request. It checks the state topic
-//! often, and the ACLs rarely. For a stopped topic, the step of `sync::topics` that restores the configs also removes the ACL. Only one
-//! of the two changes ACLs at a time: a late request of the job must not deny writes to a stopped topic.
+//! A job on the mirror's coordinator creates the ACLs soon after the topics are held, many in one
+//! request. It checks the state topic often, and the ACLs rarely. For a stopped topic, the step of
+//! `sync::topics` that restores the configs also removes the ACL. Only one of the two changes ACLs
+//! at a time: a late request of the job must not deny writes to a stopped topic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,7 +43,8 @@ const CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// Thousands of ACLs take a while. The next round does the rest.
 const DEADLINE: Duration = Duration::from_secs(300);
 
-/// An ordinary principal is not tested again for so long: brokers read `super.users` only when they start.
+/// An ordinary principal is not tested again for so long: brokers read `super.users` only when they
+/// start.
 const ORDINARY_FOR: Duration = Duration::from_secs(600);
 
 /// Pause before the next check if a cluster does not respond, or is not ready yet.
@@ -55,7 +58,8 @@ const OR_DETECT: &str = "or set mirror.read_only = \"detect\"";
 pub struct ReadOnly {
     context: MirrorContext,
     policy: ReadOnlyPolicy,
-    /// Exclusive while ACLs that deny Write are created. Removals share it, so that the stops of many topics do not wait for each other.
+    /// Exclusive while ACLs that deny Write are created. Removals share it, so that the stops of
+    /// many topics do not wait for each other.
     lock: RwLock<()>,
 }
 
@@ -96,8 +100,8 @@ impl ReadOnly {
         Arc::clone(&self.context.mirror)
     }
 
-    /// Creates ACLs that deny everybody to write to these topics. The state topic lists each ACL as the mirror's first. Skips topics that
-    /// were stopped meanwhile.
+    /// Creates ACLs that deny everybody to write to these topics. The state topic lists each ACL as
+    /// the mirror's first. Skips topics that were stopped meanwhile.
     async fn deny(
         &self,
         connection: &Connection,
@@ -146,8 +150,8 @@ impl ReadOnly {
         Ok(())
     }
 
-    /// Removes the ACLs of these topics, so that clients can write to them again. Returns when the topics' leaders do not apply the ACLs
-    /// any more.
+    /// Removes the ACLs of these topics, so that clients can write to them again. Returns when the
+    /// topics' leaders do not apply the ACLs any more.
     #[doc(hidden)]
     pub async fn lift(&self, topics: &[Arc<str>]) -> Result<(), AclError> {
         let _lock = self.shared_lock().await;
@@ -157,8 +161,8 @@ impl ReadOnly {
             let responses = delete_acls(&connection, &rules, self.context.request_timeout).await;
             let responses = match responses {
                 Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
-                    // Nobody is denied anything without an authorizer. The ACL may still be stored and apply under a new authorizer:
-                    // nobody can see that now.
+                    // Nobody is denied anything without an authorizer. The ACL may still be stored
+                    // and apply under a new authorizer: nobody can see that now.
                     warn!(
                         mirror = %self.context.mirror, topics = ?some,
                         "topics are writable: the destination has no authorizer any more. If you enable an authorizer again, old ACLs may \
@@ -192,7 +196,8 @@ impl ReadOnly {
         Ok(())
     }
 
-    /// Waits until the topics' leaders do not apply these ACLs any more. Skips an unreachable broker: it refuses nobody.
+    /// Waits until the topics' leaders do not apply these ACLs any more. Skips an unreachable
+    /// broker: it refuses nobody.
     async fn wait_until_gone(&self, topics: &[Arc<str>]) -> Result<(), AclError> {
         let rules: BTreeSet<AclRule> = topics.iter().map(rule).collect();
         let known = self.context.destination.leaders();
@@ -393,7 +398,8 @@ impl ReadOnlyCheck {
             .principal
             .as_ref()
             .is_some_and(|(principal, at)| match principal {
-                // Each broker reads `super.users` from its own file, so a new broker must be tested too.
+                // Each broker reads `super.users` from its own file, so a new broker must be tested
+                // too.
                 Principal::SuperUser(requested) => {
                     brokers.brokers.keys().all(|id| requested.contains(id))
                 }

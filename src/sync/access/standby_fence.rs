@@ -1,5 +1,6 @@
-//! Keeps the applications from writing to the standby of a pair (`fence_standby`), and reports a fence that somebody removes.
-//! Must not take over the fence of a switch: `sync/topics/hand_over.rs` does. The stop of a topic removes the ACLs.
+//! Keeps the applications from writing to the standby of a pair (`fence_standby`), and reports a
+//! fence that somebody removes. Must not take over the fence of a switch:
+//! `sync/topics/hand_over.rs` does. The stop of a topic removes the ACLs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -56,7 +57,8 @@ pub async fn run(
 #[derive(Default, PartialEq, Eq)]
 struct Checked {
     topics: BTreeSet<Arc<str>>,
-    /// The mirror records an ACL before it creates it. So a new writer is denied about when it gets its right.
+    /// The mirror records an ACL before it creates it. So a new writer is denied about when it gets
+    /// its right.
     copied_rights: BTreeSet<AclRule>,
 }
 

@@ -1,4 +1,5 @@
-//! Gets the proofs that a fence at the destination demands. Must not make one for a pair: `domain::failback::planner` does.
+//! Gets the proofs that a fence at the destination demands. Must not make one for a pair:
+//! `domain::failback::planner` does.
 
 use std::sync::Arc;
 
@@ -8,8 +9,8 @@ use super::acl_error::AclError;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 
-/// The topics that may be fenced now. While the state topic of the source or the configs of a copy are not read, the error makes the job
-/// try again soon.
+/// The topics that may be fenced now. While the state topic of the source or the configs of a copy
+/// are not read, the error makes the job try again soon.
 pub(super) async fn standbys(
     context: &MirrorContext,
     topics: Vec<Arc<str>>,

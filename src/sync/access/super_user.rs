@@ -1,13 +1,15 @@
-//! Finds out whether our principal is a super user at the destination: ACLs do not apply to super users. Must not deny anything that
-//! somebody uses.
+//! Finds out whether our principal is a super user at the destination: ACLs do not apply to super
+//! users. Must not deny anything that somebody uses.
 //!
-//! No Kafka request shows this. Brokers do not show `super.users`, and ACLs can allow an ordinary principal everything. A DENY tells
-//! the two apart: it beats every ALLOW, and only super users are exempt. So a test ACL denies everybody to describe a group that does not
-//! exist. Every broker gets a request for that group, and the ACL is removed. Before that, simple requests may already show that the principal
-//! is no super user.
+//! No Kafka request shows this. Brokers do not show `super.users`, and ACLs can allow an ordinary
+//! principal everything. A DENY tells the two apart: it beats every ALLOW, and only super users are
+//! exempt. So a test ACL denies everybody to describe a group that does not exist. Every broker
+//! gets a request for that group, and the ACL is removed. Before that, simple requests may already
+//! show that the principal is no super user.
 //!
-//! The state topic lists the test ACL as the mirror's before it is created, and forgets it after it is removed, as for copied ACLs. If
-//! this process crashes in between, the next one removes the ACL.
+//! The state topic lists the test ACL as the mirror's before it is created, and forgets it after it
+//! is removed, as for copied ACLs. If this process crashes in between, the next one removes the
+//! ACL.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +35,8 @@ use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::polls::Polls;
 
-/// How long brokers may take to apply a created or removed ACL. Each broker learns of it separately.
+/// How long brokers may take to apply a created or removed ACL. Each broker learns of it
+/// separately.
 const APPLIED_WITHIN: Duration = Duration::from_secs(15);
 
 /// Pauses between checks whether brokers apply it.
@@ -56,7 +59,8 @@ fn retriable(message: String) -> AclError {
 }
 
 impl MirrorContext {
-    /// Finds out whether our principal is a super user at every reachable broker. `now_ms` is the time, in milliseconds since 1970.
+    /// Finds out whether our principal is a super user at every reachable broker. `now_ms` is the
+    /// time, in milliseconds since 1970.
     pub(crate) async fn principal(&self, now_ms: i64) -> Result<Principal, AclError> {
         let timeout = self.request_timeout;
         let connection = self.destination.any(Lane::Control).await?;
@@ -129,7 +133,8 @@ impl MirrorContext {
         Ok(Principal::SuperUser(requested))
     }
 
-    /// Waits until a broker applies the test ACL. True if the broker lets us describe the group all the same.
+    /// Waits until a broker applies the test ACL. True if the broker lets us describe the group all
+    /// the same.
     async fn may_in_spite_of(
         &self,
         connection: &Connection,
@@ -188,8 +193,8 @@ impl MirrorContext {
     }
 }
 
-/// Waits until the ACLs that a broker applies are as they should be. `rules` may differ only in the name of their resource, and in
-/// their principal.
+/// Waits until the ACLs that a broker applies are as they should be. `rules` may differ only in the
+/// name of their resource, and in their principal.
 pub(crate) async fn wait_for_rules(
     cluster: &Cluster,
     timeout: Duration,

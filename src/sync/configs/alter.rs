@@ -1,5 +1,6 @@
-//! Changes configs of destination topics. A broker changes all given configs of a topic or none, so a bad key is found and left out: it
-//! must block neither the other keys nor other topics. Must not choose the configs to change.
+//! Changes configs of destination topics. A broker changes all given configs of a topic or none, so
+//! a bad key is found and left out: it must block neither the other keys nor other topics. Must not
+//! choose the configs to change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +57,8 @@ pub(crate) async fn alter(
     Ok(altered)
 }
 
-/// Finds out which changes of each topic the destination accepts. Each request has one change of every topic.
+/// Finds out which changes of each topic the destination accepts. Each request has one change of
+/// every topic.
 async fn try_each(
     connection: &Connection,
     mut trying: Vec<(Arc<str>, OneByOne<Refusal>)>,

@@ -1,8 +1,9 @@
-//! Sets the configs that a topic needs while its holes are filled in bulk and cleaned, and the usual configs afterwards. Must not choose
-//! them: `domain::topics::cleaning` does.
+//! Sets the configs that a topic needs while its holes are filled in bulk and cleaned, and the
+//! usual configs afterwards. Must not choose them: `domain::topics::cleaning` does.
 //!
-//! One loop for each mirror runs on the mirror's coordinator. It follows the fill stages in the state topic, and the owners of the
-//! partitions observe the result at the brokers. It needs no source, because a stop depends on it.
+//! One loop for each mirror runs on the mirror's coordinator. It follows the fill stages in the
+//! state topic, and the owners of the partitions observe the result at the brokers. It needs no
+//! source, because a stop depends on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,7 +94,8 @@ impl Periodic for FillConfigs {
 }
 
 impl FillConfigs {
-    /// `None` while another process coordinates the mirror, or while the state topic is read only in part.
+    /// `None` while another process coordinates the mirror, or while the state topic is read only
+    /// in part.
     fn topics(&mut self) -> Option<BTreeMap<Arc<str>, Filled>> {
         let (states, mirror) = (&self.context.states, &self.context.mirror);
         if !states.coordinates(mirror) || !states.model().is_loaded() {
@@ -129,7 +131,8 @@ impl FillConfigs {
             self.context.states.clone(),
             Arc::clone(&self.context.mirror),
         );
-        // The read model can lag. The coordinator's response has the values to restore, and gives the right to change the configs.
+        // The read model can lag. The coordinator's response has the values to restore, and gives
+        // the right to change the configs.
         let recorded = states.record_fill_configs(&mirror, differing).await;
         let mut due: Vec<(Arc<str>, Vec<Wanted>)> = Vec::new();
         for (topic, own, restored) in recorded.map_err(message)? {

@@ -1,13 +1,16 @@
-//! Copies topic configs: a config that is set for a mirrored topic at the source is set at the destination, and no other is. Must not put
-//! held configs in force: `sync::topics` does. Must not choose the configs to change: `domain::topics::configs` does.
+//! Copies topic configs: a config that is set for a mirrored topic at the source is set at the
+//! destination, and no other is. Must not put held configs in force: `sync::topics` does. Must not
+//! choose the configs to change: `domain::topics::configs` does.
 //!
-//! One loop for each mirror runs on the mirror's coordinator. A round describes all held topics at both clusters, a few hundred in a
-//! request. A difference is sent once. A refused config is logged once; it is sent again when the source's value has changed, or much
-//! later. For a held config, the round only remembers the value to restore at STOPPED.
+//! One loop for each mirror runs on the mirror's coordinator. A round describes all held topics at
+//! both clusters, a few hundred in a request. A difference is sent once. A refused config is logged
+//! once; it is sent again when the source's value has changed, or much later. For a held config,
+//! the round only remembers the value to restore at STOPPED.
 //!
-//! Between rounds, every few seconds, the loop checks only the retention of the copies: if somebody changes it, the destination deletes
-//! records. On the other processes a round only reads how long the source keeps the tombstones of compacted topics. By this time an owner
-//! knows whether it missed tombstones.
+//! Between rounds, every few seconds, the loop checks only the retention of the copies: if somebody
+//! changes it, the destination deletes records. On the other processes a round only reads how long
+//! the source keeps the tombstones of compacted topics. By this time an owner knows whether it
+//! missed tombstones.
 
 pub(crate) mod alter;
 pub mod bulk_fill;
@@ -49,7 +52,8 @@ use crate::jobs::source_topics::unchanged;
 /// Topics that are described in one request.
 const TOPICS_AT_ONCE: usize = 200;
 
-/// Pause between checks of the retention of held topics. Brokers delete expired records every few minutes.
+/// Pause between checks of the retention of held topics. Brokers delete expired records every few
+/// minutes.
 const WATCHED_EVERY: Duration = Duration::from_secs(2);
 
 /// The most topics of one such check. Each costs the broker as much as all its configs.
@@ -74,8 +78,8 @@ const NO_EFFECT: &str = "the destination accepts the value, but shows another va
 const REMEDY: &str = "name the key in mirror.topics.config_exclude, or allow it at the destination; truemirror retries when \
                       the source's value changes, or after an hour";
 
-/// Keeps configs equal until the mirror stops, except keys that fit `exclude`. Sends a topic through `hold` if it must be held with other
-/// values.
+/// Keeps configs equal until the mirror stops, except keys that fit `exclude`. Sends a topic
+/// through `hold` if it must be held with other values.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext, exclude: NamePatterns, hold: mpsc::Sender<Arc<str>>) {
     let configs = ConfigSync {
@@ -108,7 +112,8 @@ impl ConfigSync {
         rounds(&context, JobName::Configs, schedule, self.job(false)).await;
     }
 
-    /// Copies the configs of these topics right before their stop. After a failure the topics get the configs of the last round.
+    /// Copies the configs of these topics right before their stop. After a failure the topics get
+    /// the configs of the last round.
     #[truemirror_host::boxed]
     pub async fn last_round(self, topics: &BTreeSet<Arc<str>>) {
         let mut job = self.job(true);
@@ -144,7 +149,8 @@ struct ConfigCopy {
     upstream: Upstream,
     /// The version of the source's state topic at the last round.
     upstream_version: Option<u64>,
-    /// The topics are stopped after this round. The regular rounds have reported the configs that the destination refuses.
+    /// The topics are stopped after this round. The regular rounds have reported the configs that
+    /// the destination refuses.
     is_last: bool,
     ledger: Ledger,
     /// The ledger counts its times from here.
@@ -192,7 +198,8 @@ impl Due {
 }
 
 impl Round for ConfigCopy {
-    /// `None` if no topic is held, if only the retention was checked, or if the source is unreachable.
+    /// `None` if no topic is held, if only the retention was checked, or if the source is
+    /// unreachable.
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let set = Arc::clone(&self.context.topics.borrow());
         let held = self.held(&set);
@@ -287,7 +294,8 @@ impl ConfigCopy {
         Ok(())
     }
 
-    /// True if records of a held topic may expire at the destination. Logs once that another program keeps changing the retention.
+    /// True if records of a held topic may expire at the destination. Logs once that another
+    /// program keeps changing the retention.
     fn expires(&mut self, topic: &Arc<str>, here: &Values) -> bool {
         let changed = RETENTION.iter().find_map(|key| {
             let value = here.get(*key).filter(|value| ***value != *"-1")?;
@@ -310,8 +318,8 @@ impl ConfigCopy {
         true
     }
 
-    /// Reads how long the source keeps tombstones, while another process holds the topics. This process copies partitions too, and must
-    /// read tombstones before the source removes them.
+    /// Reads how long the source keeps tombstones, while another process holds the topics. This
+    /// process copies partitions too, and must read tombstones before the source removes them.
     async fn follow_deletions(&self) -> Result<(), String> {
         if !self.context.source_contact.view().reachable {
             return Ok(());
@@ -337,8 +345,8 @@ impl ConfigCopy {
         Ok(())
     }
 
-    /// Makes the configs of all held topics equal. Returns the first problem that an operator should read. The error is a message: a
-    /// cluster did not respond.
+    /// Makes the configs of all held topics equal. Returns the first problem that an operator
+    /// should read. The error is a message: a cluster did not respond.
     async fn keep_equal(
         &mut self,
         held: BTreeMap<Arc<str>, Held>,
@@ -391,7 +399,8 @@ impl ConfigCopy {
         Ok(due.failure.or(self.change(due.changes).await?))
     }
 
-    /// Drops changes for a topic that was replaced: at either cluster, another topic may have its name by now.
+    /// Drops changes for a topic that was replaced: at either cluster, another topic may have its
+    /// name by now.
     async fn retain_mirrored(
         &self,
         due: &mut Due,
@@ -543,7 +552,8 @@ impl ConfigCopy {
     }
 }
 
-/// The refusal as a message for an operator. `None` if it is retriable, or if the topic is gone, which is reported elsewhere.
+/// The refusal as a message for an operator. `None` if it is retriable, or if the topic is gone,
+/// which is reported elsewhere.
 fn error_message(tools: &Tools, topic: &str, operation: &str, refusal: &Refusal) -> Option<String> {
     let side = tools.side();
     let remedy = match refusal.code {

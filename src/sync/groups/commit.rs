@@ -12,7 +12,8 @@ use super::offsets::{COMMITS_AT_ONCE, Here, Offsets, OurOffsets};
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
 
-/// Sends each group's `commits` to its coordinator, and notes the accepted commits in `ours`. `shares` names the share groups.
+/// Sends each group's `commits` to its coordinator, and notes the accepted commits in `ours`.
+/// `shares` names the share groups.
 pub(super) async fn commit(
     context: &MirrorContext,
     commits: BTreeMap<Arc<str>, Offsets>,

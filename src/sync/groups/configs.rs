@@ -1,5 +1,5 @@
-//! Copies the configs of groups from the source to the destination, while at least one topic is mirrored. Must not decide which keys
-//! change: `domain::groups` does.
+//! Copies the configs of groups from the source to the destination, while at least one topic is
+//! mirrored. Must not decide which keys change: `domain::groups` does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -145,8 +145,9 @@ impl GroupConfigCopy {
         Ok(true)
     }
 
-    /// Records only the `wanted` keys of a group, and returns the claims of the other mirrors after that. If two mirrors give up a key at
-    /// the same moment, at least one of them finds it unclaimed and removes the config.
+    /// Records only the `wanted` keys of a group, and returns the claims of the other mirrors after
+    /// that. If two mirrors give up a key at the same moment, at least one of them finds it
+    /// unclaimed and removes the config.
     async fn give_up_keys(
         &self,
         records: &mut Recorded,
@@ -164,7 +165,8 @@ impl GroupConfigCopy {
         let is_read = states.read_to_end(self.context.request_timeout).await;
         let claims = states.model().group_config_claims(&self.context.mirror);
 
-        // A key keeps its record until its config is removed, so that a later round can repeat the removal.
+        // A key keeps its record until its config is removed, so that a later round can repeat the
+        // removal.
         let to_remove = known
             .iter()
             .filter(|key| !is_read || !claims.has(group, key));
@@ -181,7 +183,8 @@ impl GroupConfigCopy {
         }
     }
 
-    /// `contested` has the changes that another mirror would undo. A config that only stays for another mirror is no conflict.
+    /// `contested` has the changes that another mirror would undo. A config that only stays for
+    /// another mirror is no conflict.
     fn log_conflict(&mut self, group: &Arc<str>, contested: &[Wanted]) {
         let Some((key, _)) = contested.iter().find(|(_, value)| value.is_some()) else {
             self.logged_conflicts.remove(group);
@@ -196,7 +199,8 @@ impl GroupConfigCopy {
         }
     }
 
-    /// The configs at the source, of the groups that have any and of the groups whose configs were `copied`.
+    /// The configs at the source, of the groups that have any and of the groups whose configs were
+    /// `copied`.
     async fn read_source(
         &mut self,
         copied: BTreeSet<Arc<str>>,
@@ -225,7 +229,8 @@ impl GroupConfigCopy {
         Ok(groups)
     }
 
-    /// Returns true if the destination has taken all changes. A refused value does not keep the other values from being set.
+    /// Returns true if the destination has taken all changes. A refused value does not keep the
+    /// other values from being set.
     async fn alter(&mut self, group: &Arc<str>, changes: &[Wanted]) -> Result<bool, RoundError> {
         if changes.is_empty() {
             return Ok(true);
@@ -270,7 +275,8 @@ impl GroupConfigCopy {
         Ok(outcome)
     }
 
-    /// Keeps a refusal for the outcome of the round. `operation` is the ACL operation that the request needs.
+    /// Keeps a refusal for the outcome of the round. `operation` is the ACL operation that the
+    /// request needs.
     fn refused(&mut self, side: Side, group: &str, operation: &str, refusal: &Refusal) {
         let message = format!(
             "configs of group {} at the {side}: {refusal}",

@@ -1,5 +1,6 @@
-//! Removes the copied commits that the active cluster of a pair has lost, as with a deleted group. The next switch would bring them back.
-//! Must not remove a commit that this process has not seen at the source, or that another client has made.
+//! Removes the copied commits that the active cluster of a pair has lost, as with a deleted group.
+//! The next switch would bring them back. Must not remove a commit that this process has not seen
+//! at the source, or that another client has made.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -40,7 +41,8 @@ impl SeenCommits {
         });
     }
 
-    /// Takes the source's commits in `copies`, and removes the commits that are gone. False if a broker has not responded.
+    /// Takes the source's commits in `copies`, and removes the commits that are gone. False if a
+    /// broker has not responded.
     pub(super) async fn follow(
         &mut self,
         context: &MirrorContext,

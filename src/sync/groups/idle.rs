@@ -1,4 +1,5 @@
-//! Spares the destination most reads of groups whose commits do not change. Must not send a request.
+//! Spares the destination most reads of groups whose commits do not change. Must not send a
+//! request.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -6,7 +7,8 @@ use std::sync::Arc;
 
 use super::offsets::Offsets;
 
-/// So many idle groups are compared in each round, in turn: brokers forget offsets, and operators delete groups.
+/// So many idle groups are compared in each round, in turn: brokers forget offsets, and operators
+/// delete groups.
 const COMPARED: usize = 500;
 
 /// The groups that had equal commits at both clusters.

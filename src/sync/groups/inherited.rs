@@ -1,6 +1,7 @@
-//! Takes over the commits that the destination has from before a copy: after a truncation, and on the way back. Moves a group back if
-//! it has read records that the log does not have any more. Must not read the source, nor apply the filter of groups: every group of the
-//! destination would skip records.
+//! Takes over the commits that the destination has from before a copy: after a truncation, and on
+//! the way back. Moves a group back if it has read records that the log does not have any more.
+//! Must not read the source, nor apply the filter of groups: every group of the destination would
+//! skip records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,19 +42,22 @@ struct Groups {
     is_complete: bool,
 }
 
-/// True while truemirror truncates the topic. Its groups can still read the records that are to be removed.
+/// True while truemirror truncates the topic. Its groups can still read the records that are to be
+/// removed.
 fn is_being_cut(context: &MirrorContext, topic: &Arc<str>) -> bool {
     let known = context.states.model().topic(&context.mirror, topic);
     known.is_some_and(|known| known.recreating.is_some())
 }
 
-/// True for a topic that was stopped, and whose offsets belong to its clients. A stop that still adds partitions has its last round ahead.
+/// True for a topic that was stopped, and whose offsets belong to its clients. A stop that still
+/// adds partitions has its last round ahead.
 pub(super) fn is_given_back(known: &TopicValue) -> bool {
     known.desired == DesiredState::Stopped
         && (known.last_round_made || (known.stop_adds.is_none() && !known.is_to_be_given_back()))
 }
 
-/// The topics whose commits can be taken over now, each with the ends of its logs at the start of the copy.
+/// The topics whose commits can be taken over now, each with the ends of its logs at the start of
+/// the copy.
 pub(super) fn due(context: &MirrorContext, records: &GroupRecords) -> BTreeMap<Arc<str>, Ends> {
     let mut topics = inherited_topics(records);
     topics.retain(|topic, _| !is_being_cut(context, topic));
@@ -128,7 +132,8 @@ async fn read(
     Groups { found, is_complete }
 }
 
-/// A record for each group with commits in these topics. The record of a topic goes last, when all groups are known.
+/// A record for each group with commits in these topics. The record of a topic goes last, when all
+/// groups are known.
 fn inherit(
     records: &GroupRecords,
     topics: &BTreeMap<Arc<str>, Ends>,
@@ -140,12 +145,14 @@ fn inherit(
             let Some(ends) = topics.get(&topic) else {
                 continue;
             };
-            // A known record is written again: the topic can have been inherited once more since, with the same ends.
+            // A known record is written again: the topic can have been inherited once more since,
+            // with the same ends.
             let own = own_commits(records, &topic, name)
                 .cloned()
                 .unwrap_or_else(|| {
                     let mut own = OwnCommits::inherited(offsets, ends);
-                    // A share group also remembers acknowledged records behind its start offset. It forgets them when the offset is set.
+                    // A share group also remembers acknowledged records behind its start offset. It
+                    // forgets them when the offset is set.
                     if group.is_share {
                         own.limits.clone_from(ends);
                     }
@@ -175,7 +182,8 @@ fn commits(group: &Group, topic: &Arc<str>, limits: &Ends) -> Offsets {
     commits.collect()
 }
 
-/// Moves the groups back that have limits. Returns the records of the groups that need not go back any more.
+/// Moves the groups back that have limits. Returns the records of the groups that need not go back
+/// any more.
 async fn move_back(
     context: &MirrorContext,
     records: &GroupRecords,

@@ -1,5 +1,5 @@
-//! At a stop, moves copied groups without a valid commit to the start of the log. The start of a copy follows the source at once, and
-//! commits follow in rounds. Must not need the source.
+//! At a stop, moves copied groups without a valid commit to the start of the log. The start of a
+//! copy follows the source at once, and commits follow in rounds. Must not need the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +26,8 @@ pub(super) fn commit_of(offset: i64) -> Committed {
     }
 }
 
-/// `shares` names the share groups: their brokers move them to the start. `are_copied` is true if the source's last commits have arrived.
+/// `shares` names the share groups: their brokers move them to the start. `are_copied` is true if
+/// the source's last commits have arrived.
 pub(super) async fn repair(
     context: &MirrorContext,
     copies: &Copies,

@@ -1,4 +1,5 @@
-//! Requests the last round of a stopped topic from the loop that syncs groups. Must not send a request.
+//! Requests the last round of a stopped topic from the loop that syncs groups. Must not send a
+//! request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use tracing::warn;
 /// The time limit for the last copy of a topic's commits.
 pub(super) const LAST_ROUND: Duration = Duration::from_secs(5);
 
-/// A stop waits this much longer for the repair of invalid commits. A coordinator of the destination can be moving.
+/// A stop waits this much longer for the repair of invalid commits. A coordinator of the
+/// destination can be moving.
 const REPAIR_LIMIT: Duration = Duration::from_secs(15);
 
 /// The most topics of one round, and the wait for the next of them.

@@ -1,10 +1,12 @@
-//! Syncs committed offsets of consumer groups: reads them at the source and commits them at the destination, so that a consumer that
-//! moves there continues where it was. Must not touch record data. Must not decide which offset to commit: `domain::groups` does.
+//! Syncs committed offsets of consumer groups: reads them at the source and commits them at the
+//! destination, so that a consumer that moves there continues where it was. Must not touch record
+//! data. Must not decide which offset to commit: `domain::groups` does.
 //!
-//! One loop for each mirror runs on the mirror's coordinator. A round reads, at both clusters, the committed offsets of the source's
-//! groups, fifty groups in a request. If they differ, the source's offset is cut to the range of the destination's log and committed from
-//! outside the group. A group with members refuses such a commit. The state topic says which commits there are truemirror's
-//! (`domain/groups/own_commits.rs`).
+//! One loop for each mirror runs on the mirror's coordinator. A round reads, at both clusters, the
+//! committed offsets of the source's groups, fifty groups in a request. If they differ, the
+//! source's offset is cut to the range of the destination's log and committed from outside the
+//! group. A group with members refuses such a commit. The state topic says which commits there are
+//! truemirror's (`domain/groups/own_commits.rs`).
 
 mod commit;
 pub mod configs;
@@ -91,7 +93,8 @@ pub async fn run(
         shares: BTreeSet::new(),
         logged_others: false,
     };
-    // Not `repeat`: the end of the mirror must not cancel a last round, because its stop would take that for the end of the round.
+    // Not `repeat`: the end of the mirror must not cancel a last round, because its stop would take
+    // that for the end of the round.
     let mut next = Instant::now();
     loop {
         let round = async {
@@ -108,7 +111,8 @@ pub async fn run(
                 let scope = Scope::Stopped(topics);
                 tokio::select! {
                     biased;
-                    // Nobody waits any more: other clients may write to the topics now, and may commit their own offsets.
+                    // Nobody waits any more: other clients may write to the topics now, and may
+                    // commit their own offsets.
                     _ = join_all(waiting.iter_mut().map(|(_, done)| done.closed())) => {}
                     () = job.last_round(&scope) => {}
                 }
@@ -171,7 +175,8 @@ struct OffsetCopy {
 }
 
 impl OffsetCopy {
-    /// Waits until the next round is due, or until a topic has new inherited commits: its groups must go back at once.
+    /// Waits until the next round is due, or until a topic has new inherited commits: its groups
+    /// must go back at once.
     async fn wait(&mut self, until: Instant) {
         let MirrorContext { mirror, states, .. } = &self.context;
         let (mut changes, mut loaded) = (states.model().watch(), states.watch_loaded());
@@ -213,7 +218,8 @@ impl OffsetCopy {
         false
     }
 
-    /// Copies the last commits of stopped topics if the source responds, and leaves no copied group outside of their logs.
+    /// Copies the last commits of stopped topics if the source responds, and leaves no copied group
+    /// outside of their logs.
     async fn last_round(&mut self, scope: &Scope) {
         let is_copied = timeout(LAST_ROUND, self.copy_last_commits(scope)).await == Ok(true);
         let copies = self.copies(scope);
@@ -256,7 +262,8 @@ impl OffsetCopy {
         deferred.map_or(Ok(()), Err)
     }
 
-    /// True if the source has not responded lately, and does not respond now. A failover must not wait for it.
+    /// True if the source has not responded lately, and does not respond now. A failover must not
+    /// wait for it.
     async fn is_source_silent(&self, has_failed: bool) -> bool {
         let contact = &self.context.source_contact;
         let seen = contact.view();
@@ -293,7 +300,8 @@ impl OffsetCopy {
             self.idle = IdleGroups::default();
             self.context.jobs.rest(JobName::Groups);
             self.context.jobs.show_repeats(None);
-            // A coordinator also loads its state again after a lost response, and then goes on with a stop.
+            // A coordinator also loads its state again after a lost response, and then goes on with
+            // a stop.
             let reason = "this process does not coordinate the mirror now";
             return Some(Err(RoundError::Passing(reason.to_owned())));
         }
@@ -310,7 +318,8 @@ impl OffsetCopy {
     /// Returns false if there was nothing to do.
     async fn sync(&mut self, scope: &Scope, stats: &mut RoundStats) -> Result<bool, Unavailable> {
         let mut records = Recorded::read(&self.context).await?;
-        // Before groups are moved back: the new record of a group can equal its record from before the truncation.
+        // Before groups are moved back: the new record of a group can equal its record from before
+        // the truncation.
         self.ours.forget_outdated(&records.all);
         let took_over = inherited::take_over(&self.context, &mut records, stats).await?;
         let copies = self.copies(scope);
@@ -387,7 +396,8 @@ impl OffsetCopy {
         Ok(true)
     }
 
-    /// Removes the records of stopped topics, and now and then the records of groups that the destination has forgotten.
+    /// Removes the records of stopped topics, and now and then the records of groups that the
+    /// destination has forgotten.
     async fn sweep(&mut self, records: &mut Recorded) -> Result<(), Unavailable> {
         let mut existing = None;
         if self.swept_at.elapsed() >= SWEEP_INTERVAL && !records.all.is_empty() {
@@ -520,8 +530,8 @@ impl OffsetCopy {
         found
     }
 
-    /// Drops offsets of a topic that was replaced: at either cluster, another topic may have its name by now. Drops all offsets if a
-    /// cluster does not respond.
+    /// Drops offsets of a topic that was replaced: at either cluster, another topic may have its
+    /// name by now. Drops all offsets if a cluster does not respond.
     async fn retain_mirrored(
         &self,
         pending: &mut BTreeMap<Arc<str>, Offsets>,
@@ -550,7 +560,8 @@ impl OffsetCopy {
         });
     }
 
-    /// The offset at which a partition was stopped. Later offsets of the two logs mean different records.
+    /// The offset at which a partition was stopped. Later offsets of the two logs mean different
+    /// records.
     fn stopped_at(&self, scope: &Scope, name: &TopicPartition) -> Option<i64> {
         if !matches!(scope, Scope::Stopped(_)) {
             return None;
@@ -636,8 +647,8 @@ impl OffsetCopy {
         commits
     }
 
-    /// Drops the commits of groups with members at the destination, so that they cause no records. If a broker does not list its groups,
-    /// the commits stay, and the broker refuses them.
+    /// Drops the commits of groups with members at the destination, so that they cause no records.
+    /// If a broker does not list its groups, the commits stay, and the broker refuses them.
     async fn leave_active(
         &self,
         commits: &mut BTreeMap<Arc<str>, Offsets>,

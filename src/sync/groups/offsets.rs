@@ -1,5 +1,6 @@
-//! Compares the offsets that the source's groups have committed at both clusters. Says which offsets to check, which to commit, and
-//! which records must precede the commits. Must not send a request. Must not decide about one offset: `domain::groups` does.
+//! Compares the offsets that the source's groups have committed at both clusters. Says which
+//! offsets to check, which to commit, and which records must precede the commits. Must not send a
+//! request. Must not decide about one offset: `domain::groups` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +17,8 @@ use truemirror_kafka::consumer_groups::offsets::{Committed, Logs};
 
 use super::records::Change;
 
-/// An offset that was committed this long ago is committed again: brokers forget offsets that nobody renews
-/// (`offsets.retention.minutes`).
+/// An offset that was committed this long ago is committed again: brokers forget offsets that
+/// nobody renews (`offsets.retention.minutes`).
 const RENEWED_AFTER: Duration = Duration::from_secs(3_600);
 
 /// Commits in flight at the same time. A broker responds to a commit only after its replication.
@@ -103,8 +104,9 @@ impl OurOffsets {
         });
     }
 
-    /// Follows the state topic, for the groups that the round has `found` at the source and `here`. Leaves out a topic of a group
-    /// until its inherited commits are taken over: nothing is committed there.
+    /// Follows the state topic, for the groups that the round has `found` at the source and `here`.
+    /// Leaves out a topic of a group until its inherited commits are taken over: nothing is
+    /// committed there.
     pub(super) fn load(
         &mut self,
         records: &GroupRecords,
@@ -162,8 +164,8 @@ impl OurOffsets {
         groups.collect()
     }
 
-    /// The offsets to commit for a group, from its offsets at both clusters. Also counts the offsets that are higher at the destination
-    /// because another client committed them.
+    /// The offsets to commit for a group, from its offsets at both clusters. Also counts the
+    /// offsets that are higher at the destination because another client committed them.
     pub(super) fn wanted(
         &self,
         group: &str,
@@ -187,16 +189,16 @@ impl OurOffsets {
                     continue;
                 }
             };
-            // Consumers that work in parallel list the finished records in the metadata, counted from the offset. With another offset
-            // they would skip records.
+            // Consumers that work in parallel list the finished records in the metadata, counted
+            // from the offset. With another offset they would skip records.
             let metadata = if offset == committed.offset {
                 Arc::clone(&committed.metadata)
             } else {
                 "".into()
             };
             let target = Committed { offset, metadata };
-            // An offset is cut if the destination's log is too short for it. Every round checks a cut offset, and commits it only if it
-            // changes or must be renewed.
+            // An offset is cut if the destination's log is too short for it. Every round checks a
+            // cut offset, and commits it only if it changes or must be renewed.
             if !known.stands_at(name.partition, offset) || found != Some(&target) {
                 wanted.insert(name.clone(), target);
             }
@@ -204,7 +206,8 @@ impl OurOffsets {
         (wanted, ahead)
     }
 
-    /// Takes a group's offsets at the destination, and the commits that will follow. Returns the records to write first.
+    /// Takes a group's offsets at the destination, and the commits that will follow. Returns the
+    /// records to write first.
     pub(super) fn intend(
         &mut self,
         group: &Arc<str>,

@@ -31,8 +31,8 @@ pub async fn read_all(
     brokers.into_iter().zip(responses).collect()
 }
 
-/// Committed offsets of these groups at the destination. A group whose coordinator does not respond is left out: it waits for
-/// the next round.
+/// Committed offsets of these groups at the destination. A group whose coordinator does not respond
+/// is left out: it waits for the next round.
 pub(super) async fn read_destination(
     context: &MirrorContext,
     groups: &[Arc<str>],

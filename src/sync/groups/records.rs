@@ -1,5 +1,5 @@
-//! The records about a mirror's groups during one round: read at its start, and kept up to date with its writes. Must not choose the
-//! records to write.
+//! The records about a mirror's groups during one round: read at its start, and kept up to date
+//! with its writes. Must not choose the records to write.
 
 use std::sync::Arc;
 
@@ -30,7 +30,8 @@ impl Recorded {
         })
     }
 
-    /// Writes the changes. After an error the round must not act on them, and the next round reads the records again.
+    /// Writes the changes. After an error the round must not act on them, and the next round reads
+    /// the records again.
     pub(crate) async fn write(&mut self, changes: Vec<Change>) -> Result<(), Unavailable> {
         if changes.is_empty() {
             return Ok(());

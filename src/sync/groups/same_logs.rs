@@ -1,5 +1,6 @@
-//! Finds out whether the source's offsets still mean the records of the copies. A source that has lost the end of a log gives the same
-//! offsets to other records, and its groups can commit them before the owner of the partition has noticed. Must not change a state.
+//! Finds out whether the source's offsets still mean the records of the copies. A source that has
+//! lost the end of a log gives the same offsets to other records, and its groups can commit them
+//! before the owner of the partition has noticed. Must not change a state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use truemirror_verify::last_record::is_at_source;
 
 use crate::jobs::context::MirrorContext;
 
-/// The time limit of one partition, and of all partitions of a round. The last round of a topic must end soon.
+/// The time limit of one partition, and of all partitions of a round. The last round of a topic
+/// must end soon.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(1);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -30,13 +32,14 @@ pub(super) enum Mismatch {
     Unknown,
 }
 
-/// The partitions whose logs were equal, each with the source's leader epoch at that time. A log loses its end only with a new epoch.
+/// The partitions whose logs were equal, each with the source's leader epoch at that time. A log
+/// loses its end only with a new epoch.
 #[derive(Debug, Default)]
 pub(super) struct SameLogs(BTreeMap<TopicPartition, LeaderEpoch>);
 
 impl SameLogs {
-    /// Compares the ends of these copies with the source, once for each leader epoch. The source's metadata must be newer than the
-    /// offsets of its groups.
+    /// Compares the ends of these copies with the source, once for each leader epoch. The source's
+    /// metadata must be newer than the offsets of its groups.
     pub(super) async fn mismatches(
         &mut self,
         context: &MirrorContext,
@@ -50,7 +53,8 @@ impl SameLogs {
             (!is_known).then_some((name, log, epoch))
         });
         let compared = stream::iter(new.collect::<Vec<_>>()).map(|(name, log, epoch)| async move {
-            // A timeout polls once, also after its deadline. Thousands of such requests would hold up the connection.
+            // A timeout polls once, also after its deadline. Thousands of such requests would hold
+            // up the connection.
             if Instant::now() >= until {
                 return (name, epoch, Some(Mismatch::Unknown));
             }

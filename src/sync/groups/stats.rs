@@ -1,4 +1,5 @@
-//! Counts the results of one round about groups, and keeps its most important error. Must not send a request.
+//! Counts the results of one round about groups, and keeps its most important error. Must not send
+//! a request.
 
 use std::error::Error;
 
@@ -52,8 +53,8 @@ impl RoundStats {
         self.failed(format!("{what}: {code}{remedy}"), passes(code));
     }
 
-    /// Counts a group that cannot get its `commits`, because it has members at the destination. If it is behind them, it would handle
-    /// records twice after a switch.
+    /// Counts a group that cannot get its `commits`, because it has members at the destination. If
+    /// it is behind them, it would handle records twice after a switch.
     pub(super) fn has_members(&mut self, group: &str, commits: &Offsets, here: Option<&Here>) {
         self.active += 1;
         let behind = commits.iter().find(|(name, commit)| {
@@ -79,7 +80,8 @@ impl RoundStats {
         }
     }
 
-    /// Counts a request without a result. The cluster's contact reports an unreachable broker, once for all jobs.
+    /// Counts a request without a result. The cluster's contact reports an unreachable broker, once
+    /// for all jobs.
     pub(super) fn unreached(&mut self, what: &str, error: &GroupCallError) {
         if let GroupCallError::Refused { api, code } = error {
             return self.failed(format!("{what}: {api}: {code}"), passes(*code));

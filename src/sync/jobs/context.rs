@@ -67,13 +67,15 @@ impl MirrorContext {
         }
     }
 
-    /// False if the pair of the mirror copies quotas and configs of groups. Two directions would undo each other's changes.
+    /// False if the pair of the mirror copies quotas and configs of groups. Two directions would
+    /// undo each other's changes.
     pub(crate) fn copies_cluster_settings(&self) -> bool {
         let pairing = self.states.pairing(&self.mirror);
         pairing.is_none_or(|pairing| pairing.copies_cluster_settings())
     }
 
-    /// True if the source is the cluster that the mirror was begun with, and the mirror has a topic whose desired state fits.
+    /// True if the source is the cluster that the mirror was begun with, and the mirror has a topic
+    /// whose desired state fits.
     #[doc(hidden)]
     pub fn has_topic(&self, fits: impl Fn(DesiredState) -> bool) -> bool {
         let model = self.states.model();

@@ -1,4 +1,5 @@
-//! The outcomes of the jobs of one mirror: each round is counted, and a failure is logged once and shown. Must not run a job.
+//! The outcomes of the jobs of one mirror: each round is counted, and a failure is logged once and
+//! shown. Must not run a job.
 
 pub mod context;
 pub mod periodic;
@@ -21,7 +22,8 @@ use truemirror_metrics::Metrics;
 pub enum RoundError {
     /// A broker does not respond. The contact of its cluster reports that.
     Unreached(String),
-    /// A broker cannot respond now, for example while a coordinator loads. It is logged only if it lasts.
+    /// A broker cannot respond now, for example while a coordinator loads. It is logged only if it
+    /// lasts.
     Passing(String),
     /// An operator should read this error: it says what was refused, and what to do.
     Failed(String),
@@ -79,7 +81,8 @@ impl Jobs {
         shown.values().map(|shown| shown.status.clone()).collect()
     }
 
-    /// Records the outcome of a round that began at `begun`. Logs a failure only if it is new, and then the first success after it.
+    /// Records the outcome of a round that began at `begun`. Logs a failure only if it is new, and
+    /// then the first success after it.
     pub fn ended(&self, job: JobName, begun: Instant, outcome: Result<(), RoundError>) {
         let mirror = &*self.mirror;
         let labels = [mirror, job.name()];
@@ -132,7 +135,8 @@ impl Jobs {
         }
     }
 
-    /// Shows how many records groups would have read again after a failover before the last round; `None` if another process knows it.
+    /// Shows how many records groups would have read again after a failover before the last round;
+    /// `None` if another process knows it.
     pub fn show_repeats(&self, records: Option<i64>) {
         let labels = [&*self.mirror];
         match records {

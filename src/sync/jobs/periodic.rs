@@ -10,7 +10,8 @@ use super::context::MirrorContext;
 #[derive(Clone, Copy, Debug)]
 pub enum Pause {
     For(Duration),
-    /// At least this long. Then until the state topic or its coordinator has changed since the round began, or until the deadline.
+    /// At least this long. Then until the state topic or its coordinator has changed since the
+    /// round began, or until the deadline.
     UntilChange(Duration, Option<Instant>),
 }
 
@@ -23,7 +24,8 @@ pub trait Periodic: Send {
     }
 }
 
-/// Runs rounds until the mirror stops. Never ends earlier, because the end of a job ends its mirror.
+/// Runs rounds until the mirror stops. Never ends earlier, because the end of a job ends its
+/// mirror.
 pub async fn repeat(context: &MirrorContext, mut job: impl Periodic) {
     let (mut records, mut loaded) = (
         context.states.model().watch(),

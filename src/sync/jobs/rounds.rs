@@ -1,5 +1,5 @@
-//! Jobs that report the outcome of each round. They run in the process that coordinates the mirror; every round
-//! has a deadline. Must not know the job.
+//! Jobs that report the outcome of each round. They run in the process that coordinates the mirror;
+//! every round has a deadline. Must not know the job.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
@@ -65,7 +65,8 @@ pub(crate) async fn rounds(
 pub(super) type Reply = oneshot::Sender<Result<(), RoundError>>;
 
 impl Jobs {
-    /// Copies the last changes of ACLs, quotas and the configs of groups. Returns the jobs that have failed.
+    /// Copies the last changes of ACLs, quotas and the configs of groups. Returns the jobs that
+    /// have failed.
     #[doc(hidden)]
     #[truemirror_host::boxed]
     #[doc(hidden)]

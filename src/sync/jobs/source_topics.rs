@@ -1,5 +1,6 @@
-//! Checks whether both clusters still have the mirrored topics. Configs and committed offsets are requested by name, and a name may
-//! belong to another topic since the last listing. Must not handle a missing topic: `sync::topics` does.
+//! Checks whether both clusters still have the mirrored topics. Configs and committed offsets are
+//! requested by name, and a name may belong to another topic since the last listing. Must not
+//! handle a missing topic: `sync::topics` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,8 +14,8 @@ pub fn is_same(mirrored: TopicId, found: &TopicMetadata) -> bool {
     found.error.is_none() && sight(mirrored, Some(found.topic_id), 0) == TopicIdentity::Same
 }
 
-/// Returns those `mirrored` topics, given by name and both ids, that both clusters still have. Call this *after* reading data by topic
-/// name: the data then belongs to the returned topics.
+/// Returns those `mirrored` topics, given by name and both ids, that both clusters still have. Call
+/// this *after* reading data by topic name: the data then belongs to the returned topics.
 ///
 /// # Errors
 /// If a cluster does not respond.

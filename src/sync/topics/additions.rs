@@ -1,5 +1,5 @@
-//! Follows stops that wait for new partitions of the source, and ends their wait. Must not decide how long a stop waits:
-//! `domain::failover::additions` does.
+//! Follows stops that wait for new partitions of the source, and ends their wait. Must not decide
+//! how long a stop waits: `domain::failover::additions` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use super::events::{Effect, Event, Listing};
 use super::table::TopicTable;
 use super::topic::Topic;
 
-/// The pause between listings while a stop waits. Each process must see the new partitions at the destination.
+/// The pause between listings while a stop waits. Each process must see the new partitions at the
+/// destination.
 pub(super) const LISTINGS: Duration = Duration::from_millis(500);
 
 /// A stop that waits for new partitions.
@@ -43,7 +44,8 @@ impl Additions {
         self.listing_began = Some(Instant::now());
     }
 
-    /// Takes a listing of the source. A listing that began before a stop says nothing about this stop.
+    /// Takes a listing of the source. A listing that began before a stop says nothing about this
+    /// stop.
     pub(super) fn listed(&mut self, source: &Listing) {
         let began = self.listing_began;
         let stops = self.stops.iter_mut();
@@ -62,7 +64,8 @@ impl Additions {
         self.is_writing = false;
     }
 
-    /// Finds the waiting stops. Returns the longest pause before the next listing, or `None` if no stop waits.
+    /// Finds the waiting stops. Returns the longest pause before the next listing, or `None` if no
+    /// stop waits.
     pub(super) fn update(&mut self, context: &Context) -> Option<Duration> {
         let topics = context.pick(|topic| topic.stop_adds);
         self.stops.retain(|name, _| topics.contains_key(name));
@@ -79,7 +82,8 @@ impl Additions {
         (!self.stops.is_empty()).then_some(pause)
     }
 
-    /// Ends the waits that are over. `unheard` is the time since the source's last response. Only the mirror's coordinator may call this.
+    /// Ends the waits that are over. `unheard` is the time since the source's last response. Only
+    /// the mirror's coordinator may call this.
     pub(super) fn end_waits(
         &mut self,
         context: &Context,
@@ -122,7 +126,8 @@ impl Additions {
     }
 }
 
-/// `Ok` if all partitions of the source are being copied, or the reason why they cannot be. `None` while the stop must wait.
+/// `Ok` if all partitions of the source are being copied, or the reason why they cannot be. `None`
+/// while the stop must wait.
 fn outcome<'t>(
     context: &Context,
     topic: Option<&'t Topic>,

@@ -10,7 +10,8 @@ use futures::future::{BoxFuture, WeakShared};
 /// A request waits this long for further topics.
 const GATHER: Duration = Duration::from_millis(2);
 
-/// It also waits for the previous request, at most this long. So a busy cluster gets fewer and larger requests.
+/// It also waits for the previous request, at most this long. So a busy cluster gets fewer and
+/// larger requests.
 const BEHIND_PREVIOUS: Duration = Duration::from_secs(1);
 
 /// A controller refuses a request that makes more than 10,000 records.
@@ -23,8 +24,8 @@ struct Open<T, R> {
     response: WeakShared<BoxFuture<'static, Arc<R>>>,
 }
 
-/// The requests of one kind that still take items, by their receiver. A request leaves after all of its items have come, so its response
-/// is as new as that of a single request.
+/// The requests of one kind that still take items, by their receiver. A request leaves after all of
+/// its items have come, so its response is as new as that of a single request.
 pub(super) struct Batches<T, R>(Mutex<BTreeMap<String, Open<T, R>>>);
 
 impl<T, R> Default for Batches<T, R> {
@@ -34,7 +35,8 @@ impl<T, R> Default for Batches<T, R> {
 }
 
 impl<T: Send + 'static, R: Send + Sync + 'static> Batches<T, R> {
-    /// The response to a request with this item, which makes so many `records`. Only the first item's `send` is used.
+    /// The response to a request with this item, which makes so many `records`. Only the first
+    /// item's `send` is used.
     pub(super) fn join<F: Future<Output = R> + Send>(
         &self,
         receiver: &str,

@@ -1,4 +1,5 @@
-//! Records that a topic is compacted, and where its logs ended when that changed. Must not compare logs.
+//! Records that a topic is compacted, and where its logs ended when that changed. Must not compare
+//! logs.
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use truemirror_kafka::offsets::OffsetKind;
 use super::context::Context;
 use super::step_error::StepError;
 
-/// Opens the note of a compacted source topic. Must come before the copy is compacted too. `ids` has the source first.
+/// Opens the note of a compacted source topic. Must come before the copy is compacted too. `ids`
+/// has the source first.
 pub(super) async fn note_compaction(
     context: &Context,
     topic: &Arc<str>,
@@ -24,7 +26,8 @@ pub(super) async fn note_compaction(
     context.set_note(Note::Compacted, topic, note).await
 }
 
-/// Closes an open note. Must come after the leaders of both clusters have ended the compaction: no cleaner touches later offsets then.
+/// Closes an open note. Must come after the leaders of both clusters have ended the compaction: no
+/// cleaner touches later offsets then.
 pub(super) async fn note_end_of_compaction(
     context: &Context,
     topic: &Arc<str>,
@@ -43,8 +46,9 @@ pub(super) async fn note_end_of_compaction(
         return context.set_note(Note::Compacted, topic, None).await;
     }
 
-    // A partition without a leader must not hold up the copy of the others. The note then stays open until the next hold, which removes
-    // nothing: comparisons only accept more holes meanwhile.
+    // A partition without a leader must not hold up the copy of the others. The note then stays
+    // open until the next hold, which removes nothing: comparisons only accept more holes
+    // meanwhile.
     let requests = &context.requests;
     let ends = requests.ends(&context.source, topic, OffsetKind::HighWatermark);
     let Ok(ends) = ends.await else {

@@ -1,4 +1,5 @@
-//! The clusters and settings of a mirror, and its records in the state topic. Must not send a request about a topic to a cluster.
+//! The clusters and settings of a mirror, and its records in the state topic. Must not send a
+//! request about a topic to a cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +37,8 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// True if this process coordinates the mirror: the coordinator creates, widens and holds topics.
+    /// True if this process coordinates the mirror: the coordinator creates, widens and holds
+    /// topics.
     pub(super) fn coordinates(&self) -> bool {
         self.states.coordinates(&self.mirror)
     }
@@ -73,7 +75,8 @@ impl Context {
         self.record(topic).unwrap_or_default().desired
     }
 
-    /// The desired state for creating, widening and holding a topic. A topic counts as mirrored while its stop waits for new partitions.
+    /// The desired state for creating, widening and holding a topic. A topic counts as mirrored
+    /// while its stop waits for new partitions.
     pub(super) fn prepared_for(&self, topic: &Arc<str>) -> DesiredState {
         let record = self.record(topic).unwrap_or_default();
         record.desired_of(PartitionState::Unknown)
@@ -84,7 +87,8 @@ impl Context {
         self.record(topic).is_some_and(|r| r.recreating.is_some())
     }
 
-    /// True if this process must still record that the copy of a pair is held. Without that record a release by hand goes unnoticed.
+    /// True if this process must still record that the copy of a pair is held. Without that record
+    /// a release by hand goes unnoticed.
     pub(super) fn must_note_hold(&self, topic: &Arc<str>) -> bool {
         self.pairing.is_some()
             && self.coordinates()
@@ -117,7 +121,8 @@ impl Context {
         self.states.model().rival(&self.mirror, topic)
     }
 
-    /// The current record of a topic. Only the mirror's coordinator gets a response, so the response is also the right to act.
+    /// The current record of a topic. Only the mirror's coordinator gets a response, so the
+    /// response is also the right to act.
     pub(super) async fn read_record(
         &self,
         topic: &Arc<str>,

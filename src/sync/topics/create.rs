@@ -1,4 +1,5 @@
-//! Creates a topic at the destination, or adds partitions to it. Must not decide when: `domain::topics::desired` does.
+//! Creates a topic at the destination, or adds partitions to it. Must not decide when:
+//! `domain::topics::desired` does.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ use super::events::Ready;
 use super::own_configs;
 use super::step_error::{StepError, refused};
 
-/// Does `step` for a topic that has `partitions` at the source, and waits until all of its partitions have leaders.
+/// Does `step` for a topic that has `partitions` at the source, and waits until all of its
+/// partitions have leaders.
 pub(super) async fn prepare(
     context: &Context,
     topic: &Arc<str>,
@@ -53,9 +55,10 @@ pub(super) async fn prepare(
     }
 }
 
-/// Creates a topic with the held configs. The configs to restore are written down first: the topic may be stopped before it is ever held.
-/// If the topic `was_refused` before, a request with `validate_only` comes first. Otherwise every retry would write
-/// a record and remove it again. This request counts against the quota, too.
+/// Creates a topic with the held configs. The configs to restore are written down first: the topic
+/// may be stopped before it is ever held. If the topic `was_refused` before, a request with
+/// `validate_only` comes first. Otherwise every retry would write a record and remove it again.
+/// This request counts against the quota, too.
 pub(super) async fn create(
     context: &Context,
     topic: &Arc<str>,
@@ -83,7 +86,8 @@ pub(super) async fn create(
     };
     let connection = context.destination.controller().await?;
     let held = held_configs(&source.effective, &Values::new());
-    // These configs depend on the version of the brokers. With them, the hold needs no request of its own.
+    // These configs depend on the version of the brokers. With them, the hold needs no request of
+    // its own.
     let mut all_held = held_configs(&source.effective, &effective(&defaults));
     all_held.retain(|key, _| held.contains_key(key) || !exclude(key));
     new.configs.extend(
@@ -101,7 +105,8 @@ pub(super) async fn create(
     }
     let known = context.read_record(topic).await?;
     let is_new = known.is_none();
-    // The listing can be older than a topic that clients have created since the failover. The next round leaves this topic to them.
+    // The listing can be older than a topic that clients have created since the failover. The next
+    // round leaves this topic to them.
     let is_failed_over = is_new && context.states.model().are_all_stopped(&context.mirror);
     let created_by_clients =
         || StepError::Waiting("the destination has got the topic since the last listing".into());
@@ -149,8 +154,8 @@ pub(super) async fn create(
     error.map_or(Ok(()), Err)
 }
 
-/// Creates a stopped topic that a recreation has deleted, with the configs of its record. Needs no source. False if the topic was never
-/// held: its record does not say then whether it is compacted.
+/// Creates a stopped topic that a recreation has deleted, with the configs of its record. Needs no
+/// source. False if the topic was never held: its record does not say then whether it is compacted.
 pub(super) async fn create_from_record(
     context: &Context,
     topic: &Arc<str>,
@@ -194,8 +199,9 @@ pub(super) async fn create_from_record(
     Ok(true)
 }
 
-/// Configs with the defaults of the destination's brokers. Each topic shows them, and the state topic exists before all others. Empty if
-/// the destination refuses: Kafka's defaults count then, until the topic is held.
+/// Configs with the defaults of the destination's brokers. Each topic shows them, and the state
+/// topic exists before all others. Empty if the destination refuses: Kafka's defaults count then,
+/// until the topic is held.
 async fn destination_defaults(context: &Context) -> Result<Configs, StepError> {
     let connection = context.destination.any(Lane::Control).await?;
     let found = context
@@ -205,7 +211,8 @@ async fn destination_defaults(context: &Context) -> Result<Configs, StepError> {
     Ok(found.unwrap_or_default())
 }
 
-/// Creates the topic, or only validates it. Leaves out the configs that the destination refuses, and returns them.
+/// Creates the topic, or only validates it. Leaves out the configs that the destination refuses,
+/// and returns them.
 async fn try_to_create(
     connection: &Connection,
     new: &mut NewTopic,
@@ -232,8 +239,8 @@ async fn try_to_create(
     created.map(|()| left_out)
 }
 
-/// Removes the configs that the destination refuses from a topic to be created, and returns them. Tries one further config at a time,
-/// beside the held ones.
+/// Removes the configs that the destination refuses from a topic to be created, and returns them.
+/// Tries one further config at a time, beside the held ones.
 async fn leave_refused_out(
     connection: &Connection,
     new: &mut NewTopic,

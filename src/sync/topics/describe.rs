@@ -16,10 +16,12 @@ use super::step_error::{StepError, describe_refused};
 use crate::jobs::polls::Polls;
 use crate::jobs::source_topics::is_same;
 
-/// How long a created or widened topic may take until metadata shows all of its leaders; then the next round retries.
+/// How long a created or widened topic may take until metadata shows all of its leaders; then the
+/// next round retries.
 const LEADERS_DEADLINE: Duration = Duration::from_secs(15);
 
-/// Pauses between polls for the leaders of a new topic. The request is small, and the next topic waits for this step.
+/// Pauses between polls for the leaders of a new topic. The request is small, and the next topic
+/// waits for this step.
 const LEADER_PAUSES: Backoff = Backoff {
     first: Duration::from_millis(10),
     cap: Duration::from_millis(200),

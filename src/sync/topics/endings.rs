@@ -1,5 +1,5 @@
-//! Finds the records whose topics are gone, removes the mirror's ACLs of these names, and marks the records as ended. Must not decide:
-//! `domain::topics::ending` does.
+//! Finds the records whose topics are gone, removes the mirror's ACLs of these names, and marks the
+//! records as ended. Must not decide: `domain::topics::ending` does.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -74,8 +74,9 @@ impl Endings {
         }
     }
 
-    /// A command belongs to the topic that it has made writable. So its record stays when the other cluster is built anew, and goes when
-    /// two listings in a row lack that topic. The planner ignores the record from the first of them on.
+    /// A command belongs to the topic that it has made writable. So its record stays when the other
+    /// cluster is built anew, and goes when two listings in a row lack that topic. The planner
+    /// ignores the record from the first of them on.
     fn forget_commands(
         &mut self,
         context: &Arc<Context>,
@@ -105,7 +106,8 @@ impl Endings {
 }
 
 async fn end(context: &Context, mut records: Records, has_source: bool) -> Result<(), StepError> {
-    // A listing also leaves out the topics that truemirror may not see. A request by name tells them apart.
+    // A listing also leaves out the topics that truemirror may not see. A request by name tells
+    // them apart.
     let names = Topics::Named(records.keys().cloned().collect());
     let source = match has_source {
         true => Some(context.source.refresh(names.clone()).await?),
@@ -116,7 +118,8 @@ async fn end(context: &Context, mut records: Records, has_source: bool) -> Resul
     let _lock = context.read_only.exclusive_lock().await;
     let (_, current) = context.states.records_here(&context.mirror).await?;
     records.retain(|name, record| current.get(name) == Some(record));
-    // Kafka keeps the ACLs of a deleted topic. They would deny writes to the next topic of this name.
+    // Kafka keeps the ACLs of a deleted topic. They would deny writes to the next topic of this
+    // name.
     let (mut there, mut here) = (Vec::new(), Vec::new());
     for (name, record) in &records {
         there.extend(record.write_fences.at_source.map(|_| rule(name)));

@@ -1,4 +1,5 @@
-//! The events that the reconciler handles, and the effects that its parts return. Must not hold state.
+//! The events that the reconciler handles, and the effects that its parts return. Must not hold
+//! state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ pub(super) enum Event {
     /// The listings of the source and of the destination.
     Listed(Listing, Listing),
     StepEnded(Arc<str>, StepResult),
-    /// The topic was held a while ago. If another mirror wants it too, the state topic says so by now.
+    /// The topic was held a while ago. If another mirror wants it too, the state topic says so by
+    /// now.
     Claimed(Arc<str>, Hold),
     /// A write to the state topic has ended: true if it succeeded.
     Written(bool),

@@ -1,5 +1,6 @@
-//! Keeps a mirror away from the topics and partitions that clients create at the destination after a failover. The old source can return
-//! with topics of the same names, or with topics that the mirror has missed. Must not send a request to a cluster.
+//! Keeps a mirror away from the topics and partitions that clients create at the destination after
+//! a failover. The old source can return with topics of the same names, or with topics that the
+//! mirror has missed. Must not send a request to a cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use super::selection::Selection;
 pub(super) struct FailedOver {
     /// The topics whose stop is complete.
     released: BTreeSet<Arc<str>>,
-    /// True if the mirror has topics, and all of them are stopped. Never true in a pair, whose planner decides about new topics.
+    /// True if the mirror has topics, and all of them are stopped. Never true in a pair, whose
+    /// planner decides about new topics.
     all_stopped: bool,
     /// The new topics that the log has named since all topics are stopped.
     logged: BTreeSet<Arc<str>>,
@@ -35,7 +37,8 @@ impl FailedOver {
         before != self.released
     }
 
-    /// How many of a topic's `partitions` are the mirror's; `None` if the topic is not. Partitions that came after a stop need no stop.
+    /// How many of a topic's `partitions` are the mirror's; `None` if the topic is not. Partitions
+    /// that came after a stop need no stop.
     pub(super) fn own_partitions(
         &self,
         context: &Context,
@@ -49,8 +52,9 @@ impl FailedOver {
         last.map(|last| last.saturating_add(1))
     }
 
-    /// True if the mirror must not create this new topic of the source: the destination belongs to its clients since the failover. Records
-    /// nothing, so the mirror begins with the topic as soon as any topic is started.
+    /// True if the mirror must not create this new topic of the source: the destination belongs to
+    /// its clients since the failover. Records nothing, so the mirror begins with the topic as soon
+    /// as any topic is started.
     pub(super) fn holds_back(
         &mut self,
         context: &Context,
@@ -73,8 +77,8 @@ impl FailedOver {
         is_held_back
     }
 
-    /// True for an existing destination topic that the mirror finds only after its failover. Records the topic as stopped, so that only
-    /// `truemirror start` begins with it.
+    /// True for an existing destination topic that the mirror finds only after its failover.
+    /// Records the topic as stopped, so that only `truemirror start` begins with it.
     pub(super) fn leaves_to_clients(
         &self,
         context: &Context,

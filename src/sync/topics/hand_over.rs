@@ -1,8 +1,10 @@
-//! Takes over the write fence that a switch in the other direction has left at the destination: truemirror can write then, and clients
-//! still cannot. Must not decide whom to deny: `domain::topics::write_fence` does.
+//! Takes over the write fence that a switch in the other direction has left at the destination:
+//! truemirror can write then, and clients still cannot. Must not decide whom to deny:
+//! `domain::topics::write_fence` does.
 //!
-//! A super user keeps the ACL as its own. Otherwise ACLs for the named writers replace the ACL for all users.
-//! They are in force before that ACL goes, so clients find no gap. The stop of the topic removes them.
+//! A super user keeps the ACL as its own. Otherwise ACLs for the named writers replace the ACL for
+//! all users. They are in force before that ACL goes, so clients find no gap. The stop of the topic
+//! removes them.
 
 use std::collections::BTreeMap;
 use std::slice::from_ref;
@@ -54,8 +56,8 @@ fn is_fenced(context: &Context, topic: &Arc<str>) -> bool {
     read(context, |both| both.has_write_fence(topic))
 }
 
-/// Takes over the fence of this topic, if it has one. The same requests take over the fences of all other topics that the mirror has
-/// begun with.
+/// Takes over the fence of this topic, if it has one. The same requests take over the fences of all
+/// other topics that the mirror has begun with.
 pub(super) async fn take_over(context: &Context, topic: &Arc<str>) -> Result<(), StepError> {
     if !is_fenced(context, topic) {
         return Ok(());
@@ -91,8 +93,8 @@ pub(super) async fn take_over(context: &Context, topic: &Arc<str>) -> Result<(),
     replace(context, open).await
 }
 
-/// Records these fences as the mirror's, with the principals to deny. Returns the new records. A fence that must stay is an
-/// error only for the `wanted` topic.
+/// Records these fences as the mirror's, with the principals to deny. Returns the new records. A
+/// fence that must stay is an error only for the `wanted` topic.
 async fn record_as_ours(
     context: &Context,
     wanted: &Arc<str>,

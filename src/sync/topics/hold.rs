@@ -1,5 +1,6 @@
-//! Holds a topic: sets the configs under which brokers neither refuse, change nor delete copied records, and waits until every leader has
-//! them. Must not decide which configs: `domain::topics::desired` does.
+//! Holds a topic: sets the configs under which brokers neither refuse, change nor delete copied
+//! records, and waits until every leader has them. Must not decide which configs:
+//! `domain::topics::desired` does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,7 +59,8 @@ pub(super) async fn hold_or_wait(
             .here_or_elsewhere(&context.mirror, here, elsewhere);
         return result.await;
     }
-    // A topic that is being stopped stays held, but is not held anew. A silent source must not delay its restore.
+    // A topic that is being stopped stays held, but is not held anew. A silent source must not
+    // delay its restore.
     tokio::select! {
         biased;
         result = elsewhere => result,
@@ -66,8 +68,9 @@ pub(super) async fn hold_or_wait(
     }
 }
 
-/// A created topic has the held configs at once, but only [`hold`] records its id, which a way back needs. A process that is about to
-/// coordinate the mirror must not skip that. After the deadline the copy begins anyway: an older coordinator may never record the id.
+/// A created topic has the held configs at once, but only [`hold`] records its id, which a way back
+/// needs. A process that is about to coordinate the mirror must not skip that. After the deadline
+/// the copy begins anyway: an older coordinator may never record the id.
 async fn wait_for_recorded_id(context: &Context, topic: &Arc<str>, topic_id: TopicId) {
     let lacks_id = || {
         let record = context.record(topic);
@@ -78,7 +81,8 @@ async fn wait_for_recorded_id(context: &Context, topic: &Arc<str>, topic_id: Top
     while lacks_id() && polls.next().await {}
 }
 
-/// Ends when the state topic has these partitions as STOPPED. The deadlines of [`wait_for_hold`], which runs beside it, limit the wait.
+/// Ends when the state topic has these partitions as STOPPED. The deadlines of [`wait_for_hold`],
+/// which runs beside it, limit the wait.
 async fn all_stopped(context: &Context, topic: &Arc<str>, partitions: i32) {
     let mut changes = context.states.model().watch();
     let is_stopped = |index| {
@@ -88,8 +92,8 @@ async fn all_stopped(context: &Context, topic: &Arc<str>, partitions: i32) {
     while !(0..partitions).all(is_stopped) && changes.changed().await.is_ok() {}
 }
 
-/// Puts the held configs in force and waits until every leader shows them. The configs to restore are written down first: the source may
-/// be gone when they are needed.
+/// Puts the held configs in force and waits until every leader shows them. The configs to restore
+/// are written down first: the source may be gone when they are needed.
 async fn hold(
     context: &Context,
     topic: &Arc<str>,
@@ -208,8 +212,8 @@ async fn hold(
     })
 }
 
-/// A created topic has its held configs already. Without this empty change, only the failover would show that truemirror lacks the right
-/// to restore them.
+/// A created topic has its held configs already. Without this empty change, only the failover would
+/// show that truemirror lacks the right to restore them.
 async fn ensure_restorable(
     context: &Context,
     connection: &Connection,
@@ -237,7 +241,8 @@ async fn ensure_restorable(
     }
 }
 
-/// Records that the commits at the destination date from before this copy, with the ends of the logs before the first append.
+/// Records that the commits at the destination date from before this copy, with the ends of the
+/// logs before the first append.
 async fn inherit_commits(
     context: &Context,
     topic: &Arc<str>,
@@ -255,7 +260,8 @@ async fn inherit_commits(
     Ok(written.await?)
 }
 
-/// Waits until every leader shows the held configs. The mirror's coordinator, another sidecar, puts them in force.
+/// Waits until every leader shows the held configs. The mirror's coordinator, another sidecar, puts
+/// them in force.
 async fn wait_for_hold(context: &Context, topic: &Arc<str>) -> Result<Hold, StepError> {
     let source = source_configs(context, topic).await?;
     let known = context.record(topic).unwrap_or_default().restored_configs;
@@ -274,7 +280,8 @@ async fn wait_for_hold(context: &Context, topic: &Arc<str>) -> Result<Hold, Step
     })
 }
 
-/// Waits until every leader has the held configs in force. After a while, returns why one leader has not.
+/// Waits until every leader has the held configs in force. After a while, returns why one leader
+/// has not.
 async fn wait_until_held(
     context: &Context,
     topic: &Arc<str>,
@@ -290,8 +297,8 @@ async fn wait_until_held(
     }
 }
 
-/// The smallest `max.message.bytes` of the topic's leaders, or why a leader lacks the held configs. Another broker's response does not say
-/// how a leader treats a batch.
+/// The smallest `max.message.bytes` of the topic's leaders, or why a leader lacks the held configs.
+/// Another broker's response does not say how a leader treats a batch.
 async fn leaders_hold(
     context: &Context,
     topic: &Arc<str>,

@@ -19,7 +19,8 @@ pub(super) async fn list(context: Arc<Context>, selector: TopicSelector, limit: 
     if matches!(source, Ok(Ok(_))) {
         selector.catch_up(&context.source).await;
     }
-    // The destination comes last. A source that returns after a failover responds late, and clients create topics meanwhile.
+    // The destination comes last. A source that returns after a failover responds late, and clients
+    // create topics meanwhile.
     let destination = context.destination.refresh(Topics::All).await;
     let source: Listing = match source {
         Ok(listed) => listed.map_err(Into::into),

@@ -1,8 +1,10 @@
-//! Reconciles the topics of one mirror: finds them at the source, creates and widens them at the destination, holds their configs, and
-//! publishes the state of each topic. Must not touch record data. Must not choose a topic's next step: `domain::topics::desired` does.
+//! Reconciles the topics of one mirror: finds them at the source, creates and widens them at the
+//! destination, holds their configs, and publishes the state of each topic. Must not touch record
+//! data. Must not choose a topic's next step: `domain::topics::desired` does.
 //!
-//! A round lists both clusters, and a check reads the state topic. This file routes both to the parts, which own their state and return
-//! effects. A topic that needs requests gets a step: `create`, `hold`, `restore` or `recreate`. After an error the next round comes sooner.
+//! A round lists both clusters, and a check reads the state topic. This file routes both to the
+//! parts, which own their state and return effects. A topic that needs requests gets a step:
+//! `create`, `hold`, `restore` or `recreate`. After an error the next round comes sooner.
 
 mod additions;
 mod batches;
@@ -81,7 +83,8 @@ use crate::access::read_only::ReadOnly;
 use crate::groups::LastRound;
 use crate::jobs::context::MirrorContext;
 
-/// The pause before a check of the state topic: many changes then need one check. A stop that waits is checked as often.
+/// The pause before a check of the state topic: many changes then need one check. A stop that waits
+/// is checked as often.
 const CHECK_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_CHECK_PAUSE: Duration = Duration::from_millis(500);
 
@@ -102,13 +105,16 @@ pub struct TopicsOptions {
     pub rescue: bool,
     /// Offsets that may be filled in front of a log that begins above 0.
     pub prefix_limit: i64,
-    /// The name of the state topic. The source has one too if it is the destination of other mirrors.
+    /// The name of the state topic. The source has one too if it is the destination of other
+    /// mirrors.
     pub state_topic: Arc<str>,
     /// Identifies the mirror's settings: a process warns if the mirror's coordinator has others.
     pub fingerprint: i64,
-    /// Cancelled after the first attempt to list both clusters, unless they are the same cluster. Until then nothing is created anywhere.
+    /// Cancelled after the first attempt to list both clusters, unless they are the same cluster.
+    /// Until then nothing is created anywhere.
     pub compared: CancellationToken,
-    /// Syncs committed offsets a last time before other clients may write to a stopped topic. Absent if groups are not synced.
+    /// Syncs committed offsets a last time before other clients may write to a stopped topic.
+    /// Absent if groups are not synced.
     pub last_round: Option<LastRound>,
     /// Removes the ACL that denies writes to a stopped topic.
     pub read_only: Arc<ReadOnly>,
@@ -130,11 +136,13 @@ pub enum TopicsError {
     },
 }
 
-/// Prepares the topics of one mirror until the mirror stops. Publishes every change through `sets`. Holds the configs of each topic that
-/// comes through `hold_wanted`, and checks them again if the topic comes again.
+/// Prepares the topics of one mirror until the mirror stops. Publishes every change through `sets`.
+/// Holds the configs of each topic that comes through `hold_wanted`, and checks them again if the
+/// topic comes again.
 ///
 /// # Errors
-/// [`TopicsError`] if waiting cannot help. An unreachable cluster is no error: the loop waits for it without end.
+/// [`TopicsError`] if waiting cannot help. An unreachable cluster is no error: the loop waits for
+/// it without end.
 #[truemirror_host::boxed]
 pub async fn run(
     context: MirrorContext,
@@ -389,8 +397,9 @@ impl TopicReconciler {
                 if link.is_some() && self.schedule.timers().1.is_none() {
                     self.schedule.check_after(CHECK_PAUSE);
                 }
-                // A mirror in the other direction may have stopped. Its history and the end of a loop matter to topics that are not held.
-                // A mirror that stands by would list both clusters all the time; its check finds the end of the pair's turn.
+                // A mirror in the other direction may have stopped. Its history and the end of a
+                // loop matter to topics that are not held. A mirror that stands by would list both
+                // clusters all the time; its check finds the end of the pair's turn.
                 let is_waiting = |name: &Arc<str>| {
                     link != Some(Link::Mutual)
                         || self.context.desired(name) != DesiredState::Stopped
@@ -511,7 +520,8 @@ impl TopicReconciler {
         self.set_metadata_topics();
     }
 
-    /// Prepares the topics that do not need the source, or all known topics if there is no `source`.
+    /// Prepares the topics that do not need the source, or all known topics if there is no
+    /// `source`.
     fn take_destination(&mut self, source: Option<&Metadata>, destination: &Metadata) {
         self.endings
             .listed(&self.context, source, destination, &mut self.effects);
@@ -519,7 +529,8 @@ impl TopicReconciler {
             topic.take_as_listed(&self.context, source, destination, &mut self.effects);
         }
         self.known |= source.is_none();
-        // The state topic may have requested something before these topics were known: check it again.
+        // The state topic may have requested something before these topics were known: check it
+        // again.
         self.schedule.ensure_check();
         self.set_metadata_topics();
     }
@@ -567,7 +578,8 @@ impl TopicReconciler {
         }
     }
 
-    /// Acts on the state topic: continues with recovered, recreated and compared topics, and restores stopped topics.
+    /// Acts on the state topic: continues with recovered, recreated and compared topics, and
+    /// restores stopped topics.
     fn check_states(&mut self) {
         self.schedule.check_started();
         let context = &Arc::clone(&self.context);
@@ -628,7 +640,8 @@ impl TopicReconciler {
     fn publish(&mut self) {
         let (context, begun) = (&self.context, Instant::now());
         let topics = self.topics.iter().filter_map(|(name, topic)| {
-            // A topic that waits to be created has no work yet. A refused topic is published, so that operators see why.
+            // A topic that waits to be created has no work yet. A refused topic is published, so
+            // that operators see why.
             if !topic.is_ready() && !matches!(topic.entry().gate, TopicGate::Failed { .. }) {
                 return None;
             }
@@ -645,8 +658,9 @@ impl TopicReconciler {
         });
         let set = TopicSet {
             topics: topics.collect(),
-            // A deleted mirror has no work, and that is known. Work is shared out only if the topics of all mirrors are known, and the
-            // owners of the state topic's partitions must remove the mirror's records.
+            // A deleted mirror has no work, and that is known. Work is shared out only if the
+            // topics of all mirrors are known, and the owners of the state topic's partitions must
+            // remove the mirror's records.
             known: self.known || self.deletion.is_seen(),
             others: self.others.clone(),
             outdated: self.topics.names(Topic::is_outdated).collect(),

@@ -1,4 +1,5 @@
-//! Chooses the partitions of the destination at which a backlog looks for other producers. Must not send requests.
+//! Chooses the partitions of the destination at which a backlog looks for other producers. Must not
+//! send requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,8 +9,8 @@ use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::Metadata;
 
-/// The partitions of all topics that are neither internal nor ours, by leader. A leader of many partitions gets an even sample of
-/// exactly [`SAMPLE`], so a shorter list is complete.
+/// The partitions of all topics that are neither internal nor ours, by leader. A leader of many
+/// partitions gets an even sample of exactly [`SAMPLE`], so a shorter list is complete.
 pub(super) fn sample(
     destination: &Metadata,
     is_ours: impl Fn(&Arc<str>) -> bool,

@@ -1,5 +1,5 @@
-//! Carries the configs that no mirror copies, such as `min.insync.replicas`, from a deleted destination topic to the new topic. Must not
-//! delete or create a topic.
+//! Carries the configs that no mirror copies, such as `min.insync.replicas`, from a deleted
+//! destination topic to the new topic. Must not delete or create a topic.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use super::step_error::StepError;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// True for a config of the destination's owner. Lists of throttled replicas belong to the replicas of one topic.
+/// True for a config of the destination's owner. Lists of throttled replicas belong to the replicas
+/// of one topic.
 fn is_kept(context: &Context, key: &str) -> bool {
     let exclude = |key: &str| context.excludes(key);
     let is_held = key.starts_with("message.timestamp.")
@@ -29,7 +30,8 @@ fn is_kept(context: &Context, key: &str) -> bool {
     is_own && !key.ends_with(".replication.throttled.replicas")
 }
 
-/// Adds these configs to the topic's record before the topic is deleted. True if the record has changed.
+/// Adds these configs to the topic's record before the topic is deleted. True if the record has
+/// changed.
 pub(super) async fn record(
     context: &Context,
     topic: &Arc<str>,

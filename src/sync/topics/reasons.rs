@@ -1,5 +1,5 @@
-//! Reads and rewrites the FAILED states of a topic that differs from its source, so that their reasons say how far its repair is. Must not
-//! repair the topic.
+//! Reads and rewrites the FAILED states of a topic that differs from its source, so that their
+//! reasons say how far its repair is. Must not repair the topic.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use truemirror_domain::types::TopicId;
 use super::context::Context;
 use super::step_error::StepError;
 
-/// The states of the topic's partitions, as their coordinators know them. Leaves out partitions without a state.
+/// The states of the topic's partitions, as their coordinators know them. Leaves out partitions
+/// without a state.
 pub(super) async fn partition_states(
     context: &Context,
     topic: &Arc<str>,
@@ -48,7 +49,8 @@ pub(super) fn reason(
     )
 }
 
-/// Puts the present policy and the `obstacle` into the reasons of all partitions that wait for the repair.
+/// Puts the present policy and the `obstacle` into the reasons of all partitions that wait for the
+/// repair.
 pub(super) async fn show_obstacle(
     context: &Context,
     topic: &Arc<str>,
@@ -62,7 +64,8 @@ pub(super) async fn show_obstacle(
     .await
 }
 
-/// Records that the partitions do not differ any more. Their owners compare both logs again once the topic has no mark.
+/// Records that the partitions do not differ any more. Their owners compare both logs again once
+/// the topic has no mark.
 pub(super) async fn begin_anew(
     context: &Context,
     topic: &Arc<str>,

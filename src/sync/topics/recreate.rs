@@ -1,5 +1,7 @@
-//! Deletes a destination topic that differs from its source, and creates it anew, or has the records removed that only it has. The mirror's
-//! coordinator does this, and all other sidecars follow. Must not decide: `domain::failback::recreate` does. Must never delete a topic by its name.
+//! Deletes a destination topic that differs from its source, and creates it anew, or has the
+//! records removed that only it has. The mirror's coordinator does this, and all other sidecars
+//! follow. Must not decide: `domain::failback::recreate` does. Must never delete a topic by its
+//! name.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +37,8 @@ use super::truncate::{
 };
 use crate::jobs::polls::{PAUSES, Polls};
 
-/// After all owners have stopped, late requests may still arrive for so long, from a dead process or a lost connection.
+/// After all owners have stopped, late requests may still arrive for so long, from a dead process
+/// or a lost connection.
 const DRAIN: Duration = Duration::from_secs(1);
 
 /// How long the destination may take to delete a topic. After that, the step is retried.
@@ -52,8 +55,8 @@ enum Acted {
     Kept(&'static str),
 }
 
-/// Does the next acts of a recreation. Returns the new topic once it exists, and `None` if there is nothing to do now. An error is also
-/// written into the reasons of the topic's partitions.
+/// Does the next acts of a recreation. Returns the new topic once it exists, and `None` if there is
+/// nothing to do now. An error is also written into the reasons of the topic's partitions.
 pub(super) async fn recreate(
     context: &Context,
     topic: &Arc<str>,
@@ -199,7 +202,8 @@ async fn act(
     ))
 }
 
-/// Compares both logs of these partitions again. A recorded difference can be old, or come from a process that was frozen between two reads.
+/// Compares both logs of these partitions again. A recorded difference can be old, or come from a
+/// process that was frozen between two reads.
 async fn differs(subject: &Subject<'_>, partitions: Vec<i32>) -> Result<bool, StepError> {
     match subject.compare(partitions).await {
         Verdict::Differs(_) => Ok(true),
@@ -220,7 +224,8 @@ fn kept_equal(subject: &Subject<'_>) -> Acted {
     )
 }
 
-/// Marks the topic if it still differs, and if its repair can be completed. Until then its other partitions go on.
+/// Marks the topic if it still differs, and if its repair can be completed. Until then its other
+/// partitions go on.
 async fn begin(context: &Context, subject: &Subject<'_>) -> Result<Acted, RepairError> {
     let (topic, topic_id) = (subject.name, subject.at_destination.topic_id);
     ensure_transactions_ended_or_alive(subject).await?;
@@ -310,8 +315,8 @@ async fn mark(
     Ok(marked.map(drop)?)
 }
 
-/// Deletes the topic with this id, if the state topic still wants that and this process still has its lease. Waits until the destination
-/// does not show the topic any more.
+/// Deletes the topic with this id, if the state topic still wants that and this process still has
+/// its lease. Waits until the destination does not show the topic any more.
 async fn delete(
     context: &Context,
     topic: &Arc<str>,

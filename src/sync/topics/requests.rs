@@ -1,4 +1,5 @@
-//! The requests about one topic that the steps of many topics share. Each topic gets its own outcome. Must not retry.
+//! The requests about one topic that the steps of many topics share. Each topic gets its own
+//! outcome. Must not retry.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;

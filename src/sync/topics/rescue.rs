@@ -1,5 +1,6 @@
-//! Saves the records that only the destination has, before a recreation deletes their topic or a truncation removes them. Must not delete
-//! anything, nor copy records itself: `truemirror_rescue` does.
+//! Saves the records that only the destination has, before a recreation deletes their topic or a
+//! truncation removes them. Must not delete anything, nor copy records itself: `truemirror_rescue`
+//! does.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -27,14 +28,15 @@ const UNDER_WAY: Duration = Duration::from_secs(3);
 /// The records to save.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Which<'a> {
-    /// The records from these offsets on, and all records that are written meanwhile. The whole topic is to be deleted.
+    /// The records from these offsets on, and all records that are written meanwhile. The whole
+    /// topic is to be deleted.
     Topic(&'a [(i32, i64)]),
     /// The records from these offsets on, by partition.
     From(&'a [(i32, i64)]),
 }
 
-/// Copies the records that the source does not have to a rescue topic. The name of this topic is in the state topic first, so that another
-/// process continues with the same one.
+/// Copies the records that the source does not have to a rescue topic. The name of this topic is in
+/// the state topic first, so that another process continues with the same one.
 pub(super) async fn save_records(
     context: &Context,
     subject: &Subject<'_>,

@@ -1,5 +1,5 @@
-//! Gives a stopped topic to its clients: commits the last group offsets, restores the configs, and removes the ACL that denies writes. Must
-//! not decide when a topic is stopped.
+//! Gives a stopped topic to its clients: commits the last group offsets, restores the configs, and
+//! removes the ACL that denies writes. Must not decide when a topic is stopped.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,8 +24,9 @@ use crate::configs::alter::alter;
 use crate::jobs::polls::PAUSES;
 use crate::jobs::source_topics::is_same;
 
-/// Restores a stopped topic: sets the configs that it must have, lets other clients write to it, and writes down that this is done. This
-/// happens once. Later changes of the configs are not undone.
+/// Restores a stopped topic: sets the configs that it must have, lets other clients write to it,
+/// and writes down that this is done. This happens once. Later changes of the configs are not
+/// undone.
 pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), StepError> {
     // The read model may not show yet that the topic was restored.
     let found = context.read_record(topic).await?;
@@ -65,7 +66,8 @@ pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), S
     restored
 }
 
-/// Restores many stopped topics with shared requests, in the order of [`restore`]. Leaves every special case and every error to it.
+/// Restores many stopped topics with shared requests, in the order of [`restore`]. Leaves every
+/// special case and every error to it.
 pub(super) async fn restore_together(
     context: &Context,
     topics: &[Arc<str>],
@@ -125,7 +127,8 @@ pub(super) async fn restore_together(
     Ok(())
 }
 
-/// False if the destination has no topic of this name, or another one. Checks twice: a lagging broker may say so for a moment.
+/// False if the destination has no topic of this name, or another one. Checks twice: a lagging
+/// broker may say so for a moment.
 async fn is_still_there(
     context: &Context,
     topic: &Arc<str>,

@@ -1,5 +1,5 @@
-//! Reads the facts that can keep a repair from a topic, and records the facts for later repairs. Must not decide:
-//! `domain::failback::restraint` does.
+//! Reads the facts that can keep a repair from a topic, and records the facts for later repairs.
+//! Must not decide: `domain::failback::restraint` does.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ use truemirror_kafka::records::reader::ReadError;
 use super::context::Context;
 use crate::topics::step_error::StepError;
 
-/// Clients are writing if the topic grows in each of these times. The first one also lets a new fence take effect.
+/// Clients are writing if the topic grows in each of these times. The first one also lets a new
+/// fence take effect.
 const WATCHES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
 
 async fn is_of_client(
@@ -47,7 +48,8 @@ async fn is_of_client(
     }
 }
 
-/// On the way back of a late start, keeps its offsets here too: a later process may not reach the state topic of the source in time.
+/// On the way back of a late start, keeps its offsets here too: a later process may not reach the
+/// state topic of the source in time.
 pub(super) async fn note_late_start(
     context: &Context,
     topic: &Arc<str>,

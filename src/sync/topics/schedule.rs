@@ -1,4 +1,5 @@
-//! When the reconciler lists both clusters, checks the state topic and publishes its topics. Must not wait.
+//! When the reconciler lists both clusters, checks the state topic and publishes its topics. Must
+//! not wait.
 
 use std::time::Duration;
 
@@ -82,7 +83,8 @@ impl Schedule {
     }
 }
 
-/// The pause between two publications in a burst of topics: for each published partition, and at most.
+/// The pause between two publications in a burst of topics: for each published partition, and at
+/// most.
 const BURST_PAUSE: Duration = Duration::from_millis(4);
 const LONGEST_BURST_PAUSE: Duration = Duration::from_secs(5);
 
@@ -103,8 +105,9 @@ impl Publication {
         }
     }
 
-    /// The earliest time of the next publication. Each publication reads all topics, and the group then assigns all partitions again. So the
-    /// pause grows with the partitions while `more_follow`.
+    /// The earliest time of the next publication. Each publication reads all topics, and the group
+    /// then assigns all partitions again. So the pause grows with the partitions while
+    /// `more_follow`.
     pub(super) fn next_at(&self, more_follow: bool) -> Instant {
         let partitions = if more_follow { self.partitions } else { 0 };
         let burst = (BURST_PAUSE * partitions).min(LONGEST_BURST_PAUSE);
@@ -112,13 +115,15 @@ impl Publication {
     }
 }
 
-/// The time limit for listing the source. No partition has an owner before the topics are known, so a stop waits for this listing: it
-/// must not wait longer than for any silent source. Later listings give a slow source the whole `request_timeout`.
+/// The time limit for listing the source. No partition has an owner before the topics are known, so
+/// a stop waits for this listing: it must not wait longer than for any silent source. Later
+/// listings give a slow source the whole `request_timeout`.
 pub(super) fn source_timeout(is_known: bool, source: &ContactView) -> Duration {
     if is_known {
         Duration::MAX
     } else if source.error.is_some() && source.since_last_answer.is_none() {
-        // The state topic was not loaded at the end of the first listing. The source has had its time.
+        // The state topic was not loaded at the end of the first listing. The source has had its
+        // time.
         Duration::from_secs(1)
     } else {
         SILENT

@@ -1,4 +1,5 @@
-//! Decides which topics belong to the mirror by its configuration, and stops the topics that it excludes. Must not list a cluster.
+//! Decides which topics belong to the mirror by its configuration, and stops the topics that it
+//! excludes. Must not list a cluster.
 
 use std::sync::Arc;
 
@@ -53,7 +54,8 @@ impl Selection {
         }
     }
 
-    /// True for a recorded topic that this process looks after. Its origin does not matter: whatever has a record must be able to stop.
+    /// True for a recorded topic that this process looks after. Its origin does not matter:
+    /// whatever has a record must be able to stop.
     pub(super) fn includes(&self, context: &Context, name: &Arc<str>) -> bool {
         self.filter().matches(name) || self.awaits_stop(context, name)
     }
@@ -68,8 +70,9 @@ impl Selection {
             })
     }
 
-    /// True for a topic that an earlier configuration of this process included, and the current one does not. A topic that neither
-    /// included may belong to another process with another file. Never true with `on_unselected = "keep"`.
+    /// True for a topic that an earlier configuration of this process included, and the current one
+    /// does not. A topic that neither included may belong to another process with another file.
+    /// Never true with `on_unselected = "keep"`.
     fn is_excluded(&self, name: &str) -> bool {
         self.on_unselected == OnUnselected::Stop
             && !self.filter().matches(name)

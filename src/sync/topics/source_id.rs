@@ -1,4 +1,5 @@
-//! Checks that the source is the cluster that the mirror began with, and records its id and the mirror's settings. Must not fail a topic.
+//! Checks that the source is the cluster that the mirror began with, and records its id and the
+//! mirror's settings. Must not fail a topic.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ pub(super) struct SourceId {
     /// The cluster id in the configuration.
     configured: Option<Arc<str>>,
     fingerprint: i64,
-    /// Why the mirror is halted: the source is another cluster than before, or the prefix has changed.
+    /// Why the mirror is halted: the source is another cluster than before, or the prefix has
+    /// changed.
     halted: Option<String>,
     /// The log says already that the mirror's coordinator has other settings.
     logged_settings: bool,
@@ -41,7 +43,8 @@ impl SourceId {
     /// Compares the source's cluster id with the recorded id. The first contact records it.
     ///
     /// # Errors
-    /// If another cluster responds at the source's address. The mirror halts until an operator confirms the new id in the configuration.
+    /// If another cluster responds at the source's address. The mirror halts until an operator
+    /// confirms the new id in the configuration.
     pub(super) fn check(
         &mut self,
         context: &Context,

@@ -1,4 +1,5 @@
-//! Reads the state topic of the source's own sidecars: they may mirror the same topics in the other direction. Must not write to it.
+//! Reads the state topic of the source's own sidecars: they may mirror the same topics in the other
+//! direction. Must not write to it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,8 @@ impl SourceStates {
         read.is_some_and(|(model, since)| !model.is_loaded() && since.elapsed() <= LOAD_TIMEOUT)
     }
 
-    /// Begins to read the state topic `name` when the source first lists it. True if the reading begins now.
+    /// Begins to read the state topic `name` when the source first lists it. True if the reading
+    /// begins now.
     pub(super) fn open(
         &mut self,
         context: &Context,
@@ -82,7 +84,8 @@ impl SourceStates {
             .find(|mirror| !(is_stopped && Some(mirror) == context.pair()))
     }
 
-    /// By partition: the newest round between the topics with these ids, as both state topics have it now.
+    /// By partition: the newest round between the topics with these ids, as both state topics have
+    /// it now.
     pub(super) fn history(
         &self,
         context: &Context,

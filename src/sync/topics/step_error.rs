@@ -1,4 +1,5 @@
-//! Why a step for a topic was not done, and what an operator can do about it. Must not decide when to retry, or send a request.
+//! Why a step for a topic was not done, and what an operator can do about it. Must not decide when
+//! to retry, or send a request.
 
 use std::sync::Arc;
 
@@ -22,7 +23,8 @@ pub(super) enum StepError {
     Unreached(String),
     /// An election is in progress, or the cluster is slow. The step is retried.
     Waiting(String),
-    /// A cluster refuses, and an operator should read why. The step is retried, because the cluster may allow it later.
+    /// A cluster refuses, and an operator should read why. The step is retried, because the cluster
+    /// may allow it later.
     Refused(String),
 }
 
@@ -92,7 +94,8 @@ pub(super) fn describe_refused(tools: &Tools, topic: &Arc<str>, refusal: Refusal
     refused(error, tools, topic, "DescribeConfigs", -1)
 }
 
-/// The broker's refusal, with a remedy for the operator. `operation` is the ACL operation that the request needs.
+/// The broker's refusal, with a remedy for the operator. `operation` is the ACL operation that the
+/// request needs.
 pub(super) fn refused(
     error: AdminError,
     tools: &Tools,

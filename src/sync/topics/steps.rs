@@ -1,4 +1,5 @@
-//! Queues the steps of all topics, and starts a few at a time. Must not decide which step a topic needs.
+//! Queues the steps of all topics, and starts a few at a time. Must not decide which step a topic
+//! needs.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,14 +18,15 @@ use super::hold::hold_or_wait;
 use super::recreate::recreate;
 use super::restore::{restore, restore_together};
 
-/// Holds of different topics that run at the same time, and as many creations. They share their requests.
+/// Holds of different topics that run at the same time, and as many creations. They share their
+/// requests.
 const AT_ONCE: usize = 100;
 
 /// A recreation reads logs, so it starts only while fewer steps run.
 const RECREATED_AT_ONCE: usize = 8;
 
-/// Stopped topics that share their requests. The last round of each set reads all groups, so sets are large.
-/// The queue of a state partition must have room for a decision of each.
+/// Stopped topics that share their requests. The last round of each set reads all groups, so sets
+/// are large. The queue of a state partition must have room for a decision of each.
 const RESTORED_TOGETHER: usize = 2_500;
 
 /// The steps that wait, and the number of steps that run.
@@ -32,7 +34,8 @@ const RESTORED_TOGETHER: usize = 2_500;
 pub(super) struct Steps {
     waiting: VecDeque<(Arc<str>, Work)>,
     running: usize,
-    /// A topic is copied right after its hold, so holds do not wait until all other topics are created.
+    /// A topic is copied right after its hold, so holds do not wait until all other topics are
+    /// created.
     holds: VecDeque<Arc<str>>,
     holding: usize,
     /// Clients wait for these steps, so they have a queue of their own.
@@ -92,7 +95,8 @@ impl Steps {
     }
 }
 
-/// The futures of restores. Several topics first share their requests. The step of each topic then does what is left, and reports.
+/// The futures of restores. Several topics first share their requests. The step of each topic then
+/// does what is left, and reports.
 pub(super) fn start_restores(
     context: &Arc<Context>,
     topics: Vec<Arc<str>>,
@@ -119,7 +123,8 @@ pub(super) fn start_restores(
     steps.collect()
 }
 
-/// The future of a step. `entry` is absent if the topic was recovered while the step waited. Only a recreation needs `shared`.
+/// The future of a step. `entry` is absent if the topic was recovered while the step waited. Only a
+/// recreation needs `shared`.
 pub(super) fn start(
     context: Arc<Context>,
     topic: Arc<str>,

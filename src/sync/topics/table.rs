@@ -1,4 +1,5 @@
-//! All topics of a mirror: adds and removes them, and hands events to each. Must not change the state of a topic: `topic` does.
+//! All topics of a mirror: adds and removes them, and hands events to each. Must not change the
+//! state of a topic: `topic` does.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -54,8 +55,8 @@ impl TopicTable {
         self.seeded
     }
 
-    /// Adds the topics that the state topic lists, with their ids. They belong to the mirror even if the source does not respond. True if
-    /// a topic is new.
+    /// Adds the topics that the state topic lists, with their ids. They belong to the mirror even
+    /// if the source does not respond. True if a topic is new.
     pub(super) fn seed(&mut self, context: &Context, is_ours: impl Fn(&Arc<str>) -> bool) -> bool {
         let before = self.topics.len();
         let (records, states) = match std::mem::replace(&mut self.seeded, true) {
@@ -63,7 +64,8 @@ impl TopicTable {
                 context.records(),
                 context.states.model().partitions_of(&context.mirror),
             ),
-            // A topic that the configuration does not include any more may be stopped later, and must then be restored.
+            // A topic that the configuration does not include any more may be stopped later, and
+            // must then be restored.
             true => (
                 context.pick(|value| {
                     (value.is_to_be_given_back() || value.stop_adds.is_some())
@@ -144,8 +146,8 @@ impl TopicTable {
         changed
     }
 
-    /// Queues recreations unless the mirror `is_halted`, then holds, then restores. Only the mirror's coordinator may call this. `is_known`
-    /// says that every topic was listed once.
+    /// Queues recreations unless the mirror `is_halted`, then holds, then restores. Only the
+    /// mirror's coordinator may call this. `is_known` says that every topic was listed once.
     pub(super) fn queue_due(
         &mut self,
         context: &Context,

@@ -1,4 +1,5 @@
-//! How the reconciler handles listings and records of the state topic. Must not need a cluster: no step is run.
+//! How the reconciler handles listings and records of the state topic. Must not need a cluster: no
+//! step is run.
 
 use truemirror_coordinator::Handle;
 use truemirror_domain::state_topic::values::{
@@ -17,7 +18,8 @@ use crate::topics::events::ListingError;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The reconciler of mirror "m", which mirrors every topic, in a process that knows what `states` does.
+/// The reconciler of mirror "m", which mirrors every topic, in a process that knows what `states`
+/// does.
 fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<TopicSet>>) {
     let cluster = |side| Cluster::new(ClusterOptions::new(side, vec!["127.0.0.1:1".into()]));
     let contact = |side| Arc::new(Contact::new("m", side));
@@ -62,7 +64,8 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
     )
 }
 
-/// A round in which the source has the first topics and the destination the others, each with one partition.
+/// A round in which the source has the first topics and the destination the others, each with one
+/// partition.
 fn listed(reconciler: &mut TopicReconciler, at_source: &[&str], at_destination: &[&str]) {
     let listed = Event::Listed(
         cluster("source", at_source),

@@ -1,7 +1,8 @@
-//! Holds a repair back while the destination topic has open transactions. Must not end a transaction, nor decide:
-//! `domain::failback::transactions` does.
+//! Holds a repair back while the destination topic has open transactions. Must not end a
+//! transaction, nor decide: `domain::failback::transactions` does.
 //!
-//! Nothing here waits for a marker. The step ends with the obstacle as its error, and the reconciler tries it again.
+//! Nothing here waits for a marker. The step ends with the obstacle as its error, and the
+//! reconciler tries it again.
 
 use std::time::Duration;
 
@@ -19,16 +20,19 @@ use truemirror_removal::{Obstacle, Subject, Unknown};
 
 use super::step_error::StepError;
 
-/// The time in which a producer that is alive is expected to write. A slower one is seen at a later try.
+/// The time in which a producer that is alive is expected to write. A slower one is seen at a later
+/// try.
 const WATCH: Duration = Duration::from_secs(1);
 
-/// Fails unless it is known that no marker is missing in the destination topic. Must come right before each deletion.
+/// Fails unless it is known that no marker is missing in the destination topic. Must come right
+/// before each deletion.
 pub(super) async fn ensure_transactions_ended(subject: &Subject<'_>) -> Result<(), StepError> {
     Box::pin(obstacle(subject)).await?.map_or(Ok(()), Err)
 }
 
-/// Like [`ensure_transactions_ended`], before a repair is decided on. Passes while clients write records: their transactions may never
-/// end, and the restraint that follows must see the writes and hand the topic to an operator. Markers alone are no writes of clients.
+/// Like [`ensure_transactions_ended`], before a repair is decided on. Passes while clients write
+/// records: their transactions may never end, and the restraint that follows must see the writes
+/// and hand the topic to an operator. Markers alone are no writes of clients.
 pub(super) async fn ensure_transactions_ended_or_alive(
     subject: &Subject<'_>,
 ) -> Result<(), StepError> {
@@ -38,10 +42,12 @@ pub(super) async fn ensure_transactions_ended_or_alive(
     }
 }
 
-/// Fails unless it is known that no coordinator will write a marker into the destination topic. Must come before each cut.
+/// Fails unless it is known that no coordinator will write a marker into the destination topic.
+/// Must come before each cut.
 ///
-/// Undecided records that no coordinator lists are no obstacle here: a cut leaves such records when it removes the marker of a long
-/// transaction. No marker follows them, and the next cut removes them after the rescue has saved them.
+/// Undecided records that no coordinator lists are no obstacle here: a cut leaves such records when
+/// it removes the marker of a long transaction. No marker follows them, and the next cut removes
+/// them after the rescue has saved them.
 pub(super) async fn ensure_no_marker_follows(subject: &Subject<'_>) -> Result<(), StepError> {
     let cluster = subject.destination;
     ensure_visible(subject).await?;
@@ -71,12 +77,14 @@ async fn ensure_visible(subject: &Subject<'_>) -> Result<Listing, StepError> {
                 obstacle.message(subject.source, subject.destination),
             ))
         }
-        // No grant and no wait makes an old cluster list them. Its leaders still show the transactions that have records.
+        // No grant and no wait makes an old cluster list them. Its leaders still show the
+        // transactions that have records.
         listing @ (Listing::Complete | Listing::Unsupported) => Ok(listing),
     }
 }
 
-/// Why the transactions of the topic allow no repair now. The outer error says that they are unknown.
+/// Why the transactions of the topic allow no repair now. The outer error says that they are
+/// unknown.
 async fn obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError> {
     let cluster = subject.destination;
     let timeout = subject.settings.request_timeout;
@@ -92,7 +100,8 @@ async fn obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError>
         .map_err(unknown)?;
     let pending = pending_markers(cluster, timeout).await.map_err(unknown)?;
 
-    // A transaction can end between both requests. It is hanging only if its records are undecided before and after the coordinators respond.
+    // A transaction can end between both requests. It is hanging only if its records are undecided
+    // before and after the coordinators respond.
     let mut undecided = Vec::new();
     if !earlier.is_empty() {
         undecided = undecided_records(cluster, &names, timeout)
@@ -115,7 +124,8 @@ async fn obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError>
     })
 }
 
-/// Names the first of `count` transactions that no coordinator lists, and the command that aborts it.
+/// Names the first of `count` transactions that no coordinator lists, and the command that aborts
+/// it.
 fn unlisted(tools: &Tools, listing: Listing, first: &UndecidedRecords, count: usize) -> String {
     let state = match listing {
         Listing::Complete => "it is hanging: no coordinator will end it",

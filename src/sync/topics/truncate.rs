@@ -1,4 +1,5 @@
-//! Removes the records that only the destination has from a topic that differs from its source. Must not decide when: `domain::failback::recreate` does.
+//! Removes the records that only the destination has from a topic that differs from its source.
+//! Must not decide when: `domain::failback::recreate` does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +21,9 @@ use super::rescue::{Which, save_records};
 use super::step_error::StepError;
 use super::transactions::ensure_no_marker_follows;
 
-/// Rounds until no partition has a surplus. The end of a log can have the end of an earlier transaction, which is then removed, too.
-/// The cleaner can also remove records between a comparison and the cut.
+/// Rounds until no partition has a surplus. The end of a log can have the end of an earlier
+/// transaction, which is then removed, too. The cleaner can also remove records between a
+/// comparison and the cut.
 const ROUNDS: usize = 8;
 
 /// After a longer rescue, both logs are compared again before the cut.
@@ -115,7 +117,8 @@ fn takeover(context: &Context) -> Result<&Takeover, RepairError> {
     context.takeover.as_ref().ok_or_else(missing)
 }
 
-/// Finds out whether truemirror can remove the end of logs, and whether this partition has an end to remove. Changes nothing.
+/// Finds out whether truemirror can remove the end of logs, and whether this partition has an end
+/// to remove. Changes nothing.
 pub(super) async fn foresee_truncation(
     context: &Context,
     subject: &Subject<'_>,
@@ -152,7 +155,8 @@ async fn check_cuts(
     Ok(())
 }
 
-/// Checks in the state topic that the cut is still wanted. Only the mirror's coordinator gets a response, and only under its lease.
+/// Checks in the state topic that the cut is still wanted. Only the mirror's coordinator gets a
+/// response, and only under its lease.
 fn may_cut(
     context: &Context,
     topic: &Arc<str>,
@@ -179,8 +183,9 @@ fn may_cut(
     })
 }
 
-/// Gives the partitions of an interrupted truncation back to their brokers. Must come before a marked topic gets another treatment: after
-/// a pause, a stop or a change of the policy, no truncation would do that.
+/// Gives the partitions of an interrupted truncation back to their brokers. Must come before a
+/// marked topic gets another treatment: after a pause, a stop or a change of the policy, no
+/// truncation would do that.
 pub(super) async fn give_partitions_back(
     context: &Context,
     topic: &Arc<str>,

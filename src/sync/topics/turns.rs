@@ -1,4 +1,5 @@
-//! Does the acts of a pair's plan in the rounds of the reconciler. Must not decide: `domain::failback::planner` does.
+//! Does the acts of a pair's plan in the rounds of the reconciler. Must not decide:
+//! `domain::failback::planner` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -137,8 +138,9 @@ impl Turns {
         false
     }
 
-    /// Does the acts that need no listing of the source. True if a state topic has given the mirror a topic, or has ended a wait, since
-    /// the last round. True only once for each round that lists both clusters.
+    /// Does the acts that need no listing of the source. True if a state topic has given the mirror
+    /// a topic, or has ended a wait, since the last round. True only once for each round that lists
+    /// both clusters.
     pub(super) fn check(&mut self, context: &Context, effects: &mut Effects) -> bool {
         let Some(pairing) = &context.pairing else {
             return false;

@@ -1,5 +1,5 @@
-//! The rules by which two logs are equal or not. One pass gives the verdict of an alignment, the cut of a truncation and the start of a
-//! rescue, so they cannot disagree. Must not read.
+//! The rules by which two logs are equal or not. One pass gives the verdict of an alignment, the
+//! cut of a truncation and the start of a rescue, so they cannot disagree. Must not read.
 
 mod tests;
 
@@ -20,7 +20,8 @@ use super::zip::{DESTINATION, Pair, SOURCE, Step, Zip};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rules {
     pub(super) shared: Shared,
-    /// The topic is or was compacted below this offset, so each log can lack records there that the other still has.
+    /// The topic is or was compacted below this offset, so each log can lack records there that the
+    /// other still has.
     pub(super) compacted_below: i64,
     /// Both logs had the same records below this offset.
     pub(super) common_end: i64,
@@ -36,8 +37,8 @@ enum Finding {
     Equal,
     /// A cleaner can have removed the record of one log.
     Cleaned,
-    /// The source may never have had the destination's record. A later equal record shows that it had. With `by_key`, a later record of
-    /// the same key is enough for the verdict.
+    /// The source may never have had the destination's record. A later equal record shows that it
+    /// had. With `by_key`, a later record of the same key is enough for the verdict.
     Doubtful {
         by_key: bool,
     },
@@ -62,7 +63,8 @@ impl Rules {
         let (shared, offset) = (self.shared, pair.offset);
         let was_stopped = shared.from_destination == (lacking == Side::Source);
         let marker = batch.filter(|batch| batch.aborts.is_some());
-        // An owner that never compared the logs can have counted the control record of an earlier owner's stop as copied.
+        // An owner that never compared the logs can have counted the control record of an earlier
+        // owner's stop as copied.
         let is_unproved = shared.from_destination && self.copied_epoch().is_none();
         match marker {
             // No cleaner leaves an aborted batch or a client's control record in place of a record.
@@ -72,7 +74,8 @@ impl Rules {
             _ if lacking == Side::Destination => Finding::Cleaned,
             _ if shared.is_behind_reverse_stop(offset) => Finding::Doubtful { by_key: false },
             Some(_) if is_unproved => Finding::Doubtful { by_key: false },
-            // The filler can stand for an aborted record: a source that loses the marker of a copied transaction aborts it.
+            // The filler can stand for an aborted record: a source that loses the marker of a
+            // copied transaction aborts it.
             Some(filler) if self.has_replaced_record(filler) => Finding::Different,
             Some(_) if offset >= shared.below => Finding::Doubtful { by_key: true },
             _ => Finding::Cleaned,
@@ -83,8 +86,8 @@ impl Rules {
         Some(self.shared.fact?.history.source_epoch).filter(|epoch| *epoch != LeaderEpoch::NONE)
     }
 
-    /// True if another mirror has written this filler into the source after the newest round had read its offset: the filler has a later
-    /// epoch, or the round has copied a record from there.
+    /// True if another mirror has written this filler into the source after the newest round had
+    /// read its offset: the filler has a later epoch, or the round has copied a record from there.
     fn has_replaced_record(self, filler: &VisibleBatch) -> bool {
         let (shared, offset) = (self.shared, filler.base_offset);
         let was_read = offset < shared.below || shared.is_of_stop(offset);
@@ -123,11 +126,14 @@ impl Mismatch {
 /// The results so far.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    /// The first offset at which the logs are not known to have one origin. A truncation cuts here, and a rescue begins here.
+    /// The first offset at which the logs are not known to have one origin. A truncation cuts here,
+    /// and a rescue begins here.
     pub(super) cut: Option<i64>,
-    /// The first control record of a stop in place of a record. Later records can be equal again, so it can lie below the cut.
+    /// The first control record of a stop in place of a record. Later records can be equal again,
+    /// so it can lie below the cut.
     pub(super) at_stop: Option<i64>,
-    /// The first record behind the last equal record that the way back cannot have copied: the source has a control record there.
+    /// The first record behind the last equal record that the way back cannot have copied: the
+    /// source has a control record there.
     pub(super) uncopied: Option<i64>,
     /// Both logs have an equal record, so they have a common beginning.
     pub(super) is_proved: bool,
@@ -203,7 +209,8 @@ impl Comparison {
         let (finding, outcome) = (rules.find(pair), &mut self.outcome);
         self.keys.compare(theirs, ours);
         if finding == Finding::Equal {
-            // truemirror joins batches, so the rest of one side's batch can be records that the other side has lost.
+            // truemirror joins batches, so the rest of one side's batch can be records that the
+            // other side has lost.
             let batches = pair.source.batch.into_iter().chain(pair.destination.batch);
             let end = batches.map(|batch| batch.end_offset).min();
             self.rules.common_end = rules.common_end.max(end.unwrap_or(offset));
@@ -253,7 +260,8 @@ impl Comparison {
         self.is_over = finding == Finding::Different;
     }
 
-    /// True for a record of a transaction in whose place a stop finds a control record, or a hole that a takeover has left.
+    /// True for a record of a transaction in whose place a stop finds a control record, or a hole
+    /// that a takeover has left.
     fn leaves_out(&mut self, pair: Pair<'_>) -> bool {
         let is_hidden = |batch: &VisibleBatch| batch.transactional && batch.records.is_empty();
         let is_left_out = self.rules.stops

@@ -380,8 +380,8 @@ fn a_commit_marker_contradicts_only_the_record_at_its_offset() {
 
 const OFFSETS: i64 = 3;
 
-/// All logs with a hole, one of two records, an aborted record, a client's marker or a filler at each offset. Also each log with
-/// one batch for all of its records, if it has nothing else.
+/// All logs with a hole, one of two records, an aborted record, a client's marker or a filler at
+/// each offset. Also each log with one batch for all of its records, if it has nothing else.
 fn small_logs() -> Vec<Vec<VisibleBatch>> {
     let mut logs = vec![Vec::new()];
     for at in 0..OFFSETS {

@@ -1,7 +1,9 @@
-//! The calls to brokers that carry no records. Their messages come from the crate kafka-protocol. Must not read what anybody but a configured
-//! broker sent: its decoder reserves as much memory as a count in the message says.
+//! The calls to brokers that carry no records. Their messages come from the crate kafka-protocol.
+//! Must not read what anybody but a configured broker sent: its decoder reserves as much memory as
+//! a count in the message says.
 //!
-//! `default()` of these messages leaves a nullable field empty, not null. An empty filter of names means no name.
+//! `default()` of these messages leaves a nullable field empty, not null. An empty filter of names
+//! means no name.
 
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
@@ -78,14 +80,16 @@ calls! {
     DescribeClusterRequest => DescribeClusterResponse;
     "DescribeTopicPartitions" key 75, versions 0..=0, flexible from 0:
     DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse;
-    // From the first version with permissions. Later versions have an error for a group that was never used.
+    // From the first version with permissions. Later versions have an error for a group that was
+    // never used.
     "DescribeGroups" key 15, versions 3..=5, flexible from 5:
     DescribeGroupsRequest => DescribeGroupsResponse;
     "ConsumerGroupDescribe" key 69, versions 0..=0, flexible from 0:
     ConsumerGroupDescribeRequest => ConsumerGroupDescribeResponse;
     "ListGroups" key 16, versions 2..=5, flexible from 3:
     ListGroupsRequest => ListGroupsResponse;
-    // From the first version that can ask for stable offsets. Later versions know topics only by id.
+    // From the first version that can ask for stable offsets. Later versions know topics only by
+    // id.
     "OffsetFetch" key 9, versions 7..=9, flexible from 6:
     OffsetFetchRequest => OffsetFetchResponse;
     "OffsetCommit" key 8, versions 6..=9, flexible from 8:

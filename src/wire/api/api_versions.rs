@@ -1,6 +1,6 @@
-//! The APIs and versions that a broker speaks. This is the first request on every connection (KIP-35, KIP-511). Must not interpret a
-//! response.
-//! After Kafka 4.4's `ApiVersionsRequest.json`, `ApiVersionsResponse.json`.
+//! The APIs and versions that a broker speaks. This is the first request on every connection
+//! (KIP-35, KIP-511). Must not interpret a response. After Kafka 4.4's `ApiVersionsRequest.json`,
+//! `ApiVersionsResponse.json`.
 
 use std::sync::Arc;
 

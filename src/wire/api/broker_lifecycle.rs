@@ -1,7 +1,8 @@
-//! How a broker joins a cluster without ZooKeeper, stays in it and leaves (KIP-631, KIP-1066). Only controllers answer the first two
-//! calls. Must not interpret a response.
-//! After Kafka 4.4's `BrokerRegistrationRequest.json`, `BrokerRegistrationResponse.json`, `BrokerHeartbeatRequest.json`,
-//! `BrokerHeartbeatResponse.json`, `UnregisterBrokerRequest.json`, `UnregisterBrokerResponse.json`.
+//! How a broker joins a cluster without ZooKeeper, stays in it and leaves (KIP-631, KIP-1066). Only
+//! controllers answer the first two calls. Must not interpret a response. After Kafka 4.4's
+//! `BrokerRegistrationRequest.json`, `BrokerRegistrationResponse.json`,
+//! `BrokerHeartbeatRequest.json`, `BrokerHeartbeatResponse.json`, `UnregisterBrokerRequest.json`,
+//! `UnregisterBrokerResponse.json`.
 
 use std::sync::Arc;
 
@@ -26,7 +27,8 @@ wire_struct! {
         incarnation_id: Uuid [0..],
         /// The listeners of this broker.
         listeners: Vec<Listener> [0..],
-        /// The features on this broker. Note: in v0-v3, features with MinSupportedVersion = 0 are omitted.
+        /// The features on this broker. Note: in v0-v3, features with MinSupportedVersion = 0 are
+        /// omitted.
         features: Vec<Feature> [0..],
         /// The rack which this broker is in.
         rack: Option<Arc<str>> [0..],
@@ -68,8 +70,8 @@ wire_struct! {
 wire_struct! {
     /// The BrokerRegistration response.
     pub struct BrokerRegistrationResponse {
-        /// Duration in milliseconds for which the request was throttled due to a quota violation, or zero if
-        /// the request did not violate any quota.
+        /// Duration in milliseconds for which the request was throttled due to a quota violation,
+        /// or zero if the request did not violate any quota.
         throttle_time_ms: i32 [0..],
         /// The error code, or 0 if there was no error.
         error_code: ErrorCode [0..],
@@ -108,8 +110,8 @@ wire_struct! {
 wire_struct! {
     /// The BrokerHeartbeat response.
     pub struct BrokerHeartbeatResponse {
-        /// Duration in milliseconds for which the request was throttled due to a quota violation, or zero if
-        /// the request did not violate any quota.
+        /// Duration in milliseconds for which the request was throttled due to a quota violation,
+        /// or zero if the request did not violate any quota.
         throttle_time_ms: i32 [0..],
         /// The error code, or 0 if there was no error.
         error_code: ErrorCode [0..],
@@ -138,8 +140,8 @@ wire_struct! {
 wire_struct! {
     /// The UnregisterBroker response.
     pub struct UnregisterBrokerResponse {
-        /// Duration in milliseconds for which the request was throttled due to a quota violation, or zero if
-        /// the request did not violate any quota.
+        /// Duration in milliseconds for which the request was throttled due to a quota violation,
+        /// or zero if the request did not violate any quota.
         throttle_time_ms: i32 [0..],
         /// The error code, or 0 if there was no error.
         error_code: ErrorCode [0..],

@@ -1,6 +1,6 @@
-//! Reading record batches, with incremental sessions (KIP-227), divergence detection (KIP-595) and topic ids
-//! (KIP-516). Must not interpret a response.
-//! After Kafka 4.4's `FetchRequest.json`, `FetchResponse.json`.
+//! Reading record batches, with incremental sessions (KIP-227), divergence detection (KIP-595) and
+//! topic ids (KIP-516). Must not interpret a response. After Kafka 4.4's `FetchRequest.json`,
+//! `FetchResponse.json`.
 
 use std::sync::Arc;
 

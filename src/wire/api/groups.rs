@@ -1,8 +1,9 @@
-//! Membership of groups in the classic protocol, with static members (KIP-345). Must not interpret a response.
-//! After Kafka 4.4's `FindCoordinatorRequest.json`, `FindCoordinatorResponse.json`, `JoinGroupRequest.json`,
-//! `JoinGroupResponse.json`, `HeartbeatRequest.json`, `HeartbeatResponse.json`, `LeaveGroupRequest.json`,
-//! `LeaveGroupResponse.json`, `SyncGroupRequest.json`, `SyncGroupResponse.json`; from the versions of Kafka 2.3 on, the
-//! first with `group.instance.id`.
+//! Membership of groups in the classic protocol, with static members (KIP-345). Must not interpret
+//! a response. After Kafka 4.4's `FindCoordinatorRequest.json`, `FindCoordinatorResponse.json`,
+//! `JoinGroupRequest.json`, `JoinGroupResponse.json`, `HeartbeatRequest.json`,
+//! `HeartbeatResponse.json`, `LeaveGroupRequest.json`, `LeaveGroupResponse.json`,
+//! `SyncGroupRequest.json`, `SyncGroupResponse.json`; from the versions of Kafka 2.3 on, the first
+//! with `group.instance.id`.
 
 use std::sync::Arc;
 
@@ -13,8 +14,8 @@ use crate::bounded::{DecodeError, Reader, Writer};
 use crate::error_code::ErrorCode;
 use crate::schema::{Field, Layout, wire_api, wire_struct};
 
-/// The name of the protocol that a coordinator chose. If there is none, it is null from version 7 of JoinGroup on, and an empty string
-/// before.
+/// The name of the protocol that a coordinator chose. If there is none, it is null from version 7
+/// of JoinGroup on, and an empty string before.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProtocolName(pub Option<Arc<str>>);
 

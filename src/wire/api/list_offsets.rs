@@ -15,8 +15,9 @@ wire_api! {
 
 wire_struct! {
     pub struct ListOffsetsRequest {
-        /// -1 asks as a consumer: the end is the high watermark or the last stable offset. -2 is answered by followers too, from their
-        /// own log. Any other id asks the leader for its log end.
+        /// -1 asks as a consumer: the end is the high watermark or the last stable offset. -2 is
+        /// answered by followers too, from their own log. Any other id asks the leader for its log
+        /// end.
         replica_id: BrokerId [0..] = BrokerId(-1),
         isolation_level: i8 [2..],
         topics: Vec<ListOffsetsTopic> [0..],
@@ -34,8 +35,8 @@ wire_struct! {
     pub struct ListOffsetsPartition {
         partition_index: i32 [0..],
         current_leader_epoch: LeaderEpoch [4..] = LeaderEpoch::NONE,
-        /// -1 for the end, -2 for the log start offset; otherwise the first offset at or after this time
-        /// in milliseconds.
+        /// -1 for the end, -2 for the log start offset; otherwise the first offset at or after this
+        /// time in milliseconds.
         timestamp: i64 [0..],
     }
 }
@@ -70,7 +71,8 @@ wire_api! {
 }
 
 wire_struct! {
-    /// The same fields in the version of Kafka 3.9, which also takes the timestamps -4 (first local offset) and -5 (last uploaded offset).
+    /// The same fields in the version of Kafka 3.9, which also takes the timestamps -4 (first local
+    /// offset) and -5 (last uploaded offset).
     pub struct ListTieredOffsetsRequest {
         replica_id: BrokerId [0..] = BrokerId(-1),
         isolation_level: i8 [2..],
@@ -91,7 +93,8 @@ wire_api! {
 }
 
 wire_struct! {
-    /// The request as a follower sends it to its leader, in the version that `metadata.version` sets.
+    /// The request as a follower sends it to its leader, in the version that `metadata.version`
+    /// sets.
     pub struct ListReplicaOffsetsRequest {
         replica_id: BrokerId [0..] = BrokerId(-1),
         isolation_level: i8 [2..],

@@ -1,5 +1,5 @@
-//! Checks every message and version against another implementation (the crate kafka-protocol), both ways, and against malicious bytes. Must
-//! not be needed outside tests.
+//! Checks every message and version against another implementation (the crate kafka-protocol), both
+//! ways, and against malicious bytes. Must not be needed outside tests.
 
 use std::sync::LazyLock;
 
@@ -54,7 +54,8 @@ macro_rules! for_every_message {
     };
 }
 
-/// Runs `$check::<ours>` for every message of KIP-1279, which no other implementation has: `tests/without_brokers/listener/frames.rs` has their bytes.
+/// Runs `$check::<ours>` for every message of KIP-1279, which no other implementation has:
+/// `tests/without_brokers/listener/frames.rs` has their bytes.
 macro_rules! for_every_mirror_message {
     ($check:ident) => {
         for_every_message!(@ $check ():
@@ -73,8 +74,9 @@ fn bytes_of<M: Message>(message: &M, version: i16) -> Bytes {
     writer.into_bytes().unwrap()
 }
 
-/// Every scalar field as "name: value" from a debug text: what is left once newtypes, options, struct names and
-/// the order of tagged fields (declared elsewhere in the other implementation) are taken away.
+/// Every scalar field as "name: value" from a debug text: what is left once newtypes, options,
+/// struct names and the order of tagged fields (declared elsewhere in the other implementation) are
+/// taken away.
 fn facts(debug: &str) -> Vec<String> {
     static PATTERNS: LazyLock<[Regex; 7]> = LazyLock::new(|| {
         [
@@ -114,7 +116,8 @@ where
     O: Message + std::fmt::Debug + PartialEq,
     T: Encodable + Decodable + std::fmt::Debug,
 {
-    // They do not have the newest heartbeats of brokers: `broker_lifecycle` has a test with their bytes.
+    // They do not have the newest heartbeats of brokers: `broker_lifecycle` has a test with their
+    // bytes.
     let is_known = |version: &i16| !name.starts_with("BrokerHeartbeat") || *version < 2;
     for version in O::VERSIONS.filter(is_known) {
         for seed in 0..100 {
@@ -135,7 +138,8 @@ where
                     panic!("{name} v{version} seed {seed}: {error}\n{ours:#?}")
                 });
             assert_eq!(back, ours, "{name} v{version} seed {seed}");
-            // Slow, and the same seeds say the same: field names and values need no more than these.
+            // Slow, and the same seeds say the same: field names and values need no more than
+            // these.
             if seed >= 12 {
                 continue;
             }
@@ -232,7 +236,8 @@ fn cut_mutated_and_random_bytes_never_panic() {
     for_every_mirror_message!(bad_bytes_are_errors);
 }
 
-/// Writes the largest count at every position of a good message. Wherever an array or a length stands, it is hit.
+/// Writes the largest count at every position of a good message. Wherever an array or a length
+/// stands, it is hit.
 fn hostile_counts_are_errors<O: Message>(name: &str) {
     const COMPACT: &[u8] = &[0xff, 0xff, 0xff, 0xff, 0x0f];
     const CLASSIC: &[u8] = &[0x7f, 0xff, 0xff, 0xff];

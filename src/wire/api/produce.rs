@@ -16,7 +16,8 @@ wire_api! {
 wire_struct! {
     pub struct ProduceRequest {
         transactional_id: Option<Arc<str>> [3..],
-        /// 1: the leader has it. -1: all in-sync replicas have it. 0 has no response and is not used.
+        /// 1: the leader has it. -1: all in-sync replicas have it. 0 has no response and is not
+        /// used.
         acks: i16 [0..],
         timeout_ms: i32 [0..],
         topic_data: Vec<TopicProduceData> [0..],
@@ -62,8 +63,9 @@ wire_struct! {
         error_code: ErrorCode [0..],
         /// The offset of the first record, on the answering broker; an old one for a duplicate.
         base_offset: i64 [0..],
-        /// -1 if this request appended the batch on a topic with CreateTime; a timestamp on a topic with LogAppendTime, and for a duplicate
-        /// of a batch that was appended before (measured on Kafka 4.4.0).
+        /// -1 if this request appended the batch on a topic with CreateTime; a timestamp on a topic
+        /// with LogAppendTime, and for a duplicate of a batch that was appended before (measured on
+        /// Kafka 4.4.0).
         log_append_time_ms: i64 [2..] = -1,
         log_start_offset: i64 [5..] = -1,
         record_errors: Vec<BatchIndexAndErrorMessage> [8..],

@@ -1,7 +1,6 @@
-//! Producer ids: lists the ids that a partition knows (KIP-664), and requests a new id. Must not interpret a
-//! response.
-//! After Kafka 4.4's `DescribeProducersRequest.json`, `DescribeProducersResponse.json`,
-//! `InitProducerIdRequest.json`, `InitProducerIdResponse.json`.
+//! Producer ids: lists the ids that a partition knows (KIP-664), and requests a new id. Must not
+//! interpret a response. After Kafka 4.4's `DescribeProducersRequest.json`,
+//! `DescribeProducersResponse.json`, `InitProducerIdRequest.json`, `InitProducerIdResponse.json`.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
-//! Which brokers have the replicas of a partition, and which one leads (KIP-455, KIP-460). Must not interpret a response.
-//! After Kafka 4.4's `AlterPartitionReassignmentsRequest.json`, `AlterPartitionReassignmentsResponse.json`,
-//! `ListPartitionReassignmentsRequest.json`, `ListPartitionReassignmentsResponse.json`, `ElectLeadersRequest.json`,
+//! Which brokers have the replicas of a partition, and which one leads (KIP-455, KIP-460). Must not
+//! interpret a response. After Kafka 4.4's `AlterPartitionReassignmentsRequest.json`,
+//! `AlterPartitionReassignmentsResponse.json`, `ListPartitionReassignmentsRequest.json`,
+//! `ListPartitionReassignmentsResponse.json`, `ElectLeadersRequest.json`,
 //! `ElectLeadersResponse.json`.
 
 use std::sync::Arc;
@@ -36,8 +37,8 @@ wire_struct! {
     /// An element: the partitions to reassign.
     pub struct ReassignablePartition {
         partition_index: i32 [0..],
-        /// The replicas to place the partitions on, or null to cancel a pending reassignment for this
-        /// partition.
+        /// The replicas to place the partitions on, or null to cancel a pending reassignment for
+        /// this partition.
         replicas: Option<Vec<BrokerId>> [0..],
     }
 }
@@ -128,8 +129,8 @@ wire_api! {
 wire_struct! {
     /// The ElectLeaders request.
     pub struct ElectLeadersRequest {
-        /// Type of elections to conduct for the partition. A value of '0' elects the preferred replica. A
-        /// value of '1' elects the first live replica if there are no in-sync replica.
+        /// Type of elections to conduct for the partition. A value of '0' elects the preferred
+        /// replica. A value of '1' elects the first live replica if there are no in-sync replica.
         election_type: i8 [1..],
         topic_partitions: Option<Vec<TopicPartitions>> [0..],
         timeout_ms: i32 [0..] = 60000,
@@ -149,8 +150,8 @@ wire_struct! {
     pub struct ElectLeadersResponse {
         throttle_time_ms: i32 [0..],
         error_code: ErrorCode [1..],
-        /// The election results, or an empty array if the requester did not have permission and the request
-        /// asks for all partitions.
+        /// The election results, or an empty array if the requester did not have permission and the
+        /// request asks for all partitions.
         replica_election_results: Vec<ReplicaElectionResult> [0..],
     }
 }

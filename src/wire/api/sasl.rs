@@ -1,6 +1,6 @@
-//! Logging in (KIP-43, KIP-152, KIP-368). Must not interpret a response, nor print the bytes of a SASL message.
-//! After Kafka 4.4's `SaslHandshakeRequest.json`, `SaslHandshakeResponse.json`, `SaslAuthenticateRequest.json`,
-//! `SaslAuthenticateResponse.json`.
+//! Logging in (KIP-43, KIP-152, KIP-368). Must not interpret a response, nor print the bytes of a
+//! SASL message. After Kafka 4.4's `SaslHandshakeRequest.json`, `SaslHandshakeResponse.json`,
+//! `SaslAuthenticateRequest.json`, `SaslAuthenticateResponse.json`.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! The mirror calls that change states: start, stop, pause, resume and recover topics, delete a mirror. Must not know
-//! when a change is allowed.
-//! After the schemas of KIP-1279's prototype of July 2026 (RecoverMirrorTopics: August 2026); the tags from 1000 on are ours.
+//! The mirror calls that change states: start, stop, pause, resume and recover topics, delete a
+//! mirror. Must not know when a change is allowed. After the schemas of KIP-1279's prototype of
+//! July 2026 (RecoverMirrorTopics: August 2026); the tags from 1000 on are ours.
 
 use std::sync::Arc;
 
@@ -19,10 +19,12 @@ pub fn is_for_all(patterns: &[Arc<str>]) -> bool {
     patterns.iter().any(|pattern| &**pattern == ALL_TOPICS)
 }
 
-/// The message of a topic whose stop raises its leader epochs. An older process skips the request's field, and sends no message.
+/// The message of a topic whose stop raises its leader epochs. An older process skips the request's
+/// field, and sends no message.
 pub const RAISES_EPOCHS: &str = "the stop raises the leader epochs";
 
-/// The message of a topic in which a recovery retries nothing, and only ends the alarm about writes after its stop.
+/// The message of a topic in which a recovery retries nothing, and only ends the alarm about writes
+/// after its stop.
 pub const ACKNOWLEDGES_WRITES: &str = "the recovery acknowledges the writes after the stop";
 
 wire_struct! {
@@ -57,8 +59,8 @@ wire_struct! {
     }
 }
 
-/// Declares a call for topics of a mirror, with the `fields` and `tagged` fields that only its request has, and the tagged fields of
-/// its `response`.
+/// Declares a call for topics of a mirror, with the `fields` and `tagged` fields that only its
+/// request has, and the tagged fields of its `response`.
 macro_rules! topic_call {
     (
         $(#[$meta:meta])*
@@ -117,7 +119,8 @@ topic_call! {
     /// Starts to mirror topics.
     "StartMirrorTopics" key 95: StartMirrorTopicsRequest<StartMirrorTopic> => StartMirrorTopicsResponse
     fields {
-        /// The offset in the log of desired states that the states were checked at; -1: do not compare.
+        /// The offset in the log of desired states that the states were checked at; -1: do not
+        /// compare.
         state_validation_offset: i64 [0..] = -1,
     }
     tagged {
@@ -132,15 +135,18 @@ topic_call! {
     /// Makes mirrored topics ordinary topics.
     "StopMirrorTopics" key 96: StopMirrorTopicsRequest<MirrorTopicName> => StopMirrorTopicsResponse
     fields {
-        /// The offset in the log of desired states that the states were checked at; -1: do not compare.
+        /// The offset in the log of desired states that the states were checked at; -1: do not
+        /// compare.
         state_validation_offset: i64 [0..] = -1,
     }
     tagged {
         /// Regular expressions for the whole names of further topics to stop.
         0 => patterns: Vec<Arc<str>> [0..],
-        /// Ours: requests a switch instead of a stop. The other fields then select no topic, so that an older process stops nothing.
+        /// Ours: requests a switch instead of a stop. The other fields then select no topic, so
+        /// that an older process stops nothing.
         1020 => switch: SwitchOptionsFields [0..],
-        /// Ours: raise the leader epochs. The result of each topic confirms this with a message and no error.
+        /// Ours: raise the leader epochs. The result of each topic confirms this with a message and
+        /// no error.
         1060 => raise_epochs: bool [0..],
     }
     response {
@@ -153,7 +159,8 @@ topic_call! {
     /// Pauses topics, which stay read-only.
     "PauseMirrorTopics" key 102: PauseMirrorTopicsRequest<MirrorTopicName> => PauseMirrorTopicsResponse
     fields {
-        /// The offset in the log of desired states that the states were checked at; -1: do not compare.
+        /// The offset in the log of desired states that the states were checked at; -1: do not
+        /// compare.
         state_validation_offset: i64 [0..] = -1,
     }
 }
@@ -162,7 +169,8 @@ topic_call! {
     /// Mirrors paused topics again.
     "ResumeMirrorTopics" key 103: ResumeMirrorTopicsRequest<MirrorTopicName> => ResumeMirrorTopicsResponse
     fields {
-        /// The offset in the log of desired states that the states were checked at; -1: do not compare.
+        /// The offset in the log of desired states that the states were checked at; -1: do not
+        /// compare.
         state_validation_offset: i64 [0..] = -1,
     }
 }
@@ -171,7 +179,8 @@ topic_call! {
     /// Retries FAILED partitions now, even partitions without a planned retry.
     "RecoverMirrorTopics" key 106: RecoverMirrorTopicsRequest<MirrorTopicName> => RecoverMirrorTopicsResponse
     tagged {
-        /// Ours: true if another process has forwarded the request to the coordinator of the mirror.
+        /// Ours: true if another process has forwarded the request to the coordinator of the
+        /// mirror.
         1050 => forwarded: bool [0..],
     }
 }
@@ -186,7 +195,8 @@ wire_struct! {
     pub struct DeleteClusterMirrorRequest {
         /// The mirror name.
         mirror_name: Arc<str> [0..],
-        /// The offset in the log of desired states that the states were checked at; -1: do not compare.
+        /// The offset in the log of desired states that the states were checked at; -1: do not
+        /// compare.
         state_validation_offset: i64 [0..] = -1,
     }
     tagged {
@@ -198,8 +208,8 @@ wire_struct! {
 wire_struct! {
     /// The result of the deletion (DeleteClusterMirror).
     pub struct DeleteClusterMirrorResponse {
-        /// The duration in milliseconds for which the request was throttled due to a quota violation, or
-        /// zero if the request did not violate any quota.
+        /// The duration in milliseconds for which the request was throttled due to a quota
+        /// violation, or zero if the request did not violate any quota.
         throttle_time_ms: i32 [0..],
         /// The error code, or 0 if there was no error.
         error_code: ErrorCode [0..],

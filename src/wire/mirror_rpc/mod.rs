@@ -1,8 +1,9 @@
 //! The mirror calls of KIP-1279, all in version 0, flexible from 0. Must not handle a call.
 //!
-//! ReadMirrorStates and WriteMirrorStates have the keys, fields and numbers of the KIP's page of June 2026, the other calls those of the
-//! prototype of July 2026. Our own fields are tagged, from tag 1000 on, so that they never meet a later field of the KIP. A peer that does
-//! not know them skips them.
+//! ReadMirrorStates and WriteMirrorStates have the keys, fields and numbers of the KIP's page of
+//! June 2026, the other calls those of the prototype of July 2026. Our own fields are tagged, from
+//! tag 1000 on, so that they never meet a later field of the KIP. A peer that does not know them
+//! skips them.
 
 mod changes;
 mod epochs;
@@ -24,7 +25,8 @@ use super::schema::Message;
 
 /// The common part of all responses to mirror calls.
 pub trait MirrorResponse: Message + Default {
-    /// The error of the whole call; 0 if there was none. Topics and partitions have errors of their own.
+    /// The error of the whole call; 0 if there was none. Topics and partitions have errors of their
+    /// own.
     fn error_code(&self) -> ErrorCode;
 
     /// The error message.

@@ -16,7 +16,8 @@ wire_struct! {
     pub struct DescribeReadinessRequest {
         /// The mirrors, or their pairs; none: all.
         mirror_names: Vec<Arc<str>> [0..],
-        /// 0: only names and active topics. 1: also whether the clusters answer. 2: also the findings. 3: also the lag.
+        /// 0: only names and active topics. 1: also whether the clusters answer. 2: also the
+        /// findings. 3: also the lag.
         depth: i8 [0..],
         /// A cluster that takes longer counts as silent.
         patience_ms: i32 [0..],

@@ -1,4 +1,5 @@
-//! The part of DescribeClusterMirrors that shows the records which a command would remove. All of it is ours. Must not decide anything.
+//! The part of DescribeClusterMirrors that shows the records which a command would remove. All of
+//! it is ours. Must not decide anything.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ wire_struct! {
     pub struct RemovalQuery {
         /// The mirror name.
         mirror_name: Arc<str> [0..],
-        /// The topics. Without topics the response says only whether the mirror removes records at all.
+        /// The topics. Without topics the response says only whether the mirror removes records at
+        /// all.
         topic_names: Vec<Arc<str>> [0..],
         /// True if the command also makes paused or stopped topics mirror.
         starts: bool [0..],

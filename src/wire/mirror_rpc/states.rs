@@ -1,6 +1,6 @@
-//! ReadMirrorStates and WriteMirrorStates: the calls from the owner of a partition to the coordinator of its state. Must not interpret a
-//! state.
-//! After the schemas on the page of KIP-1279 (June 2026), field by field; the tags from 1000 on are ours.
+//! ReadMirrorStates and WriteMirrorStates: the calls from the owner of a partition to the
+//! coordinator of its state. Must not interpret a state. After the schemas on the page of KIP-1279
+//! (June 2026), field by field; the tags from 1000 on are ours.
 
 use std::sync::Arc;
 
@@ -51,8 +51,8 @@ wire_struct! {
 wire_struct! {
     /// The states that the coordinator has (ReadMirrorStates).
     pub struct ReadMirrorStatesResponse {
-        /// The duration in milliseconds for which the request was throttled due to a quota violation, or
-        /// zero if the request did not violate any quota.
+        /// The duration in milliseconds for which the request was throttled due to a quota
+        /// violation, or zero if the request did not violate any quota.
         throttle_time_ms: i32 [0..],
         /// The error code, or 0 if there was no error.
         error_code: ErrorCode [0..],
@@ -86,8 +86,8 @@ wire_struct! {
         error_code: ErrorCode [0..],
     }
     tagged {
-        /// The mirror partition state before the last transition; UNKNOWN if not recorded. The default, 16, is an older number
-        /// of UNKNOWN.
+        /// The mirror partition state before the last transition; UNKNOWN if not recorded. The
+        /// default, 16, is an older number of UNKNOWN.
         0 => previous_state: i8 [0..] = 16,
         /// The number of automatic retry attempts while in FAILED state.
         1 => retry_attempt: i16 [0..],
@@ -95,17 +95,22 @@ wire_struct! {
         1000 => state_epoch: i32 [0..] = -1,
         /// Ours: why the partition is FAILED, or the message for `error_code`.
         1001 => error_message: Option<Arc<str>> [0..],
-        /// Ours: the offset, exclusive, up to which the partition was mirrored when it was stopped, or -1.
+        /// Ours: the offset, exclusive, up to which the partition was mirrored when it was stopped,
+        /// or -1.
         1002 => last_mirror_offset: i64 [0..] = -1,
-        /// Ours: records below this offset are adopted, because they were there before the mirror; or -1.
+        /// Ours: records below this offset are adopted, because they were there before the mirror;
+        /// or -1.
         1003 => adopted_below: i64 [0..] = -1,
         /// Ours: the generation of the partition's producer id.
         1004 => producer_generation: i32 [0..],
-        /// Ours: the destination topic that differs, which made the partition FAILED; all zero: none.
+        /// Ours: the destination topic that differs, which made the partition FAILED; all zero:
+        /// none.
         1006 => diverged_topic_id: TopicId [0..],
-        /// Ours: the first offset there that differs from the source; -1: only another partition differs.
+        /// Ours: the first offset there that differs from the source; -1: only another partition
+        /// differs.
         1007 => diverged_at: i64 [0..] = -1,
-        /// Ours: the first offset of a gap: records that the source removed before they were copied; -1: none.
+        /// Ours: the first offset of a gap: records that the source removed before they were
+        /// copied; -1: none.
         1008 => gap_from: i64 [0..] = -1,
         /// Ours: the end of the gap, exclusive.
         1009 => gap_end: i64 [0..] = -1,
@@ -127,8 +132,8 @@ wire_struct! {
         stopped_topics: Vec<Arc<str>> [0..],
     }
     tagged {
-        /// Ours: the process that asks. An owner appends `@` and its generation of the group; the coordinator refuses another
-        /// generation than its own with ILLEGAL_GENERATION.
+        /// Ours: the process that asks. An owner appends `@` and its generation of the group; the
+        /// coordinator refuses another generation than its own with ILLEGAL_GENERATION.
         1000 => incarnation: Arc<str> [0..] = Arc::from(""),
     }
 }
@@ -160,7 +165,8 @@ wire_struct! {
         1001 => error_message: Option<Arc<str>> [0..],
         /// Ours: the offset, exclusive, up to which the partition was mirrored; -1: leave it.
         1002 => last_mirror_offset: i64 [0..] = -1,
-        /// Ours: records below this offset are adopted, because they were there before the mirror; -1: leave it.
+        /// Ours: records below this offset are adopted, because they were there before the mirror;
+        /// -1: leave it.
         1003 => adopted_below: i64 [0..] = -1,
         /// Ours: the generation of the partition's producer id; -1: leave it.
         1004 => producer_generation: i32 [0..] = -1,
@@ -168,9 +174,11 @@ wire_struct! {
         1005 => retry_attempt: i16 [0..] = -2,
         /// Ours: the destination topic that differs, with the error message; all zero: none.
         1006 => diverged_topic_id: TopicId [0..],
-        /// Ours: the first offset there that differs from the source; -1: only another partition differs.
+        /// Ours: the first offset there that differs from the source; -1: only another partition
+        /// differs.
         1007 => diverged_at: i64 [0..] = -1,
-        /// Ours: the first offset of a gap: records that the source removed before they were copied; -1: none; -2: leave these three.
+        /// Ours: the first offset of a gap: records that the source removed before they were
+        /// copied; -1: none; -2: leave these three.
         1008 => gap_from: i64 [0..] = -2,
         /// Ours: the end of the gap, exclusive.
         1009 => gap_end: i64 [0..] = -1,
@@ -186,8 +194,8 @@ wire_struct! {
 wire_struct! {
     /// The results of the writes (WriteMirrorStates).
     pub struct WriteMirrorStatesResponse {
-        /// The duration in milliseconds for which the request was throttled due to a quota violation, or
-        /// zero if the request did not violate any quota.
+        /// The duration in milliseconds for which the request was throttled due to a quota
+        /// violation, or zero if the request did not violate any quota.
         throttle_time_ms: i32 [0..],
         /// The error code, or 0 if there was no error.
         error_code: ErrorCode [0..],
@@ -217,7 +225,8 @@ wire_struct! {
         error_code: ErrorCode [0..],
     }
     tagged {
-        /// Ours: the state epoch after the write, or the current one if the write was refused; -1 if there is no state.
+        /// Ours: the state epoch after the write, or the current one if the write was refused; -1
+        /// if there is no state.
         1000 => state_epoch: i32 [0..] = -1,
         /// Ours: the message for `error_code`.
         1001 => error_message: Option<Arc<str>> [0..],

@@ -1,5 +1,6 @@
-//! The mirror calls with which an operator looks at mirrors and their partitions. Must not compute anything.
-//! After the schemas of KIP-1279's prototype of July 2026; the tags from 1000 on are ours.
+//! The mirror calls with which an operator looks at mirrors and their partitions. Must not compute
+//! anything. After the schemas of KIP-1279's prototype of July 2026; the tags from 1000 on are
+//! ours.
 
 use std::sync::Arc;
 
@@ -28,8 +29,8 @@ wire_struct! {
 wire_struct! {
     /// The mirrors (ListClusterMirrors).
     pub struct ListClusterMirrorsResponse {
-        /// The duration in milliseconds for which the request was throttled due to a quota violation, or
-        /// zero if the request did not violate any quota.
+        /// The duration in milliseconds for which the request was throttled due to a quota
+        /// violation, or zero if the request did not violate any quota.
         throttle_time_ms: i32 [0..],
         /// The error code, or 0 if there was no error.
         error_code: ErrorCode [0..],
@@ -78,9 +79,11 @@ wire_struct! {
         0 => cluster_id: Option<Arc<str>> [0..],
         /// For a failback: the partitions whose last mirrored epoch is wanted.
         1 => last_mirror_epoch_lookups: Vec<LastMirrorEpochLookup> [0..],
-        /// Ours: true to request the losses of a failover now. The answering process asks both clusters for all partitions.
+        /// Ours: true to request the losses of a failover now. The answering process asks both
+        /// clusters for all partitions.
         1000 => forecast: bool [0..],
-        /// Ours: asks which records a command would remove at the destination. The answering process compares both clusters.
+        /// Ours: asks which records a command would remove at the destination. The answering
+        /// process compares both clusters.
         1010 => removal_queries: Vec<RemovalQuery> [0..],
         /// Ours: true if only the switch of each mirror is wanted.
         1020 => only_switch: bool [0..],
@@ -100,10 +103,11 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// The progress of mirrors (DescribeClusterMirrors). A process answers only for the partitions that it owns.
+    /// The progress of mirrors (DescribeClusterMirrors). A process answers only for the partitions
+    /// that it owns.
     pub struct DescribeClusterMirrorsResponse {
-        /// The duration in milliseconds for which the request was throttled due to a quota violation, or
-        /// zero if the request did not violate any quota.
+        /// The duration in milliseconds for which the request was throttled due to a quota
+        /// violation, or zero if the request did not violate any quota.
         throttle_time_ms: i32 [0..],
         /// The error code, or 0 if there was no error.
         error_code: ErrorCode [0..],
@@ -123,7 +127,8 @@ wire_struct! {
         1002 => forecasts: Vec<MirrorForecast> [0..],
         /// Ours: the `group.id` of the process that answers.
         1003 => group_id: Option<Arc<str>> [0..],
-        /// Ours: the responses to `removal_queries`, for the mirrors that the answering process has.
+        /// Ours: the responses to `removal_queries`, for the mirrors that the answering process
+        /// has.
         1010 => removals: Vec<MirrorRemovals> [0..],
         /// Ours: the forecasts of stops that raise the leader epochs.
         1060 => epoch_forecasts: Vec<EpochForecast> [0..],
@@ -137,7 +142,8 @@ wire_struct! {
         error_code: ErrorCode [0..],
         /// The mirror name.
         mirror_name: Arc<str> [0..],
-        /// A bitfield of the operations that the caller may do; the default if it was not asked for.
+        /// A bitfield of the operations that the caller may do; the default if it was not asked
+        /// for.
         authorized_operations: i32 [0..] = i32::MIN,
         /// The topics.
         topics: Vec<DescribedMirrorTopic> [0..],
@@ -157,7 +163,8 @@ wire_struct! {
         1005 => jobs: Vec<DescribedMirrorJob> [0..],
         /// Ours: the running switch. With `only_switch` also the last one.
         1020 => switch: SwitchFields [0..],
-        /// Ours: the write fence of a switch at the source, in words, with the command that removes it; or null.
+        /// Ours: the write fence of a switch at the source, in words, with the command that removes
+        /// it; or null.
         1030 => write_fence: Option<Arc<str>> [0..],
         /// Ours: the active cluster of a mirror that has a pair, in words.
         1040 => pair_summary: Option<Arc<str>> [0..],
@@ -187,13 +194,16 @@ wire_struct! {
     tagged {
         /// Ours: configs that are held while the topic is mirrored.
         1000 => held_configs: Vec<HeldConfig> [0..],
-        /// Ours: true if an ACL denies everybody but super users to write to the topic, until it is STOPPED.
+        /// Ours: true if an ACL denies everybody but super users to write to the topic, until it is
+        /// STOPPED.
         1001 => write_denied: bool [0..],
-        /// Ours: the desired state of the topic, as a number; -1 if not known. The states of its partitions follow.
+        /// Ours: the desired state of the topic, as a number; -1 if not known. The states of its
+        /// partitions follow.
         1002 => desired_state: i8 [0..] = -1,
         /// Ours: the state epoch of the topic's record, or -1.
         1003 => state_epoch: i32 [0..] = -1,
-        /// Ours: the topic with the records that only the destination had before it was last deleted or cut, or null.
+        /// Ours: the topic with the records that only the destination had before it was last
+        /// deleted or cut, or null.
         1004 => rescue_topic: Option<Arc<str>> [0..],
         /// Ours: the records that producers wrote to the source after the stop.
         1050 => records_after_stop: i64 [0..],
@@ -203,7 +213,8 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// An element, ours: a config that has another value than it will have when the topic is STOPPED.
+    /// An element, ours: a config that has another value than it will have when the topic is
+    /// STOPPED.
     pub struct HeldConfig {
         /// The config's name.
         name: Arc<str> [0..],
@@ -231,7 +242,8 @@ wire_struct! {
         error_message: Option<Arc<str>> [0..],
     }
     tagged {
-        /// Ours: milliseconds since the destination last had everything that the source had decided, or -1.
+        /// Ours: milliseconds since the destination last had everything that the source had
+        /// decided, or -1.
         1000 => lag_ms: i64 [0..] = -1,
         /// Ours: the number of offsets at the source that wait for open transactions, or -1.
         1001 => undecided_records: i64 [0..] = -1,
@@ -243,7 +255,8 @@ wire_struct! {
         1004 => sidecar: Option<Arc<str>> [0..],
         /// Ours: the state epoch, or -1.
         1005 => state_epoch: i32 [0..] = -1,
-        /// Ours: the newest records below this offset were compared with the source and are equal; -1 before the first comparison.
+        /// Ours: the newest records below this offset were compared with the source and are equal;
+        /// -1 before the first comparison.
         1006 => verified_offset: i64 [0..] = -1,
         /// Ours: milliseconds since that comparison, or -1.
         1007 => last_verified_ms: i64 [0..] = -1,
@@ -301,7 +314,8 @@ wire_struct! {
         groups_unknown: Option<Arc<str>> [0..],
     }
     tagged {
-        /// `mirror.fetch.max_wait` in milliseconds, or -1. A stop waits so much longer for a dead source.
+        /// `mirror.fetch.max_wait` in milliseconds, or -1. A stop waits so much longer for a dead
+        /// source.
         0 => long_poll_ms: i64 [0..] = -1,
     }
 }

@@ -1,10 +1,10 @@
-//! SASL: the messages of both sides, each a pure function of what it is given. Must not know sockets, tasks or clocks,
-//! and draws no random numbers: nonces and salts are arguments. How the messages are framed (SaslHandshake,
-//! SaslAuthenticate) is not known here either.
-//! After RFC 4422 (the mechanisms have files of their own, which name their sources).
+//! SASL: the messages of both sides, each a pure function of what it is given. Must not know
+//! sockets, tasks or clocks, and draws no random numbers: nonces and salts are arguments. How the
+//! messages are framed (SaslHandshake, SaslAuthenticate) is not known here either. After RFC 4422
+//! (the mechanisms have files of their own, which name their sources).
 //!
-//! Secrets are kept in memory that is wiped when it is dropped. This ends at the crypto library, whose own contexts for HMAC and PBKDF2 are
-//! not wiped.
+//! Secrets are kept in memory that is wiped when it is dropped. This ends at the crypto library,
+//! whose own contexts for HMAC and PBKDF2 are not wiped.
 
 pub mod oauthbearer;
 pub mod plain;
@@ -15,9 +15,10 @@ pub use scram::{
     ScramError, ScramHash, ScramServer,
 };
 
-/// The longest SASL message of a peer that is taken, in bytes. Peers send names, passwords, nonces and
-/// short errors: a few hundred bytes. 16 KiB leaves room for passwords that are tokens, and is little enough that
-/// anybody may send it before we know who it is. Tokens that we send are not measured by this.
+/// The longest SASL message of a peer that is taken, in bytes. Peers send names, passwords, nonces
+/// and short errors: a few hundred bytes. 16 KiB leaves room for passwords that are tokens, and is
+/// little enough that anybody may send it before we know who it is. Tokens that we send are not
+/// measured by this.
 pub const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 
 /// A SASL mechanism that both sides here speak (of OAUTHBEARER, only the client's side).
@@ -27,7 +28,8 @@ pub enum Mechanism {
     Plain,
     /// Proof of a password, hashed with SHA-256 (RFC 7677).
     ScramSha256,
-    /// Proof of a password, hashed with SHA-512 (RFC 5802 with another hash, as Kafka's `ScramMechanism` has it).
+    /// Proof of a password, hashed with SHA-512 (RFC 5802 with another hash, as Kafka's
+    /// `ScramMechanism` has it).
     ScramSha512,
     /// A bearer token (RFC 7628, KIP-255).
     OauthBearer,
@@ -78,8 +80,8 @@ impl std::fmt::Display for Mechanism {
 /// The longest part of a peer's error text that is quoted, in characters.
 const QUOTED_CHARS: usize = 120;
 
-/// The start of a peer's error text, in such a form that it can stand in a log: whatever is not printable ASCII becomes
-/// a question mark.
+/// The start of a peer's error text, in such a form that it can stand in a log: whatever is not
+/// printable ASCII becomes a question mark.
 fn quoted(text: &[u8]) -> String {
     let shown = |byte: &u8| {
         if byte.is_ascii_graphic() || *byte == b' ' {

@@ -1,6 +1,6 @@
-//! SASL OAUTHBEARER, the client's side: a bearer token in one message. Must not know where tokens come from or when they
-//! end.
-//! After RFC 7628, RFC 6750 (section 2.1), and Kafka's `OAuthBearerClientInitialResponse` and `OAuthBearerSaslClient`.
+//! SASL OAUTHBEARER, the client's side: a bearer token in one message. Must not know where tokens
+//! come from or when they end. After RFC 7628, RFC 6750 (section 2.1), and Kafka's
+//! `OAuthBearerClientInitialResponse` and `OAuthBearerSaslClient`.
 //!
 //! ```text
 //! client  n,,^Aauth=Bearer <token>[^A<name>=<value>...]^A^A
@@ -36,10 +36,11 @@ pub enum TokenError {
     },
 }
 
-/// The client's first message. The authorization id is left empty. The extensions must be without control characters.
+/// The client's first message. The authorization id is left empty. The extensions must be without
+/// control characters.
 ///
-/// Fails unless the token consists of visible ASCII characters. The broker decides what else a token must look like: Kafka itself takes
-/// letters, digits, `-`, `_` and `.` only.
+/// Fails unless the token consists of visible ASCII characters. The broker decides what else a
+/// token must look like: Kafka itself takes letters, digits, `-`, `_` and `.` only.
 pub fn first_message(
     token: &str,
     extensions: &[(String, String)],
@@ -71,8 +72,9 @@ pub fn first_message(
 
 /// Why the server refuses `token`, in a form that can stand in a log; `None` if it accepts it.
 ///
-/// The challenge is a JSON document (RFC 7628, section 3.2.2) with a code in `status`. Servers put more into it than the RFC says, so its
-/// start is quoted as it is. Nothing is quoted if the token is in it.
+/// The challenge is a JSON document (RFC 7628, section 3.2.2) with a code in `status`. Servers put
+/// more into it than the RFC says, so its start is quoted as it is. Nothing is quoted if the token
+/// is in it.
 pub fn refusal(challenge: &[u8], token: &str) -> Option<String> {
     if challenge.is_empty() {
         return None;

@@ -53,8 +53,8 @@ impl std::fmt::Debug for Login {
 
 /// The client's only message. The authorization id is left empty: the user acts as itself.
 ///
-/// Fails if there is no user name or no password, if one of them contains NUL, and if both are longer than a peer
-/// like us would take.
+/// Fails if there is no user name or no password, if one of them contains NUL, and if both are
+/// longer than a peer like us would take.
 pub fn encode(username: &str, password: &str) -> Result<Zeroizing<Vec<u8>>, PlainError> {
     if username.is_empty() {
         return Err(PlainError::EmptyUsername);
@@ -81,8 +81,8 @@ pub fn encode(username: &str, password: &str) -> Result<Zeroizing<Vec<u8>>, Plai
 
 /// Reads the client's only message. The caller wipes `message`.
 ///
-/// An authorization id is taken only if it is the user name, as in Kafka. Unlike Kafka, a password that contains NUL
-/// is refused and not cut.
+/// An authorization id is taken only if it is the user name, as in Kafka. Unlike Kafka, a password
+/// that contains NUL is refused and not cut.
 pub fn decode(message: &[u8]) -> Result<Login, PlainError> {
     checked_length(message.len())?;
     let text = std::str::from_utf8(message).map_err(|_| PlainError::NotUtf8)?;

@@ -1,5 +1,5 @@
-//! The Compose file: that Compose accepts it, that what it mounts is there, and that the programs find each other. Must not need a
-//! container engine.
+//! The Compose file: that Compose accepts it, that what it mounts is there, and that the programs
+//! find each other. Must not need a container engine.
 
 use std::fs;
 use std::path::Path;
@@ -79,7 +79,8 @@ fn images_have_versions_and_all_that_is_mounted_is_there() {
     assert_eq!(own["cap_drop"], json!(["ALL"]));
 }
 
-/// Compose checks this rule only when it creates a container: `injectFileReferences` in its `pkg/compose/secrets.go`.
+/// Compose checks this rule only when it creates a container: `injectFileReferences` in its
+/// `pkg/compose/secrets.go`.
 #[test]
 fn a_read_only_service_gets_configs_and_secrets_only_from_files() {
     let compose = compose();

@@ -1,5 +1,5 @@
-//! The Dockerfile without a container engine: what it copies is there, what it runs works, what it starts is what it built.
-//! Must not need a network or a broker.
+//! The Dockerfile without a container engine: what it copies is there, what it runs works, what it
+//! starts is what it built. Must not need a network or a broker.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -210,8 +210,8 @@ fn the_build_command_works_on_what_is_copied() {
         );
         return;
     }
-    // The lock file fits the manifest, and the manifest's targets are among what is copied. Only this machine's packages:
-    // they are there already.
+    // The lock file fits the manifest, and the manifest's targets are among what is copied. Only
+    // this machine's packages: they are there already.
     let rustc = Command::new("rustc").arg("-vV").output().unwrap();
     let rustc = String::from_utf8(rustc.stdout).unwrap();
     let host = rustc.lines().find_map(|line| line.strip_prefix("host: "));

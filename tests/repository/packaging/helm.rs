@@ -1,5 +1,5 @@
-//! The Helm chart: that Helm accepts it, that its values reach the program, and that the kustomize directories are its output. Must not
-//! need a cluster.
+//! The Helm chart: that Helm accepts it, that its values reach the program, and that the kustomize
+//! directories are its output. Must not need a cluster.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -97,7 +97,8 @@ fn remove_differences(value: &mut Value) {
     }
 }
 
-/// Resources by kind and name, without the example of a `KafkaTopic`: the removal of a release must not delete a topic.
+/// Resources by kind and name, without the example of a `KafkaTopic`: the removal of a release must
+/// not delete a topic.
 fn comparable(mut resources: Vec<Value>) -> BTreeMap<String, Value> {
     resources.retain(|one| one["kind"] != "KafkaTopic");
     resources.iter_mut().for_each(remove_differences);

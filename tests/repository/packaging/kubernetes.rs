@@ -1,5 +1,6 @@
-//! The manifests for Kubernetes: that its API takes them, and that mounts, rights and ports are those of the program. Must not need a
-//! cluster. No package has the schemas of Strimzi and of the Prometheus operator: the tests here look at their resources themselves.
+//! The manifests for Kubernetes: that its API takes them, and that mounts, rights and ports are
+//! those of the program. Must not need a cluster. No package has the schemas of Strimzi and of the
+//! Prometheus operator: the tests here look at their resources themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -118,7 +119,8 @@ fn each_process_starts_with_the_files_and_ports_that_it_is_given() {
     }
 }
 
-/// True if a mounted volume of the pod has the file. A Secret without a list of keys has those that Strimzi and the instructions give it.
+/// True if a mounted volume of the pod has the file. A Secret without a list of keys has those that
+/// Strimzi and the instructions give it.
 fn is_mounted(file: &Path, pod: &Value) -> bool {
     let name = file.file_name().unwrap().to_str().unwrap();
     let mounts = pod["containers"][0]["volumeMounts"].as_array().unwrap();

@@ -1,5 +1,6 @@
-//! The packages that `deploy/packages` builds, here of the debug build: what is inside, and that each part works. Must not need a broker,
-//! nor change the system. `tests/deploy/install` installs them.
+//! The packages that `deploy/packages` builds, here of the debug build: what is inside, and that
+//! each part works. Must not need a broker, nor change the system. `tests/deploy/install` installs
+//! them.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,7 +18,8 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 fn run(program: &str, arguments: &[&str], directory: &Path) -> String {
     let mut command = Command::new(program);
     command.args(arguments).current_dir(directory);
-    // `cargo test` sets these. A cargo inside the command would build the libraries again because of them, and the next `cargo test` too.
+    // `cargo test` sets these. A cargo inside the command would build the libraries again because
+    // of them, and the next `cargo test` too.
     for (name, _) in std::env::vars() {
         if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
             command.env_remove(name);

@@ -1,4 +1,5 @@
-//! The systemd unit: its restrictions and its command. Needs `systemd-analyze`, but no running systemd.
+//! The systemd unit: its restrictions and its command. Needs `systemd-analyze`, but no running
+//! systemd.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,5 +1,6 @@
-//! The released Rust API neither shrinks nor grows. `caller.rs.in` uses all of it as of commit a15f72d. It stops compiling when an item loses
-//! its path, a signature changes, or an exhaustive type gets a variant or a field.
+//! The released Rust API neither shrinks nor grows. `caller.rs.in` uses all of it as of commit
+//! a15f72d. It stops compiling when an item loses its path, a signature changes, or an exhaustive
+//! type gets a variant or a field.
 
 use std::collections::BTreeSet;
 

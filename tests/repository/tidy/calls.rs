@@ -1,4 +1,5 @@
-//! The methods of a type form no circle between files. An `impl` block needs no import, so the rules of imports do not see these circles.
+//! The methods of a type form no circle between files. An `impl` block needs no import, so the
+//! rules of imports do not see these circles.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +48,8 @@ fn names<'t>(pattern: &Regex, text: &'t str) -> BTreeSet<&'t str> {
     found.map(|found| found.get(1).unwrap().as_str()).collect()
 }
 
-/// The blocks of each type, by the type's name and the file that defines it. Of several types with one name, the nearest is meant.
+/// The blocks of each type, by the type's name and the file that defines it. Of several types with
+/// one name, the nearest is meant.
 fn blocks(files: &[File]) -> BTreeMap<(String, &str), Vec<Block<'_>>> {
     let definition = Regex::new(r"(?:struct|enum) ([A-Z]\w*)").unwrap();
     let header = Regex::new(r"^impl(?:<[^{]*?>)?\s+(?:([^{]*?)\sfor\s+)?(?:\w+::)*(\w*)").unwrap();
@@ -87,7 +89,8 @@ fn blocks(files: &[File]) -> BTreeMap<(String, &str), Vec<Block<'_>>> {
     blocks
 }
 
-/// Describes the calls that are part of a circle. A call counts if its receiver is `self`, or a name that the file declares with this type.
+/// Describes the calls that are part of a circle. A call counts if its receiver is `self`, or a
+/// name that the file declares with this type.
 fn circles_of_calls(files: &[File]) -> Vec<String> {
     let method = Regex::new(r"(?m)^    (?:\S+ )*fn (\w+)").unwrap();
     let mut faults = Vec::new();

@@ -11,7 +11,8 @@ fn name_length(text: &str) -> usize {
         .unwrap_or(text.len())
 }
 
-/// Reads the path at the start of `text` into `found`, a path for each name in braces, all behind `before`. Returns the rest.
+/// Reads the path at the start of `text` into `found`, a path for each name in braces, all behind
+/// `before`. Returns the rest.
 fn read_path<'t>(mut text: &'t str, before: &[&'t str], found: &mut Vec<Vec<&'t str>>) -> &'t str {
     let mut path = before.to_vec();
     loop {
@@ -38,7 +39,8 @@ fn read_path<'t>(mut text: &'t str, before: &[&'t str], found: &mut Vec<Vec<&'t 
     }
 }
 
-/// The paths in `code` that begin in this crate, as seen from `src`. `module` is the path of the file.
+/// The paths in `code` that begin in this crate, as seen from `src`. `module` is the path of the
+/// file.
 fn paths<'t>(code: &'t str, module: &[&'t str]) -> Vec<Vec<&'t str>> {
     let mut found = Vec::new();
     for start in ["crate::", "self::", "super::"] {

@@ -10,7 +10,8 @@ pub(crate) fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Files below `dir` whose names end with `suffix`, build output aside, as (path from the root, text).
+/// Files below `dir` whose names end with `suffix`, build output aside, as (path from the root,
+/// text).
 pub(crate) fn files(dir: &str, suffix: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut open = vec![root().join(dir)];
@@ -54,7 +55,8 @@ pub(crate) fn module_path(name: &str) -> Vec<&str> {
     name.trim_end_matches(".rs").split('/').collect()
 }
 
-/// The text without comments, and without brackets and separators in literals. Each line keeps its number.
+/// The text without comments, and without brackets and separators in literals. Each line keeps its
+/// number.
 fn without_comments(text: &str) -> String {
     static COMMENT_OR_LITERAL: LazyLock<Regex> = LazyLock::new(|| {
         let patterns = [

@@ -1,5 +1,6 @@
-//! The protocol, on real Kafka behind proxies: version negotiation, fetch sessions,
-//! followers, throttling, moved leaders, idle and mute connections, changed addresses. The clusters belong to this file.
+//! The protocol, on real Kafka behind proxies: version negotiation, fetch sessions, followers,
+//! throttling, moved leaders, idle and mute connections, changed addresses. The clusters belong to
+//! this file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ use crate::support::raw::{API_VERSIONS, FETCH, on_fetch_answer};
 use crate::support::status::{Progress, is_in, scaled, wait_mirrored};
 use crate::support::steps::end_of;
 
-/// Two clusters of two brokers each, behind proxies, which a test has for itself. Node 1 is also the controller.
+/// Two clusters of two brokers each, behind proxies, which a test has for itself. Node 1 is also
+/// the controller.
 pub(crate) async fn proxied_pair() -> Turn {
     static KIND: Kind<2> = Kind::new(1);
     let two = |name| {
@@ -91,7 +93,8 @@ async fn a_broker_that_answers_api_versions_in_version_0_is_asked_again() {
     for (cluster, before) in [source, destination].into_iter().zip(before) {
         let proxy = cluster.proxy();
         assert!(proxy.applied() > before);
-        // Only a connection that was told so asks in the version that was named, and all that is done is done over such.
+        // Only a connection that was told so asks in the version that was named, and all that is
+        // done is done over such.
         assert!(proxy.requests_in(API_VERSIONS, 3) > 0);
         assert_eq!(proxy.requests_in(API_VERSIONS, 0), 0);
     }
@@ -223,7 +226,8 @@ async fn throttling_is_waited_for_and_shown() {
             ..TestRecord::new(&n.to_string(), "")
         })
         .collect();
-    // A broker never hands out a batch that is larger than the quota of its whole window of ten seconds.
+    // A broker never hands out a batch that is larger than the quota of its whole window of ten
+    // seconds.
     let options = ProducerOptions::default().batches_of(10);
     let producer = Producer::new(&source.direct_bootstrap(), &options).await;
     producer.produce(&topic, 0, &content).await;
@@ -349,7 +353,8 @@ async fn leaders_that_move_all_the_time_are_followed_on_both_sides() {
 mod long {
     use super::*;
 
-    /// The same without proxies, so that ports can change; brokers close connections that are idle for 3 s.
+    /// The same without proxies, so that ports can change; brokers close connections that are idle
+    /// for 3 s.
     async fn plain_pair() -> Turn {
         static KIND: Kind<2> = Kind::new(1);
         let idle = ("connections.max.idle.ms", "3000");
@@ -442,7 +447,8 @@ mod long {
         let topic = unique("topic");
         source.create_topic(&topic, 1, 1, &[]).await;
         produce(source, &topic, 0, &records(1, 10)).await;
-        // The name stays and leads to another port: what a load balancer or a changed name record does.
+        // The name stays and leads to another port: what a load balancer or a changed name record
+        // does.
         let bootstrap = Proxy::start(BTreeMap::from([(1, port_of_broker_1(source))]));
         let name = format!("localhost:{}", bootstrap.port(1));
         let mut daemon = start(&name, destination, &topic, "5s");

@@ -1,4 +1,5 @@
-//! Clusters with tiered storage, tight quotas, self-signed certificates, old rules for rights, or very many keys.
+//! Clusters with tiered storage, tight quotas, self-signed certificates, old rules for rights, or
+//! very many keys.
 
 /// For `tests/run full`: each test starts a cluster or takes a minute.
 mod long {

@@ -1,4 +1,5 @@
-//! One mirror from and to each Kafka that people still run: records, groups, configs, operations. Details are tested with the newest only.
+//! One mirror from and to each Kafka that people still run: records, groups, configs, operations.
+//! Details are tested with the newest only.
 
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::ends::wait_for_same_end;
@@ -118,7 +119,8 @@ mod long {
         both_ways(options.with("inter.broker.protocol.version", "2.7")).await;
     }
 
-    /// Only the controller creates topics there, and the group does not tell a restarted member that it leads.
+    /// Only the controller creates topics there, and the group does not tell a restarted member
+    /// that it leads.
     #[tokio::test(flavor = "multi_thread")]
     async fn new_topics_reach_the_oldest_kafka_after_a_restart() {
         let (source, _) = shared_pair().await;

@@ -9,7 +9,8 @@ use crate::support::operate::offline;
 use crate::support::producer::records;
 use crate::support::steps::produce;
 
-/// Runs `init --from` with this text as `mm2.properties`. Returns the configuration's path and all that the command printed.
+/// Runs `init --from` with this text as `mm2.properties`. Returns the configuration's path and all
+/// that the command printed.
 async fn import(directory: &Path, properties: &str) -> (PathBuf, String) {
     let (from, file) = (
         directory.join("mm2.properties"),

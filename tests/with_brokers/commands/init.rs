@@ -1,4 +1,5 @@
-//! `truemirror init` on real clusters: it finds out how they speak, and its file is all that a mirror needs.
+//! `truemirror init` on real clusters: it finds out how they speak, and its file is all that a
+//! mirror needs.
 
 use std::path::Path;
 use std::process::Output;
@@ -28,7 +29,8 @@ async fn init(file: &Path, arguments: &[&str]) -> Output {
     tokio::time::timeout(HANG, run).await.unwrap().unwrap()
 }
 
-/// What `init` wrote, which loads, with ports and names of our own behind it: other tests share the clusters and this machine.
+/// What `init` wrote, which loads, with ports and names of our own behind it: other tests share the
+/// clusters and this machine.
 fn with_own_names(file: &Path, topic: &str) -> String {
     Config::load(file).unwrap_or_else(|faults| panic!("{faults}"));
     let written = std::fs::read_to_string(file).unwrap();
@@ -144,7 +146,8 @@ async fn tls_and_logins_are_found_out_and_missing_keys_are_named() {
     assert_accepted(&with_own_names(&file, &topic), &directory).await;
 }
 
-/// Answers questions at a terminal: waits for each text and types the answer behind it. Prints what the terminal showed.
+/// Answers questions at a terminal: waits for each text and types the answer behind it. Prints what
+/// the terminal showed.
 pub(crate) const TYPIST: &str = r#"
 import os, pty, subprocess, sys
 command, pairs = sys.argv[1].split("\x1f"), sys.argv[2:]

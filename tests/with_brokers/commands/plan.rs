@@ -27,7 +27,8 @@ impl Ran {
         self.json["rows"].as_array().unwrap()
     }
 
-    /// Rows about what has this name, as `action what name: from -> to`; rows without values as if these were empty.
+    /// Rows about what has this name, as `action what name: from -> to`; rows without values as if
+    /// these were empty.
     fn of(&self, name: &str) -> Vec<String> {
         let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let rows = self.rows().iter();
@@ -59,7 +60,8 @@ async fn command(config: &Path, arguments: &[&str]) -> (Option<i32>, String, Str
     )
 }
 
-/// Runs the command both ways. The table has to say what the JSON does: every name, with room for the breaks of its columns.
+/// Runs the command both ways. The table has to say what the JSON does: every name, with room for
+/// the breaks of its columns.
 async fn plan(config: &Path) -> Ran {
     let (code, json, errors) = command(config, &["--json"]).await;
     assert_eq!(errors, "");

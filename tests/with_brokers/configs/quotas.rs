@@ -1,4 +1,5 @@
-//! Client quotas: what is set at the source appears at the destination, and what the destination has of its own stays.
+//! Client quotas: what is set at the source appears at the destination, and what the destination
+//! has of its own stays.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use crate::support::producer::records;
 use crate::support::status::{count, wait_rounds};
 use crate::support::steps::{arrives, end, produce, start, stop_and_time};
 
-/// Quotas belong to a whole cluster, and a mirror that copies them copies those of the other tests as well: one test at a time.
+/// Quotas belong to a whole cluster, and a mirror that copies them copies those of the other tests
+/// as well: one test at a time.
 pub(crate) static TURN: Mutex<()> = Mutex::const_new(());
 
 fn text(text: &str) -> StrBytes {
@@ -123,7 +125,8 @@ async fn quotas_of_the_source_are_set_and_those_of_the_destination_stay() {
             .ok_or_else(|| copied.to_string())
     })
     .await;
-    // A changed quota is copied. A removed quota stays at the destination, because a quota does not show its creator.
+    // A changed quota is copied. A removed quota stays at the destination, because a quota does not
+    // show its creator.
     set_quota(source, client, "request_percentage", Some(1111.0)).await;
     set_quota(source, user, "producer_byte_rate", None).await;
     wait_quotas(destination, client, &[("request_percentage", 1111.0)]).await;

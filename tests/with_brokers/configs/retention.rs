@@ -48,7 +48,8 @@ async fn a_retention_that_is_put_back_again_and_again_is_held_and_told_once() {
     );
     let mut daemon = Daemon::start(&daily);
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
-    // A busy broker shows the old value for a while, so a change can count together with the next one.
+    // A busy broker shows the old value for a while, so a change can count together with the next
+    // one.
     let change = async || {
         let week = [("retention.ms", Some("604800000"))];
         destination

@@ -51,8 +51,8 @@ pub(crate) async fn set(cluster: &KafkaCluster, topic: &str, entries: &[(&str, O
     cluster.alter_config(&of, entries).await;
 }
 
-/// Sets configs of a mirrored topic by hand, and returns when the daemon has put this key right: that may be sooner than anybody
-/// else has seen it.
+/// Sets configs of a mirrored topic by hand, and returns when the daemon has put this key right:
+/// that may be sooner than anybody else has seen it.
 async fn set_in_vain(
     daemon: &Daemon,
     destination: &KafkaCluster,
@@ -94,7 +94,8 @@ pub(crate) async fn wait_has(cluster: &KafkaCluster, topic: &str, wanted: &[(&st
     .await;
 }
 
-/// Waits until a config change of a mirrored topic is copied. A stopped or paused topic must keep its configs meanwhile.
+/// Waits until a config change of a mirrored topic is copied. A stopped or paused topic must keep
+/// its configs meanwhile.
 async fn follows(source: &KafkaCluster, destination: &KafkaCluster, topic: &str, value: &str) {
     set(source, topic, &[("segment.ms", Some(value))]).await;
     wait_has(destination, topic, &[("segment.ms", value)]).await;
@@ -377,7 +378,8 @@ async fn a_held_config_that_changes_at_the_source_is_in_force_once_the_topic_is_
         ("compression.type", Some("gzip")),
     ];
     set(source, &topic, &changes).await;
-    // The held configs follow the source's new values where needed, and the records are still copied.
+    // The held configs follow the source's new values where needed, and the records are still
+    // copied.
     let held = [
         ("retention.ms", "-1"),
         ("retention.bytes", "-1"),

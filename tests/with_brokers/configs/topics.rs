@@ -1,4 +1,5 @@
-//! Topics and their configs on real clusters: what is created, widened, held and refused, and what `check` says.
+//! Topics and their configs on real clusters: what is created, widened, held and refused, and what
+//! `check` says.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -536,7 +537,8 @@ async fn a_mirror_of_a_cluster_to_itself_is_refused() {
     assert_eq!(&*cluster_id, source.cluster_id());
 }
 
-/// Runs `check` with one mirror; `topics` are lines of `[mirror.topics]`. Answers with exit code and both outputs.
+/// Runs `check` with one mirror; `topics` are lines of `[mirror.topics]`. Answers with exit code
+/// and both outputs.
 async fn check(
     source: &str,
     destination: &str,
@@ -719,7 +721,8 @@ async fn check_says_what_is_filled_in_front_of_logs_that_begin_above_0() {
         source.create_topic(topic, 1, 1, &[]).await;
         produce(source, topic, 0, &records(1, 100)).await;
     }
-    // A copy that ends below the source's start may be one that was mirrored before; one that reaches it lacks nothing.
+    // A copy that ends below the source's start may be one that was mirrored before; one that
+    // reaches it lacks nothing.
     for (topic, count) in [(&copied, 10), (&whole, 60)] {
         destination.create_topic(topic, 1, 1, &[]).await;
         produce(destination, topic, 0, &records(1, count)).await;
@@ -773,8 +776,9 @@ async fn missing_permissions_are_named_with_the_command_that_grants_them() {
     source.create_topic(&topic, 1, 1, &[]).await;
     let own = [("retention.ms", "86400000")];
     destination.create_topic(&topic, 1, 1, &own).await;
-    // Kafka's codes: topic 2, group 3, cluster 4; literal 3, allow 3; Read 3, ClusterAction 9, DescribeConfigs 10. A resource with an
-    // ACL is closed to all others. The broker itself needs ClusterAction, and with it alone nobody makes ACLs: it comes last.
+    // Kafka's codes: topic 2, group 3, cluster 4; literal 3, allow 3; Read 3, ClusterAction 9,
+    // DescribeConfigs 10. A resource with an ACL is closed to all others. The broker itself needs
+    // ClusterAction, and with it alone nobody makes ACLs: it comes last.
     let (us, other) = ("User:ANONYMOUS", "User:other");
     for (kind, name, principal, operation) in [
         (2, &*topic, us, 3),

@@ -1,4 +1,5 @@
-//! A topic that is not compacted any more keeps the holes that one cleaner has left. They are no difference, in either direction.
+//! A topic that is not compacted any more keeps the holes that one cleaner has left. They are no
+//! difference, in either direction.
 
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};

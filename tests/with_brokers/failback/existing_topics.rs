@@ -1,4 +1,5 @@
-//! Topics that exist at the destination: a mirror deletes no stopped topic by itself, and `check` and `plan` name each deletion.
+//! Topics that exist at the destination: a mirror deletes no stopped topic by itself, and `check`
+//! and `plan` name each deletion.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! The way back: topics that continue, are truncated or are created again, and the rescue of their records.
+//! The way back: topics that continue, are truncated or are created again, and the rescue of their
+//! records.
 
 mod compaction;
 mod existing_topics;

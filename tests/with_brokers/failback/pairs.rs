@@ -1,4 +1,5 @@
-//! Two mirrors that name each other, on real Kafka: they take turns by themselves, and never copy a topic together.
+//! Two mirrors that name each other, on real Kafka: they take turns by themselves, and never copy a
+//! topic together.
 
 use super::round_trips::ids;
 use crate::support::daemon::{Daemon, config};

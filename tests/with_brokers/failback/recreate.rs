@@ -1,5 +1,5 @@
-//! `on_divergence`: a destination topic that is ahead of its source or differs from it is deleted and mirrored again, or is not,
-//! also where that is a way back after a failover, on real Kafka.
+//! `on_divergence`: a destination topic that is ahead of its source or differs from it is deleted
+//! and mirrored again, or is not, also where that is a way back after a failover, on real Kafka.
 
 use crate::support::operate::{operate, text, topic_command};
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,8 +64,8 @@ async fn topic_id(cluster: &KafkaCluster, topic: &str) -> Option<String> {
     (found.error_code == 0).then(|| format!("{:?}", found.topic_id))
 }
 
-/// Lines of the log that announce that a topic is deleted, one for each: it is said again where it is not known whether it was
-/// written down.
+/// Lines of the log that announce that a topic is deleted, one for each: it is said again where it
+/// is not known whether it was written down.
 fn deletions(daemon: &Daemon) -> Vec<String> {
     let deleted = |line: &String| {
         let id = line.split("deleted_topic_id=").nth(1);
@@ -116,7 +116,8 @@ async fn a_foreign_record_goes_with_its_topic_and_all_partitions_flow_again_unde
     let before = [&topic, &other].map(|topic| topic_id(destination, topic));
     let before = futures::future::join_all(before).await;
 
-    // The status shows the reason while the recreation lasts. The proxy cuts the deletion until the test has seen the reason.
+    // The status shows the reason while the recreation lasts. The proxy cuts the deletion until the
+    // test has seen the reason.
     let proxy = destination.proxy();
     proxy.add(Rule::on(DELETE_TOPICS, Action::CutRequest));
     produce(destination, &topic, 1, &records(9, 1)).await;
@@ -471,14 +472,16 @@ fn later(topic: &str) -> String {
     format!("{topic}-later")
 }
 
-/// Mirrors the topic, and that one alone, back from `b` to `a`, and knows by which name the other side keeps its states.
+/// Mirrors the topic, and that one alone, back from `b` to `a`, and knows by which name the other
+/// side keeps its states.
 fn start_back(b: &KafkaCluster, a: &KafkaCluster, topic: &str, extra: &str) -> Daemon {
     let later = later(topic);
     let text = config(&b.bootstrap(), &a.bootstrap(), &[topic, &later], extra);
     Daemon::start(&text.replace(&format!(", \"{later}\""), ""))
 }
 
-/// Returns after the daemon that was stopped has looked at all topics of both clusters once more, and has nothing to complain of.
+/// Returns after the daemon that was stopped has looked at all topics of both clusters once more,
+/// and has nothing to complain of.
 async fn looks_content(daemon: &mut Daemon, a: &KafkaCluster, b: &KafkaCluster, topic: &str) {
     let later = later(topic);
     a.create_topic(&later, 1, 1, &[]).await;
@@ -494,8 +497,8 @@ async fn looks_content(daemon: &mut Daemon, a: &KafkaCluster, b: &KafkaCluster, 
     }
 }
 
-/// A topic of cluster `a` that was failed over to `b`: ten records are in both, `a` has five more that were never copied, `b` five of
-/// its own. With the daemon that did it.
+/// A topic of cluster `a` that was failed over to `b`: ten records are in both, `a` has five more
+/// that were never copied, `b` five of its own. With the daemon that did it.
 async fn failed_over(a: &KafkaCluster, b: &KafkaCluster, topic: &str) -> Daemon {
     a.create_topic(topic, 1, 1, &[("retention.ms", "86400000")])
         .await;
@@ -566,7 +569,8 @@ async fn a_failback_that_may_recreate_says_what_goes_and_brings_what_is_new() {
     produce(b, &topic, 0, &records(4, 5)).await;
     arrives(b, a, &[&topic]).await;
 
-    // And there once more: which topic it is at the source does not matter to one that was stopped, what is in it does.
+    // And there once more: which topic it is at the source does not matter to one that was stopped,
+    // what is in it does.
     topic_command(&mut back, "stop", &topic).await;
     wait_in(&mut back, &topic, 0, "STOPPED").await;
     let before = topic_id(b, &topic).await;

@@ -1,5 +1,5 @@
-//! Nothing is destroyed by surprise: a deletion is shown before it happens, rests on facts that were read again, and waits until every later
-//! step is allowed.
+//! Nothing is destroyed by surprise: a deletion is shown before it happens, rests on facts that
+//! were read again, and waits until every later step is allowed.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -276,7 +276,8 @@ async fn a_healthy_copy_with_an_outdated_difference_is_kept() {
     assert_eq!(topic_id(destination, &topic).await, before);
 }
 
-/// Answers CreateTopics as a policy does that allows batches of up to 1,048,588 bytes, Kafka's default.
+/// Answers CreateTopics as a policy does that allows batches of up to 1,048,588 bytes, Kafka's
+/// default.
 fn refuse_large_batches(frame: &[u8]) -> Option<Vec<u8>> {
     const POLICY_VIOLATION: i16 = 44;
     let mut frame = Bytes::copy_from_slice(frame);

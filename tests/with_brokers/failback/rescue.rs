@@ -1,5 +1,5 @@
-//! The rescue topic: it has exactly the records that only the destination had when its topic was deleted, also after a crash in the middle.
-//! Must not read with the daemon's code.
+//! The rescue topic: it has exactly the records that only the destination had when its topic was
+//! deleted, also after a crash in the middle. Must not read with the daemon's code.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

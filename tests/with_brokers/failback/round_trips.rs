@@ -1,4 +1,5 @@
-//! Failovers and ways back in a row, on real Kafka: equal topics continue, and exactly the records that were never copied are rescued.
+//! Failovers and ways back in a row, on real Kafka: equal topics continue, and exactly the records
+//! that were never copied are rescued.
 
 use std::collections::BTreeSet;
 
@@ -81,7 +82,8 @@ async fn abort(cluster: &KafkaCluster, topic: &str) {
     .await;
 }
 
-/// Partition 0 is busy, partition 1 gets no record, and partition 2 is added after the first failover.
+/// Partition 0 is busy, partition 1 gets no record, and partition 2 is added after the first
+/// failover.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_rehearsals_delete_nothing_and_copy_only_the_new_records() {
     let (a, b) = shared_pair().await;
@@ -178,7 +180,8 @@ async fn a_stopped_topic_continues_until_the_source_needs_the_offset_of_the_stop
     assert_eq!(end_of(b, &topic).await, 2);
 }
 
-/// The new source removes some or all of the offsets at which the old source has records of its own.
+/// The new source removes some or all of the offsets at which the old source has records of its
+/// own.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_records_that_were_never_copied_are_rescued_after_retention() {
     let (a, b) = shared_pair().await;
@@ -197,7 +200,8 @@ async fn only_records_that_were_never_copied_are_rescued_after_retention() {
     }
 }
 
-/// Fails a new topic over. Offsets 0 to 9 are copied, 10 to 14 are not, and the new source gets 30 records. Returns those that were not copied.
+/// Fails a new topic over. Offsets 0 to 9 are copied, 10 to 14 are not, and the new source gets 30
+/// records. Returns those that were not copied.
 pub(crate) async fn failed_over(
     a: &KafkaCluster,
     b: &KafkaCluster,
@@ -230,7 +234,8 @@ async fn verify_does_not_call_logs_equal_without_a_common_record() {
     assert!(printed.contains("no record was compared"), "{printed}");
 }
 
-/// Records of version 5f9d430 for the mirror `test`: type, and value in hex. It had copied 10 records under leader epoch 0, and stopped.
+/// Records of version 5f9d430 for the mirror `test`: type, and value in hex. It had copied 10
+/// records under leader epoch 0, and stopped.
 const RELEASED: [(u8, &str); 4] = [
     (4, "000017CLUSTER638dc19051a23f5c0000000100"),
     (3, "00000600000004SOURCEDESTINATION0101020101"),
@@ -281,7 +286,8 @@ async fn topics_that_the_released_version_stopped_go_back_and_forth() {
         let topic = unique("released");
         a.create_topic(&topic, 1, 1, &[]).await;
         produce(a, &topic, 0, &records(1, 10)).await;
-        // The logs are as that version left them. The state of this process goes to a topic that nobody reads.
+        // The logs are as that version left them. The state of this process goes to a topic that
+        // nobody reads.
         let aside = file(a, b, &topic, "").replace("__mirror_state_", "__mirror_state_aside_");
         let mut aside = Daemon::start(&aside);
         wait_mirrored(&mut aside, &topic, 0).await;
@@ -290,7 +296,8 @@ async fn topics_that_the_released_version_stopped_go_back_and_forth() {
         write_released(a, b, &topic, released).await;
         produce(b, &topic, 0, &records(2, 5)).await;
         if !is_deleted {
-            // No record can be compared. Only the state topic says that the old source has none of its own.
+            // No record can be compared. Only the state topic says that the old source has none of
+            // its own.
             trim(b, &topic, 10).await;
         }
         let before = (ids(a, &topic).await, ids(b, &topic).await);

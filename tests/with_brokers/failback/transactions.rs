@@ -1,4 +1,5 @@
-//! Transactions that are open at the destination when it becomes a copy. Their markers must land before a repair, and not in the new copy.
+//! Transactions that are open at the destination when it becomes a copy. Their markers must land
+//! before a repair, and not in the new copy.
 
 use kafka_protocol::messages::ListTransactionsResponse;
 
@@ -27,7 +28,8 @@ async fn diverged(source: &KafkaCluster, destination: &KafkaCluster) -> String {
     topic
 }
 
-/// A producer that has written three records in a transaction, which stays open for longer than the test takes.
+/// A producer that has written three records in a transaction, which stays open for longer than the
+/// test takes.
 async fn undecided(cluster: &KafkaCluster, topic: &str) -> Producer {
     let mut options = ProducerOptions::default().transactional(topic);
     options
@@ -120,7 +122,8 @@ async fn a_hanging_transaction_ends_by_the_printed_command() {
     let topic = diverged(source, destination).await;
     let _producer = undecided(destination, &topic).await;
 
-    // Brokers refuse the records of an unknown transaction, so the proxy makes the coordinator forget this one.
+    // Brokers refuse the records of an unknown transaction, so the proxy makes the coordinator
+    // forget this one.
     let forgotten = on_answer(|answer: &mut ListTransactionsResponse| {
         answer.transaction_states.clear();
     });

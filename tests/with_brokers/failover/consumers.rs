@@ -1,5 +1,5 @@
-//! Consumers that move to the destination when the source dies: three clients that share no code read on with their groups where they had
-//! committed. Must not read with the daemon's code.
+//! Consumers that move to the destination when the source dies: three clients that share no code
+//! read on with their groups where they had committed. Must not read with the daemon's code.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ const READ: usize = 30;
 /// A record as a client is shown it.
 type Seen = (i64, String);
 
-/// Java's console consumer, which commits what it has shown when it ends. Without a count it reads until nothing more comes.
+/// Java's console consumer, which commits what it has shown when it ends. Without a count it reads
+/// until nothing more comes.
 async fn java(cluster: &KafkaCluster, group: &str, topic: &str, count: Option<usize>) -> Vec<Seen> {
     let bootstrap = cluster.direct_bootstrap();
     let count = count.map(|count| count.to_string());
@@ -58,7 +59,8 @@ async fn java(cluster: &KafkaCluster, group: &str, topic: &str, count: Option<us
 /// A member of the group by librdkafka, up to an offset, exclusive.
 async fn librdkafka(cluster: &KafkaCluster, group: &str, topic: &str, end: i64) -> Vec<Seen> {
     let member = member(cluster, group, topic, "classic").await;
-    // The first polls may consume records while the member waits for its partitions. The member reads these records again.
+    // The first polls may consume records while the member waits for its partitions. The member
+    // reads these records again.
     let place = offset(cluster, group, topic, 0).await.unwrap_or(0);
     poll_until("the member reads from there", async || {
         let from = rdkafka::Offset::Offset(place);

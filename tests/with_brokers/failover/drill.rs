@@ -1,5 +1,5 @@
-//! `truemirror drill`: proves a failover beside a running mirror, and leaves nothing behind, also after an interrupted drill. Must not look
-//! into the daemon.
+//! `truemirror drill`: proves a failover beside a running mirror, and leaves nothing behind, also
+//! after an interrupted drill. Must not look into the daemon.
 
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};

@@ -1,5 +1,5 @@
-//! `stop --dry-run` says what a failover would lose. The source dies without another write, and the losses are counted. Must not count with
-//! the daemon's code.
+//! `stop --dry-run` says what a failover would lose. The source dies without another write, and the
+//! losses are counted. Must not count with the daemon's code.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -62,7 +62,8 @@ async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() 
     arrives(source, destination, &topics).await;
     wait_offset(destination, &group, behind, 20).await;
 
-    // New records of a paused topic are not copied. The new offsets of its groups are not copied either.
+    // New records of a paused topic are not copied. The new offsets of its groups are not copied
+    // either.
     done(
         &mut daemon,
         &["pause", "--mirror", "test", "--topics", behind],

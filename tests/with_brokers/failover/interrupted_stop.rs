@@ -1,5 +1,5 @@
-//! Stops that are interrupted while offsets behind an open transaction are being copied: nothing of what others wrote there is lost. Must not
-//! say how soon a stop is done.
+//! Stops that are interrupted while offsets behind an open transaction are being copied: nothing of
+//! what others wrote there is lost. Must not say how soon a stop is done.
 
 use crate::support::checker::read_all;
 use crate::support::kafka::unique;
@@ -13,7 +13,8 @@ use crate::support::steps::{end_of, produce, start, wait_in};
 
 const WRITE_TXN_MARKERS: i16 = 27;
 
-/// The interruption between the first control record behind the last stable offset and the later control records.
+/// The interruption between the first control record behind the last stable offset and the later
+/// control records.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Interruption {
     ConnectionLost,

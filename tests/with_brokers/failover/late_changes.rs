@@ -1,5 +1,5 @@
-//! A stop and its forecast when the source has changed since the last refresh, or the selection of topics has. Must not look into the
-//! daemon.
+//! A stop and its forecast when the source has changed since the last refresh, or the selection of
+//! topics has. Must not look into the daemon.
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{ConfigOf, shared_pair, unique};
@@ -169,7 +169,8 @@ async fn a_kept_topic_survives_a_typing_error_and_goes_on() {
     arrives(source, destination, &[&topic]).await;
 }
 
-/// The way back is a chain too: its source is a copy whose stop may not have restored the configs yet.
+/// The way back is a chain too: its source is a copy whose stop may not have restored the configs
+/// yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_copy_of_a_held_topic_gets_the_configs_of_the_first_owner() {
     let (first, middle) = shared_pair().await;

@@ -1,4 +1,5 @@
-//! docs/runbook/: its commands, as they are written there, against two real clusters. Must not run anything that does not stand there.
+//! docs/runbook/: its commands, as they are written there, against two real clusters. Must not run
+//! anything that does not stand there.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -251,7 +252,8 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     }
 }
 
-/// For `tests/run full`: the file of the runbook uses the default state topic, so the test needs clusters of its own.
+/// For `tests/run full`: the file of the runbook uses the default state topic, so the test needs
+/// clusters of its own.
 mod long {
     use super::*;
     use crate::failback::rescue::{only_at, rescue_topics, restored};

@@ -528,7 +528,8 @@ mod long {
         const RESET: &str = "share.auto.offset.reset";
         const EARLIEST: &str = "share.auto.offset.reset=earliest";
         const OWN: &str = "share.isolation.level=read_committed";
-        // The mirrors of other tests would copy the configs of these groups between shared clusters.
+        // The mirrors of other tests would copy the configs of these groups between shared
+        // clusters.
         let start_cluster = |name| KafkaCluster::start(ClusterOptions::version(name, "4.4.0"));
         let (source, destination) = &tokio::join!(
             start_cluster("group-configs-a"),

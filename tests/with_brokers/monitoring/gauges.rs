@@ -1,4 +1,5 @@
-//! Monitoring of a running daemon on real Kafka: the gauges of the group and of the state topic, and the status.
+//! Monitoring of a running daemon on real Kafka: the gauges of the group and of the state topic,
+//! and the status.
 
 use crate::support::daemon::{Daemon, beside, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};

@@ -1,4 +1,5 @@
-//! Metrics and load of a running mirror: lag, topics that come and go, idle partitions, many topics and a restarted broker.
+//! Metrics and load of a running mirror: lag, topics that come and go, idle partitions, many topics
+//! and a restarted broker.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -252,7 +253,8 @@ async fn hundreds_of_topics_are_mirrored_side_by_side() {
     mirrored(&mut daemon, 2 * all).await;
     let pid = daemon.pid().unwrap();
     let grown = resident_bytes(pid).unwrap().saturating_sub(rss);
-    // Records in memory up to the limit, and what a partition costs with its metrics and its place in the status.
+    // Records in memory up to the limit, and what a partition costs with its metrics and its place
+    // in the status.
     let limit = (48 << 20) + all as u64 * (16 << 10);
     assert!(
         grown < limit,
@@ -324,7 +326,8 @@ mod long {
             .collect();
         assert!(!led_by_2.is_empty(), "{views:?}");
         let mut progress = Progress::of(&topic, PARTITIONS);
-        // A partition that waited for the stopped broker would pause longer than a busy machine can explain.
+        // A partition that waited for the stopped broker would pause longer than a busy machine can
+        // explain.
         let away = Duration::from_secs(10);
         let restart = async {
             tokio::time::sleep(Duration::from_secs(1)).await;

@@ -22,7 +22,8 @@ const EMPTY_WHILE_WELL: [&str; 5] = [
     "Open transactions",
 ];
 
-/// Title and expression of every query of the board, as Grafana sends it with all mirrors and topics chosen.
+/// Title and expression of every query of the board, as Grafana sends it with all mirrors and
+/// topics chosen.
 fn queries(panels: &Value, found: &mut Vec<(String, String)>) {
     for panel in panels.as_array().into_iter().flatten() {
         let title = panel["title"].as_str().unwrap_or_default();

@@ -66,7 +66,8 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
     );
 }
 
-/// For `tests/run full`: these tests wait for samples of the history, or for thousands of partitions.
+/// For `tests/run full`: these tests wait for samples of the history, or for thousands of
+/// partitions.
 mod long {
     use super::*;
     use crate::support::daemon::{config, member};

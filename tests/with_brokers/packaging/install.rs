@@ -1,5 +1,5 @@
-//! The Debian package, the tarball and the result of `cargo install` at work on a new system, which `tests/deploy/install` makes.
-//! Must not use the program of this build.
+//! The Debian package, the tarball and the result of `cargo install` at work on a new system, which
+//! `tests/deploy/install` makes. Must not use the program of this build.
 
 /// For `tests/run full`: a release build, and a download of Debian.
 mod long {

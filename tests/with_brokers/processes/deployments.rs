@@ -1,4 +1,5 @@
-//! Deployments that know nothing of each other at one destination, and a host whose clock is wrong. Must not look into the daemon.
+//! Deployments that know nothing of each other at one destination, and a host whose clock is wrong.
+//! Must not look into the daemon.
 
 use truemirror::domain::route::of_mirror;
 
@@ -43,7 +44,8 @@ async fn a_failover_works_if_the_state_topic_refuses_the_time_of_the_host() {
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 5)).await;
     let states = state_topic(&[&topic]);
-    // No clock is right for this topic: it refuses every time in the past, and the time of a record is past when it arrives.
+    // No clock is right for this topic: it refuses every time in the past, and the time of a record
+    // is past when it arrives.
     let strict = [("message.timestamp.before.max.ms", "0")];
     make_state_topic(destination, &states, 4, &strict).await;
     let mut daemon = start(source, destination, &[&topic]);

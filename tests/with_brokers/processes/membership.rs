@@ -1,5 +1,5 @@
-//! Members of the group against real Kafka: who gets what, who gets it next, and that nobody ever has the same. Must not
-//! know how a member works: it sees what those see who do the work.
+//! Members of the group against real Kafka: who gets what, who gets it next, and that nobody ever
+//! has the same. Must not know how a member works: it sees what those see who do the work.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -50,7 +50,8 @@ struct Ledger {
     faults: Vec<String>,
     /// The partitions that sidecars have lost, each with the sidecar's id.
     losses: Vec<(String, TopicPartition)>,
-    /// Since when something has been nobody's because it was given up, and the longest that anything was.
+    /// Since when something has been nobody's because it was given up, and the longest that
+    /// anything was.
     given_up: HashMap<TopicPartition, Instant>,
     longest_pause: Duration,
 }
@@ -224,7 +225,8 @@ impl Fleet {
         assert!(ledger.faults.is_empty(), "{:#?}", ledger.faults);
     }
 
-    /// The longest that anything was nobody's between being given up and being taken over, since the last question.
+    /// The longest that anything was nobody's between being given up and being taken over, since
+    /// the last question.
     fn longest_pause(&self) -> Duration {
         std::mem::take(&mut self.ledger.lock().unwrap().longest_pause)
     }
@@ -448,7 +450,8 @@ async fn who_is_frozen_may_not_decide_any_more_before_another_has_its_work() {
         assert!(taken > ran_out);
         assert!(!lease.may_decide());
         kafka.proxy().set_mode_of_all(Mode::Pass);
-        // It comes back as one that missed something: it drops what is another's at once, and then gets its share.
+        // It comes back as one that missed something: it drops what is another's at once, and then
+        // gets its share.
         let took = fleet
             .settled("two share again", &both, || {
                 let open = lease.may_decide();
@@ -710,7 +713,8 @@ mod long {
                 .await;
                 let took = begin.elapsed();
                 eprintln!("restart of {id} (leads: {leads}): work back after {took:?}");
-                // The end of the old session would cause a rebalance. Two heartbeats later the generation is still the same.
+                // The end of the old session would cause a rebalance. Two heartbeats later the
+                // generation is still the same.
                 let first = new.handle.lease().last_contact().unwrap();
                 poll_until("two heartbeats", async || {
                     let contact = new.handle.lease().last_contact().unwrap();
@@ -735,7 +739,8 @@ mod long {
                 assert_eq!(fleet.losses(), [], "nobody lost anything");
             }
 
-            // The group learns the new address of a restarted sidecar. No partition moves in this case either.
+            // The group learns the new address of a restarted sidecar. No partition moves in this
+            // case either.
             let id = ["a", "b", "c"][round % 3];
             fleet.relocate(id);
             sidecars.remove(id).unwrap().kill().await;

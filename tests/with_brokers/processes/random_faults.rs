@@ -1,5 +1,6 @@
-//! A storm: three brokers, three sidecars beside them, three mirrors, kills, freezes, elections and cut connections under load;
-//! afterwards every record is equal and the state topic tells one story. Must not share its clusters.
+//! A storm: three brokers, three sidecars beside them, three mirrors, kills, freezes, elections and
+//! cut connections under load; afterwards every record is equal and the state topic tells one
+//! story. Must not share its clusters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The configuration of a running daemon changes: what is the same goes on untouched, what is wrong changes nothing. Must not restart the
-//! daemon.
+//! The configuration of a running daemon changes: what is the same goes on untouched, what is wrong
+//! changes nothing. Must not restart the daemon.
 
 use std::fs;
 
@@ -33,7 +33,8 @@ fn mirror<'s>(status: &'s Value, name: &str) -> Option<&'s Value> {
     mirrors.iter().find(|mirror| mirror["name"] == name)
 }
 
-/// Waits until a mirror, and no other, has these topics, all of their partitions MIRRORING; `None` until it is gone.
+/// Waits until a mirror, and no other, has these topics, all of their partitions MIRRORING; `None`
+/// until it is gone.
 async fn wait_has(daemon: &mut Daemon, name: &str, topics: Option<&[&str]>) {
     let what = format!("{name} has {topics:?}");
     daemon
@@ -53,7 +54,8 @@ async fn wait_has(daemon: &mut Daemon, name: &str, topics: Option<&[&str]>) {
         .await;
 }
 
-/// How often partitions of mirror "test" have begun to look at their logs. Resumes after a lost connection do not count.
+/// How often partitions of mirror "test" have begun to look at their logs. Resumes after a lost
+/// connection do not count.
 async fn begun(daemon: &mut Daemon) -> f64 {
     let labels = [("mirror", "test"), ("cause", "started")];
     daemon.metric_sum("truemirror_resumes_total", &labels).await

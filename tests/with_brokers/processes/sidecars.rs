@@ -1,5 +1,6 @@
-//! Several sidecars share the work of one destination: they take over from each other, answer for each other, and one that was
-//! frozen does no harm. Must not share its machine: it measures how soon records flow again.
+//! Several sidecars share the work of one destination: they take over from each other, answer for
+//! each other, and one that was frozen does no harm. Must not share its machine: it measures how
+//! soon records flow again.
 
 use std::time::Duration;
 
@@ -91,7 +92,8 @@ async fn two_share_the_work_take_over_from_each_other_and_answer_for_each_other(
     wait_described(&mut one, "MIRRORING").await;
     wait_described(&mut other, "MIRRORING").await;
 
-    // Either sidecar accepts a command, although the other sidecar owns half of the partitions and coordinates many of them.
+    // Either sidecar accepts a command, although the other sidecar owns half of the partitions and
+    // coordinates many of them.
     done(&mut one, &["pause", "--mirror", "test", "--topics", &topic]).await;
     wait_described(&mut other, "PAUSED").await;
     done(
@@ -170,7 +172,8 @@ async fn a_sidecar_frozen_before_a_stop_and_continued_after_it_appends_nothing()
     assert_eq!(all_ends(destination, &topic).await, stopped);
 }
 
-/// Waits until each of them has said once per id that the state topic was deleted, and everybody has the states again.
+/// Waits until each of them has said once per id that the state topic was deleted, and everybody
+/// has the states again.
 async fn wait_restored(sidecars: &mut [&mut Daemon], deletions: usize) {
     poll_until("the states are written anew", async || {
         for daemon in sidecars.iter_mut() {
@@ -305,7 +308,8 @@ mod long {
             let since = Instant::now();
             wait_shared(&mut [(awake, 12)]).await;
             all_flow(destination, &topic).await;
-            // States are written of which the frozen one, that coordinated half of them, knows nothing.
+            // States are written of which the frozen one, that coordinated half of them, knows
+            // nothing.
             done(awake, &["pause", "--mirror", "test", "--topics", &topic]).await;
             wait_described(awake, "PAUSED").await;
             done(awake, &["resume", "--mirror", "test", "--topics", &topic]).await;

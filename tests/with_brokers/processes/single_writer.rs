@@ -1,5 +1,5 @@
-//! Reads a state topic with an independent client, and checks that consecutive states have one writer at a time. Must not
-//! start or stop anything.
+//! Reads a state topic with an independent client, and checks that consecutive states have one
+//! writer at a time. Must not start or stop anything.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,8 +41,8 @@ fn state_log(bootstrap: &str, topic: &str, partition: i32) -> Vec<(Option<Bytes>
     found
 }
 
-/// State epochs of each key follow one another: nobody has written on top of a state that was not the last. How many were written.
-/// Blocks.
+/// State epochs of each key follow one another: nobody has written on top of a state that was not
+/// the last. How many were written. Blocks.
 pub(crate) fn assert_one_story(bootstrap: &str, topic: &str) -> usize {
     let mut writes = 0;
     for partition in 0..STATE_PARTITIONS {

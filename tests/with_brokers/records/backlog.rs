@@ -1,4 +1,5 @@
-//! A mirror that is far behind: from a distant source, under a limit of bytes, and beside other producers.
+//! A mirror that is far behind: from a distant source, under a limit of bytes, and beside other
+//! producers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,5 +1,6 @@
-//! Batches and their records: cut and damaged responses, large records, codecs, odd records, duplicates after a crash, foreign writers,
-//! refused batches and existing copies. Must not break brokers: they are shared.
+//! Batches and their records: cut and damaged responses, large records, codecs, odd records,
+//! duplicates after a crash, foreign writers, refused batches and existing copies. Must not break
+//! brokers: they are shared.
 
 use std::time::{Duration, SystemTime};
 
@@ -85,7 +86,8 @@ async fn a_batch_that_was_cut_off_is_fetched_again() {
     );
 }
 
-/// Fetches that failed, but for those whose connection was lost or slow: that is the machine's doing.
+/// Fetches that failed, but for those whose connection was lost or slow: that is the machine's
+/// doing.
 pub(crate) async fn refused_fetches(daemon: &mut Daemon) -> f64 {
     let errors = "truemirror_fetch_errors_total";
     let mut refused = daemon.metric_sum(errors, &[]).await;
@@ -170,7 +172,8 @@ async fn all_batches_of_an_answer_are_read() {
     let producer = Producer::new(&source.bootstrap(), &options).await;
     producer.produce(&topic, 0, &texts("one", 100)).await;
     assert_eq!(batches(source, &topic, 0).await.len(), 100);
-    // A long wait keeps empty fetches few. Batches that are dropped while the destination is slow are fetched again after an empty fetch.
+    // A long wait keeps empty fetches few. Batches that are dropped while the destination is slow
+    // are fetched again after an empty fetch.
     let extra = "[mirror.fetch]\nmax_wait = \"5s\"";
     let mut daemon = start(source, destination, &[&topic], extra);
     let fetches = poll_until("all 100 mirrored", async || {
@@ -397,7 +400,8 @@ async fn impossible_counts_fail_one_partition_for_a_moment_and_reserve_no_memory
     assert!(grown < 50 << 20, "{grown} bytes more memory");
 }
 
-/// By the daemon itself, or by the destination's broker: a whole batch's records are its to look into.
+/// By the daemon itself, or by the destination's broker: a whole batch's records are its to look
+/// into.
 async fn noticed_faults(daemon: &mut Daemon) -> f64 {
     daemon.metric_sum("truemirror_failures_total", &[]).await
         + daemon
@@ -472,7 +476,8 @@ async fn a_foreign_record_while_copying_stops_its_partition_and_no_other() {
         })
         .await;
     };
-    // Batches in flight land behind the foreign record, which may take a while. The daemon sends no batch after that.
+    // Batches in flight land behind the foreign record, which may take a while. The daemon sends no
+    // batch after that.
     let mut end_when_failed = at;
     loop {
         let found = end(destination, &topic, 0).await;
@@ -550,7 +555,8 @@ async fn a_foreign_record_while_truemirror_is_down_fails_its_partition_at_the_re
         .last()
         .unwrap()
         .producer_id;
-    // The source goes on in partition 0, so that both logs have offset 10; in partition 1 the destination is ahead.
+    // The source goes on in partition 0, so that both logs have offset 10; in partition 1 the
+    // destination is ahead.
     produce(source, &topic, 0, &texts("more", 5)).await;
     produce(source, &topic, 2, &texts("more", 5)).await;
     daemon.start_again();
@@ -614,7 +620,8 @@ async fn a_limit_that_is_lowered_later_is_held_again_and_nobody_has_to_raise_it(
     assert!(partition(&status, &big, 0).is_some_and(|one| one["permanent"] == false));
 }
 
-/// Sets the limit that brokers have by default, and does not wait until it is shown: it may be held again before that.
+/// Sets the limit that brokers have by default, and does not wait until it is shown: it may be held
+/// again before that.
 async fn lower_limit(cluster: &KafkaCluster, topic: &str) {
     let config = AlterableConfig::default()
         .with_name(StrBytes::from_static_str("max.message.bytes"))
@@ -636,7 +643,8 @@ async fn a_record_without_key_fails_its_partition_while_the_destination_compacts
     for topic in [&keyless, &good] {
         source.create_topic(topic, 1, 1, &[]).await;
     }
-    // Configs are looked at once, at the beginning: later, what is changed here would be held again.
+    // Configs are looked at once, at the beginning: later, what is changed here would be held
+    // again.
     let text = config(
         &source.bootstrap(),
         &destination.bootstrap(),
@@ -791,7 +799,8 @@ async fn a_destination_with_the_same_records_in_other_batches_is_adopted_and_con
         cluster.create_topic(&topic, 1, 1, &[]).await;
     }
     let all = dated(7, 500);
-    // Idempotent: batches of the others would stand in another order if the leader refused the first one.
+    // Idempotent: batches of the others would stand in another order if the leader refused the
+    // first one.
     let as_one = ProducerOptions::default().codec("lz4").idempotent();
     let in_sevens = ProducerOptions::default()
         .codec("zstd")

@@ -1,4 +1,5 @@
-//! Two active clusters that mirror each other with prefixes: no command takes a copy for an original.
+//! Two active clusters that mirror each other with prefixes: no command takes a copy for an
+//! original.
 
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};

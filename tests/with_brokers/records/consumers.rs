@@ -1,5 +1,5 @@
-//! Reads a mirrored partition with ordinary clients: Java's console consumer, a librdkafka consumer, the tool that shows the lag of
-//! groups. Must not read with the daemon's code.
+//! Reads a mirrored partition with ordinary clients: Java's console consumer, a librdkafka
+//! consumer, the tool that shows the lag of groups. Must not read with the daemon's code.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ use crate::support::{HANG, poll_until};
 
 const WAIT: Duration = Duration::from_secs(20);
 
-/// One record each minute, in transactions of three of which every second is aborted; the first ones are trimmed.
+/// One record each minute, in transactions of three of which every second is aborted; the first
+/// ones are trimmed.
 async fn hard_topic(source: &KafkaCluster, topic: &str) {
     source.create_topic(topic, 1, 1, &[]).await;
     let options = ProducerOptions::default().transactional(&unique("id"));
@@ -170,7 +171,8 @@ async fn a_librdkafka_consumer_seeks_to_filled_offsets_and_asks_for_times() {
                 );
             }
         }
-        // Fillers have the time at which they were written: an answer may be earlier than at the source, never later.
+        // Fillers have the time at which they were written: an answer may be earlier than at the
+        // source, never later.
         for minute in 0..61 {
             let time = 1_700_000_000_000 + minute * 60_000;
             let wanted = offset_for_time(&from, &name, time).unwrap_or(end);

@@ -1,5 +1,5 @@
-//! The whole path on real Kafka: records produced before and during mirroring are found equal at equal offsets. Must not
-//! break brokers: they are shared.
+//! The whole path on real Kafka: records produced before and during mirroring are found equal at
+//! equal offsets. Must not break brokers: they are shared.
 
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config};

@@ -1,4 +1,5 @@
-//! Records that somebody else removes from a copy that is being mirrored. Must not restart anything.
+//! Records that somebody else removes from a copy that is being mirrored. Must not restart
+//! anything.
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{shared_pair, unique};

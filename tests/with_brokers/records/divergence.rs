@@ -1,5 +1,6 @@
-//! Sources whose logs were replaced: restored from a copy, cut by an unclean election, answered wrongly. It is found before a wrong
-//! record is appended. Also what no copier should trip over: leaders that move without data, forgotten producers, old formats, bombs.
+//! Sources whose logs were replaced: restored from a copy, cut by an unclean election, answered
+//! wrongly. It is found before a wrong record is appended. Also what no copier should trip over:
+//! leaders that move without data, forgotten producers, old formats, bombs.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -30,7 +31,8 @@ use crate::support::segments::batches;
 use crate::support::status::{is_in, reason, wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end_of, produce, start, trim, wait_in};
 
-/// A source behind a proxy, and a destination that forgets producers and looks for old segments as often as it can.
+/// A source behind a proxy, and a destination that forgets producers and looks for old segments as
+/// often as it can.
 async fn pair() -> Turn {
     static KIND: Kind<2> = Kind::new(1);
     let destination = ClusterOptions::new("divergence-destination")
@@ -242,8 +244,8 @@ async fn a_message_set_of_an_old_format_stops_its_partition() {
     for topic in [&topic, &good] {
         wait_mirrored(&mut daemon, topic, 0).await;
     }
-    // One message of format 1 (offset, size, CRC, magic, attributes, timestamp, key, value), then the original batches. A fetch from
-    // an earlier offset gets the unchanged response.
+    // One message of format 1 (offset, size, CRC, magic, attributes, timestamp, key, value), then
+    // the original batches. A fetch from an earlier offset gets the unchanged response.
     let old = on_fetch_answer(|answer| {
         for partition in answer
             .responses
@@ -380,7 +382,8 @@ async fn old_records_outlive_the_destinations_retention_and_a_late_start_is_kept
     for topic in [&old, &late] {
         wait_mirrored(&mut daemon, topic, 0).await;
     }
-    // The broker has looked for what it may delete: it says so in its log when it deletes, and nothing else tells.
+    // The broker has looked for what it may delete: it says so in its log when it deletes, and
+    // nothing else tells.
     let scans = Duration::from_secs(4);
     tokio::time::sleep(scans).await;
     arrives(turn.source, turn.destination, &[&old, &late]).await;

@@ -1,9 +1,9 @@
-//! Sources that a generator makes out of a seed: batches, transactions, holes, trims and odd records in any order, of which half is there
-//! before the daemon starts and half comes while it runs and is killed. Must not know how the mirror works, nor break brokers: they are
-//! shared.
+//! Sources that a generator makes out of a seed: batches, transactions, holes, trims and odd
+//! records in any order, of which half is there before the daemon starts and half comes while it
+//! runs and is killed. Must not know how the mirror works, nor break brokers: they are shared.
 //!
-//! A seed gives what is written, and in which order; what the daemon is doing meanwhile is up to the machine. So a seed that failed once
-//! may need a few runs to fail again.
+//! A seed gives what is written, and in which order; what the daemon is doing meanwhile is up to
+//! the machine. So a seed that failed once may need a few runs to fail again.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write as _;
@@ -147,8 +147,8 @@ async fn run(seeds: &[u64]) {
     );
 }
 
-/// Compares what consumers see with what was committed; of the source as well, or a fault of the list would be taken for one of the
-/// mirror. Returns how many records there are.
+/// Compares what consumers see with what was committed; of the source as well, or a fault of the
+/// list would be taken for one of the mirror. Returns how many records there are.
 async fn compare(source: &KafkaCluster, destination: &KafkaCluster, topics: &[Topic<'_>]) -> usize {
     let mut records = 0;
     for topic in topics {
@@ -172,7 +172,8 @@ async fn compare(source: &KafkaCluster, destination: &KafkaCluster, topics: &[To
     records / 3
 }
 
-/// In which order the steps of all topics come, by the places of the topics. Of each topic as many as `share` says.
+/// In which order the steps of all topics come, by the places of the topics. Of each topic as many
+/// as `share` says.
 fn order(dice: &mut Dice, plans: &[Plan], share: impl Fn(usize) -> usize) -> Vec<usize> {
     let mut left: Vec<usize> = plans.iter().map(|plan| share(plan.steps.len())).collect();
     let mut order = Vec::new();
@@ -196,7 +197,8 @@ fn settings(dice: &mut Dice) -> String {
     )
 }
 
-/// Kills the daemon after a random while or as soon as it has appended something, and once more after that now and then.
+/// Kills the daemon after a random while or as soon as it has appended something, and once more
+/// after that now and then.
 async fn kill_in_between(
     daemon: &mut Daemon,
     destination: &KafkaCluster,
@@ -328,13 +330,15 @@ enum What {
     /// Thousands of records that nobody sees.
     LargeAborted,
     Trim,
-    /// Records of which the first are removed at once: before they are copied, if the daemon is down or slow.
+    /// Records of which the first are removed at once: before they are copied, if the daemon is
+    /// down or slow.
     Removed,
     /// All that is there has been cleaned by key.
     Clean,
 }
 
-/// One step; what it draws comes from a seed of its own, so that no step depends on how long another took.
+/// One step; what it draws comes from a seed of its own, so that no step depends on how long
+/// another took.
 #[derive(Debug, Clone, Copy)]
 struct Step {
     what: What,
@@ -604,7 +608,8 @@ impl<'p> Topic<'p> {
         ends(&source.direct_bootstrap(), &self.name, "read_committed").await[&0]
     }
 
-    /// Writes until the cleaner has been over all that is there now: segments roll by time, but only on an append.
+    /// Writes until the cleaner has been over all that is there now: segments roll by time, but
+    /// only on an append.
     async fn clean(&mut self, source: &KafkaCluster) {
         let wanted = self.stable_part(source).await.1;
         let leader = source.leader_of(&self.name, 0).await;

@@ -1,5 +1,6 @@
-//! Kills while offsets are being filled: of truemirror in the middle of a wide hole, and of destination leaders under a transactional
-//! load. Fillers have no sequence that would refuse one too many; in the end there must not be one. Must not say how soon that is.
+//! Kills while offsets are being filled: of truemirror in the middle of a wide hole, and of
+//! destination leaders under a transactional load. Fillers have no sequence that would refuse one
+//! too many; in the end there must not be one. Must not say how soon that is.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,7 +53,8 @@ async fn killed_in_the_middle_of_a_wide_hole_nothing_is_filled_twice() {
     let wanted = scaled(3, 50);
     let mut kills = 0;
     loop {
-        // The request of a killed process still grows the log, so only growth after a resume counts.
+        // The request of a killed process still grows the log, so only growth after a resume
+        // counts.
         poll_until("a resume", async || {
             let resumes = daemon.log_lines_with(&[": mirroring mirror="]).len();
             (resumes > kills).then_some(()).ok_or_else(String::new)

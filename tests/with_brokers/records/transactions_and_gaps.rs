@@ -1,5 +1,6 @@
-//! Sources with more than plain records, on real Kafka: transactions, holes, logs that begin above 0, broker timestamps. Any consumer of
-//! the destination sees the same records as a read_committed consumer of the source. Must not break brokers: they are shared.
+//! Sources with more than plain records, on real Kafka: transactions, holes, logs that begin above
+//! 0, broker timestamps. Any consumer of the destination sees the same records as a read_committed
+//! consumer of the source. Must not break brokers: they are shared.
 
 use std::time::Duration;
 
@@ -92,7 +93,8 @@ async fn arrives_compacted(source: &KafkaCluster, destination: &KafkaCluster, to
     assert_equal(&from, &to, &[topic], &options).await;
 }
 
-/// Writes records as one batch, which is sent as soon as it has all of them, however long they take to be handed over.
+/// Writes records as one batch, which is sent as soon as it has all of them, however long they take
+/// to be handed over.
 async fn as_one_batch(cluster: &KafkaCluster, topic: &str, records: &[TestRecord]) {
     let options = ProducerOptions {
         linger: Duration::from_secs(10),
@@ -103,7 +105,8 @@ async fn as_one_batch(cluster: &KafkaCluster, topic: &str, records: &[TestRecord
     producer.produce(topic, 0, records).await;
 }
 
-/// Writes to a topic of [`CLEANED_AT_ONCE`] until its batches are as wanted: segments roll by time, but only on an append.
+/// Writes to a topic of [`CLEANED_AT_ONCE`] until its batches are as wanted: segments roll by time,
+/// but only on an append.
 pub(crate) async fn cleaned(
     cluster: &KafkaCluster,
     topic: &str,
@@ -691,7 +694,8 @@ async fn a_stop_leaves_nothing_undecided_and_keeps_what_others_wrote() {
     transaction(source, &aborts, &topic, &keyed("c"), true).await;
     let mut daemon = start(source, destination, &[&topic]);
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
-    // A stop waits for a second only for where the source's log ends: not for a connection that has to be made first.
+    // A stop waits for a second only for where the source's log ends: not for a connection that has
+    // to be made first.
     daemon
         .wait_until("the source was asked who holds it up", |status| {
             reason(status, &topic, 0).contains("waits for a transaction")

@@ -1,5 +1,5 @@
-//! ACLs: which are copied, and which are deleted again. The clusters of most tests have an authorizer, for which each client without a login
-//! is a super user.
+//! ACLs: which are copied, and which are deleted again. The clusters of most tests have an
+//! authorizer, for which each client without a login is a super user.
 
 use std::collections::BTreeSet;
 
@@ -60,8 +60,8 @@ pub(crate) fn read(topic: &str, user: &str) -> Rule {
     rule((TOPIC, topic, LITERAL), user, "*", READ, ALLOW)
 }
 
-/// A pair with authorizers and no rules, for one test at a time. On the destination's clients' listener the user `mirror` logs in, on the
-/// plain one everybody is a super user.
+/// A pair with authorizers and no rules, for one test at a time. On the destination's clients'
+/// listener the user `mirror` logs in, on the plain one everybody is a super user.
 pub(crate) async fn guarded_pair() -> Turn {
     static KIND: Kind<2> = Kind::new(1);
     let options = |name| {
@@ -289,7 +289,8 @@ async fn an_acl_stays_until_the_last_mirror_gives_it_up() {
         .await;
     assert_eq!(removed, 1.0);
 
-    // Both mirrors give up one of these at the same time, and the second mirror has not created the other.
+    // Both mirrors give up one of these at the same time, and the second mirror has not created the
+    // other.
     delete(source, Some(&revoked)).await;
     delete(source, Some(&shared)).await;
     wait_rules(destination, &[only_second]).await;

@@ -1,5 +1,6 @@
-//! Clusters that want to know who is there: every protocol and mechanism, secrets that change while records flow, and set-ups that
-//! are wrong. The reader that judges equality uses the brokers' plain internal listener.
+//! Clusters that want to know who is there: every protocol and mechanism, secrets that change while
+//! records flow, and set-ups that are wrong. The reader that judges equality uses the brokers'
+//! plain internal listener.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -44,14 +45,16 @@ pub(crate) async fn cluster(
     KafkaCluster::start(secured(options)).await
 }
 
-/// Two clusters whose clients' listeners have one protocol, shared by the tests that break nothing, and who signs for them.
+/// Two clusters whose clients' listeners have one protocol, shared by the tests that break nothing,
+/// and who signs for them.
 pub(crate) struct SecurePair {
     pub(crate) authority: Authority,
     pub(crate) source: KafkaCluster,
     pub(crate) destination: KafkaCluster,
 }
 
-/// Waits until the broker shows its certificate. On a busy machine its first handshake can take longer than `connect_timeout`.
+/// Waits until the broker shows its certificate. On a busy machine its first handshake can take
+/// longer than `connect_timeout`.
 pub(crate) async fn wait_for_tls(cluster: &KafkaCluster) {
     let trusts_nobody = rustls::ClientConfig::builder()
         .with_root_certificates(rustls::RootCertStore::empty())
@@ -137,7 +140,8 @@ pub(crate) fn password(mechanism: &str, authority: &Authority) -> String {
     format!("sasl_mechanism = \"{mechanism}\"\nusername = \"mirror\"\npassword_file = {file:?}\n")
 }
 
-/// Records of every kind before and during mirroring, and a SIGKILL: all equal, in the batches of the source.
+/// Records of every kind before and during mirroring, and a SIGKILL: all equal, in the batches of
+/// the source.
 async fn plain_topics_arrive(source: &KafkaCluster, destination: &KafkaCluster, keys: &str) {
     const PARTITIONS: i32 = 2;
     let topic = unique("secure");
@@ -257,7 +261,8 @@ mod long {
             source.create_topic(&topic, 4, 1, &[]).await;
             let load = Load::start(&source.direct_bootstrap(), 100, &every_partition(&topic, 4));
             let keys = format!("protocol = \"SASL_SSL\"\n{}{login}", tls(&authority));
-            // A heartbeat that is late by a quarter of the session costs its connection, and it is not the machine that is tested.
+            // A heartbeat that is late by a quarter of the session costs its connection, and it is
+            // not the machine that is tested.
             let patient = secured(&source, &destination, &[&topic], &keys).replacen(
                 "[group]\n",
                 "[group]\nsession_timeout = \"60s\"\n",
@@ -273,7 +278,8 @@ mod long {
             assert!(ports.len() >= 4, "{ports:?}");
             running.push((topic, load, daemon, ports));
         }
-        // Two sessions long at least: each broker would end a connection that is not logged in anew.
+        // Two sessions long at least: each broker would end a connection that is not logged in
+        // anew.
         sleep(Duration::from_secs(90)).await;
         let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
         for (topic, load, mut daemon, ports) in running {
@@ -407,7 +413,8 @@ mod long {
         let said = daemon.warnings();
         assert_eq!(said.len(), 1, "{said:#?}");
         std::fs::write(&secret, PASSWORD).unwrap();
-        // With the wrong one it would not be tried again for 16 s at least; a round that looks for topics comes every 5 s.
+        // With the wrong one it would not be tried again for 16 s at least; a round that looks for
+        // topics comes every 5 s.
         daemon
             .wait_logged(&["INFO", "cluster answers again", "side=source"])
             .await;
@@ -420,7 +427,8 @@ mod long {
     }
 }
 
-/// One set-up that is wrong: what is wrong with it, the security keys of the source, and what is said of it.
+/// One set-up that is wrong: what is wrong with it, the security keys of the source, and what is
+/// said of it.
 struct Wrong {
     what: &'static str,
     source: String,
@@ -677,8 +685,8 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
     let (code, words) = command(&mut one, &pause, &olga).await;
     assert_eq!(code, Some(1), "{words}");
     assert!(words.contains("needs the role operator"), "{words}");
-    // Wherever it is asked, it is passed on to the sidecar that coordinates the mirror. By its name: which topics `--all` means to
-    // resume depends on how far the pause is.
+    // Wherever it is asked, it is passed on to the sidecar that coordinates the mirror. By its
+    // name: which topics `--all` means to resume depends on how far the pause is.
     for daemon in [&mut one, &mut other] {
         for verb in ["pause", "resume"] {
             let arguments = [verb, "--mirror", "test", "--topics", &topic];

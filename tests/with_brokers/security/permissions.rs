@@ -1,5 +1,6 @@
-//! Everything around the records on clusters that guard themselves: TLS, a login and an authorizer, to which the mirror is an ordinary
-//! user. Whether `check` names each right that is needed, and whether what is copied is right after whatever happened meanwhile.
+//! Everything around the records on clusters that guard themselves: TLS, a login and an authorizer,
+//! to which the mirror is an ordinary user. Whether `check` names each right that is needed, and
+//! whether what is copied is right after whatever happened meanwhile.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -161,7 +162,8 @@ async fn one_pasted_script_is_enough_for_a_source_and_its_way_back() {
     arrives(guarded, open, &[&topic]).await;
     stop_and_time(&mut forth, &topic, 1).await;
 
-    // Both sides get records of their own, so the way back saves records, and deletes and creates the topic.
+    // Both sides get records of their own, so the way back saves records, and deletes and creates
+    // the topic.
     produce(guarded, &topic, 0, &records(2, 3)).await;
     produce(open, &topic, 0, &records(3, 5)).await;
     commit(open, &group, &[(&topic, 0, 14)], "").await;

@@ -15,7 +15,8 @@ use crate::support::kafka::unique;
 use crate::support::security::{Identity, PASSWORD};
 use crate::support::steps::wait_mirroring;
 
-/// Mirrors a topic with these keys in the two security tables. Returns the lines about ignored keys.
+/// Mirrors a topic with these keys in the two security tables. Returns the lines about ignored
+/// keys.
 async fn mirror(pair: &SecurePair, source: &str, destination: &str) -> Vec<String> {
     let topic = unique("files");
     pair.source.create_topic(&topic, 1, 1, &[]).await;

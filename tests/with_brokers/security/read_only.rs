@@ -1,5 +1,6 @@
-//! Mirrored topics that nobody else may write to (`read_only = "acl"`): who is refused, and that it ends. The clusters are those of the
-//! tests of access rules: truemirror is a super user on their plain listener, and the user `mirror`, who logs in, is none.
+//! Mirrored topics that nobody else may write to (`read_only = "acl"`): who is refused, and that it
+//! ends. The clusters are those of the tests of access rules: truemirror is a super user on their
+//! plain listener, and the user `mirror`, who logs in, is none.
 
 use std::time::Duration;
 
@@ -66,7 +67,8 @@ pub(super) async fn stranger(cluster: &KafkaCluster) -> Producer {
     Producer::new(&cluster.bootstrap(), &options).await
 }
 
-/// The record is refused for want of a right. librdkafka can keep this error, so a later write needs a new producer.
+/// The record is refused for want of a right. librdkafka can keep this error, so a later write
+/// needs a new producer.
 pub(super) async fn assert_refused(producer: &Producer, topic: &str) {
     let outcome = producer.try_produce(topic, 0, &records(7, 1)).await;
     let error = outcome[0].as_ref().expect_err("the record was taken");
@@ -126,7 +128,8 @@ async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
     produce(source, &topic, 0, &records(2, 100)).await;
     arrives(source, destination, &[&topic]).await;
 
-    // The state topic records which ACLs the daemon created. The daemon creates a removed ACL again.
+    // The state topic records which ACLs the daemon created. The daemon creates a removed ACL
+    // again.
     daemon.kill();
     delete(destination, Some(&deny(&topic))).await;
     daemon.start_again();
@@ -185,7 +188,8 @@ async fn nothing_is_denied_by_who_would_be_denied_too() {
         ),
     ];
     create(destination, &everything).await;
-    // A super user once, and none any more: what was denied is lifted, or the mirror would be refused.
+    // A super user once, and none any more: what was denied is lifted, or the mirror would be
+    // refused.
     let text = configured(source, destination, &[&topic], "acl", "");
     let mut daemon = Daemon::start(&text);
     let denied = [&everything[..], &[deny(&topic)]].concat();
@@ -281,13 +285,15 @@ async fn no_kill_leaves_a_rule_and_an_operators_stays() {
             wait_in(&mut daemon, topic, 0, "STOPPED").await;
         }
         assert_left(destination, std::slice::from_ref(&operators)).await;
-        // A killed stop may have written a control record. The destination is then ahead, and is recreated.
+        // A killed stop may have written a control record. The destination is then ahead, and is
+        // recreated.
         reconfigure_to_recreate(&mut daemon);
         done(&mut daemon, &start).await;
     }
 }
 
-/// These rules are left now. One by which somebody finds out whether he is a super user may be there for a moment more.
+/// These rules are left now. One by which somebody finds out whether he is a super user may be
+/// there for a moment more.
 async fn assert_left(cluster: &KafkaCluster, wanted: &[Rule]) {
     let mut found = all(cluster).await;
     found.retain(|(_, name, ..)| !name.starts_with("truemirror-probe-"));

@@ -1,4 +1,5 @@
-//! The fence of `fence_standby`, and the ways out of it. At the standby the producer is the user `mirror`, who is no super user.
+//! The fence of `fence_standby`, and the ways out of it. At the standby the producer is the user
+//! `mirror`, who is no super user.
 
 use crate::failback::pairs::wait_status;
 use crate::failover::runbook::Runbook;
@@ -15,7 +16,8 @@ use crate::support::producer::records;
 use crate::support::shell::paste;
 use crate::support::steps::{arrives, end, end_of, produce, reconfigure, wait_in};
 
-/// Starts the first mirror of a pair, and waits until it has copied ten records and has fenced the standby.
+/// Starts the first mirror of a pair, and waits until it has copied ten records and has fenced the
+/// standby.
 async fn fenced_copy(active: &KafkaCluster, standby: &KafkaCluster, topic: &str) -> Daemon {
     active.create_topic(topic, 1, 1, &[]).await;
     produce(active, topic, 0, &records(1, 10)).await;

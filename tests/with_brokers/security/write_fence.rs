@@ -1,5 +1,5 @@
-//! The write fence of `switch --fence`, and its hand-over to the way back. At the fenced cluster truemirror is the user `copier`, and the
-//! producer is the user `mirror`. Neither is a super user.
+//! The write fence of `switch --fence`, and its hand-over to the way back. At the fenced cluster
+//! truemirror is the user `copier`, and the producer is the user `mirror`. Neither is a super user.
 
 use crate::security::acls::{
     ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, TOPIC, WRITE, all, create, guarded_pair, read, rule,

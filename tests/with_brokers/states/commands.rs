@@ -1,4 +1,5 @@
-//! States of mirrored partitions on real Kafka: operators' commands, what survives a restart, and what stands in the state topic.
+//! States of mirrored partitions on real Kafka: operators' commands, what survives a restart, and
+//! what stands in the state topic.
 
 use std::collections::BTreeMap;
 
@@ -184,8 +185,8 @@ async fn a_stopped_topic_has_everything_is_writable_and_has_its_own_configs_back
     assert_eq!(end_of(destination, &topic).await, end + 10);
 }
 
-/// Waits until it is written down, and read back, that partition 0 is FAILED for good, with a later state epoch than this: which
-/// it is. A command that comes before finds nothing to recover.
+/// Waits until it is written down, and read back, that partition 0 is FAILED for good, with a later
+/// state epoch than this: which it is. A command that comes before finds nothing to recover.
 pub(crate) async fn failed_after(daemon: &mut Daemon, topic: &str, state_epoch: i32) -> i32 {
     poll_until("it is written down", async || {
         let found = read_state(daemon, topic).await;
@@ -216,7 +217,8 @@ async fn a_failure_and_its_reason_survive_a_restart_and_recover_brings_the_parti
     let status = wait_in(&mut daemon, &topic, 0, "FAILED").await;
     assert_eq!(reason(&status, &topic, 0), why);
     assert_eq!(partition(&status, &topic, 0).unwrap()["permanent"], true);
-    // Without its cause gone it fails again, for what it finds now. The source has the later offsets too, so both logs are compared.
+    // Without its cause gone it fails again, for what it finds now. The source has the later
+    // offsets too, so both logs are compared.
     produce(source, &topic, 0, &records(3, 10)).await;
     done(
         &mut daemon,
@@ -302,8 +304,9 @@ async fn a_mirror_is_deleted_only_when_all_is_stopped_and_nothing_is_left_of_it(
     assert_eq!(end_of(destination, &topic).await, end);
 }
 
-/// Starts it again with another topic in its file, under the same state topic, as if it had been stopped during the deletion and its
-/// session were over: the mark is still there, and nobody has any work from before.
+/// Starts it again with another topic in its file, under the same state topic, as if it had been
+/// stopped during the deletion and its session were over: the mark is still there, and nobody has
+/// any work from before.
 async fn restart_without_its_mirror(daemon: &mut Daemon, destination: &KafkaCluster, topic: &str) {
     end(daemon).await;
     let key = StateKey::Mirror {

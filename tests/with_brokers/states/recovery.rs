@@ -1,4 +1,5 @@
-//! States after unusual events: unknown records in the state topic, replaced topics and clusters, repeated failures, and stops that must end.
+//! States after unusual events: unknown records in the state topic, replaced topics and clusters,
+//! repeated failures, and stops that must end.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,8 +51,8 @@ const WRITE_TXN_MARKERS: i16 = 27;
 /// Api key of DescribeConfigs.
 const DESCRIBE_CONFIGS: i16 = 32;
 
-/// Returns after the mirror has looked at all topics of both clusters once more: it has found one that is new. The name must
-/// be one that the mirror's pattern matches.
+/// Returns after the mirror has looked at all topics of both clusters once more: it has found one
+/// that is new. The name must be one that the mirror's pattern matches.
 async fn looked_again(
     source: &KafkaCluster,
     destination: &KafkaCluster,
@@ -137,7 +138,8 @@ async fn records_of_later_versions_and_lone_tombstones_are_left_alone() {
     wait_in(&mut daemon, &topic, 0, "PAUSED").await;
     let one = read_state(&mut daemon, &topic).await;
     assert_eq!(one.state, PartitionState::Paused.number(), "{one:?}");
-    // The state partitions are loaded side by side, and each says what it skips, once more if it is loaded once more.
+    // The state partitions are loaded side by side, and each says what it skips, once more if it is
+    // loaded once more.
     poll_until("every state partition is loaded", async || {
         let said = daemon.log_lines_with(&["WARN", "type 99"]);
         let says = |place: i32| {
@@ -669,7 +671,8 @@ fn attempt_of(shown: &[Value], topic: &str) -> Option<(String, i64)> {
     Some((state, one["retryAttempt"].as_i64()?))
 }
 
-/// Waits for a state with an attempt that fits, and returns it. What `always` says must be true of every look until then.
+/// Waits for a state with an attempt that fits, and returns it. What `always` says must be true of
+/// every look until then.
 async fn wait_attempt(
     daemon: &mut Daemon,
     topic: &str,
@@ -1021,7 +1024,8 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_stop_without_the_right_to_write_markers_ends_after_a_wait_and_says_so() {
         let (source, _) = shared_pair().await;
-        // The broker itself loses the right to speak to its controller, too: it must not be taken for dead for that.
+        // The broker itself loses the right to speak to its controller, too: it must not be taken
+        // for dead for that.
         let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let options = ClusterOptions::new("unfenced")
             .with("authorizer.class.name", authorizer)
@@ -1035,7 +1039,8 @@ mod long {
         let mut daemon = start(source, &destination, &[&topic]);
         wait_mirrored(&mut daemon, &topic, 0).await;
         restart_without_source(&mut daemon, source).await;
-        // Kafka's codes: cluster 4, literal 3, deny 2; Alter 7, ClusterAction 9: either of them allows markers.
+        // Kafka's codes: cluster 4, literal 3, deny 2; Alter 7, ClusterAction 9: either of them
+        // allows markers.
         let denied = [7, 9].map(|operation| {
             AclCreation::default()
                 .with_resource_type(4)
@@ -1062,7 +1067,8 @@ mod long {
             .with_permission_type(1);
         poll_until("the broker knows the rules", async || {
             let answer = destination.admin(3, &rules).await;
-            // Where there are rules, nobody may do what none of them allows: not even (31) look at them.
+            // Where there are rules, nobody may do what none of them allows: not even (31) look at
+            // them.
             let known = answer.error_code == 31 || !answer.resources.is_empty();
             known.then_some(()).ok_or_else(|| format!("{answer:?}"))
         })

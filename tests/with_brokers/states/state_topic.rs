@@ -1,4 +1,5 @@
-//! A state topic that has lost its beginning, has transactions of other programs, or cannot be read or written.
+//! A state topic that has lost its beginning, has transactions of other programs, or cannot be read
+//! or written.
 
 use tokio::time::Instant;
 use truemirror::domain::state::DesiredState;
@@ -62,7 +63,8 @@ async fn a_refused_fetch_of_the_state_topic_is_repeated_after_a_pause() {
     const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
     let turn = proxied_pair().await;
     let topic = unique("refused-state");
-    // The source's state topic has a single reader. With a record in it, the broker answers at once.
+    // The source's state topic has a single reader. With a record in it, the broker answers at
+    // once.
     let state = state_topic(&[&topic]);
     make_state_topic(turn.source, &state, 1, &[]).await;
     produce(turn.source, &state, 0, &records(1, 1)).await;
@@ -99,7 +101,8 @@ async fn an_order_is_neither_confirmed_nor_followed_before_its_record_is_written
     wait_mirrored(&mut daemon, &topic, 0).await;
     let state = ConfigOf::Topic(state_topic(&[&topic]));
     let limit = |bytes| [("max.message.bytes", bytes)];
-    // A broker shows a config before its logs have it. When it shows the second change, it has applied the first.
+    // A broker shows a config before its logs have it. When it shows the second change, it has
+    // applied the first.
     for bytes in ["2", "1"] {
         destination.alter_config(&state, &limit(Some(bytes))).await;
     }

@@ -1,4 +1,5 @@
-//! How soon the offsets of many groups are at the destination, and what rounds cost that find nothing new.
+//! How soon the offsets of many groups are at the destination, and what rounds cost that find
+//! nothing new.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Three hosts, each with a broker and a sidecar beside it: what users see when sidecars are restarted one after the other, when one stays
-//! away, and when a whole host is lost. Must not share its clusters.
+//! Three hosts, each with a broker and a sidecar beside it: what users see when sidecars are
+//! restarted one after the other, when one stays away, and when a whole host is lost. Must not
+//! share its clusters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use crate::support::stillness::Stillness;
 use tokio::time::{Instant, sleep};
 
 const PARTITIONS: i32 = 12;
-/// The default of `group.session_timeout`, and the time in which late requests of a lost host may arrive.
+/// The default of `group.session_timeout`, and the time in which late requests of a lost host may
+/// arrive.
 const SESSION_AND_DRAIN: Duration = Duration::from_secs(15);
 
 fn sidecar(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str], id: i32) -> Daemon {
@@ -24,7 +26,8 @@ fn sidecar(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str], i
     Daemon::start(&beside(&member(&text, &id.to_string(), ""), id))
 }
 
-/// Waits until one of them describes all partitions in this state, and says so of those of the others too.
+/// Waits until one of them describes all partitions in this state, and says so of those of the
+/// others too.
 async fn wait_described(daemon: &mut Daemon, state: &str) {
     poll_until(&format!("all are described {state}"), async || {
         let shown = described(daemon).await;
@@ -35,8 +38,8 @@ async fn wait_described(daemon: &mut Daemon, state: &str) {
     .await;
 }
 
-/// Waits until each of the three mirrors what its own broker leads, so many partitions of these topics in all: what is on its way
-/// to one is nobody's example of a host that stays.
+/// Waits until each of the three mirrors what its own broker leads, so many partitions of these
+/// topics in all: what is on its way to one is nobody's example of a host that stays.
 async fn wait_beside(
     destination: &KafkaCluster,
     topics: &[&str],
@@ -63,7 +66,8 @@ fn worst(still: &BTreeMap<i32, Duration>, of: &[i32]) -> Duration {
     of.iter().map(|partition| still[partition]).max().unwrap()
 }
 
-/// Holds the longest time for which a partition stood still to that of the source and of Kafka's own topic beside it, and this.
+/// Holds the longest time for which a partition stood still to that of the source and of Kafka's
+/// own topic beside it, and this.
 async fn assert_flowed(when: &str, seen: [Stillness; 3], limit: Duration) {
     let [mirrored, plain, source] = seen;
     let mirrored = mirrored.longest().await;

@@ -137,7 +137,8 @@ async fn a_frozen_destination_broker_starves_no_other() {
     a_second_signal_ends_it_at_once(source, destination, topic).await;
 }
 
-/// With appends at a frozen broker unanswered, the first signal waits for them, the second does not.
+/// With appends at a frozen broker unanswered, the first signal waits for them, the second does
+/// not.
 async fn a_second_signal_ends_it_at_once(
     source: &KafkaCluster,
     destination: &KafkaCluster,

@@ -1,5 +1,5 @@
-//! Kills under load: of truemirror itself, of destination leaders, of source leaders; and leader moves.
-//! Whatever happens, the copy is equal in the end and records flow again soon.
+//! Kills under load: of truemirror itself, of destination leaders, of source leaders; and leader
+//! moves. Whatever happens, the copy is equal in the end and records flow again soon.
 
 use std::time::Duration;
 
@@ -113,7 +113,8 @@ async fn kill_leaders(
         })
         .await;
         let from = end_of(destination, topic, partition).await;
-        // The producer needs its time to find the new leader, too: counted is from when there is something to copy.
+        // The producer needs its time to find the new leader, too: counted is from when there is
+        // something to copy.
         let mut since = Instant::now();
         let took = poll_until("the partition flows", async || {
             let end = end_of(destination, topic, partition).await;

@@ -1,4 +1,5 @@
-//! How soon hundreds of partitions are ordinary ones: the source lives, is dead, or has been since before a restart.
+//! How soon hundreds of partitions are ordinary ones: the source lives, is dead, or has been since
+//! before a restart.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The pause of `switch --fence` for applications: from the last acknowledged write at the source to the first at the destination.
+//! The pause of `switch --fence` for applications: from the last acknowledged write at the source
+//! to the first at the destination.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Copies that are compared with their source while they are mirrored. Must not compare anything itself but the end.
+//! Copies that are compared with their source while they are mirrored. Must not compare anything
+//! itself but the end.
 
 use crate::support::daemon::{Daemon, config, verified};
 use crate::support::kafka::unique;
@@ -69,7 +70,8 @@ async fn a_copied_record_that_is_another_than_the_sources_is_found() {
     let recover = ["recover", "--mirror", "test", "--topics", &topic];
     done(&mut daemon, &recover).await;
     assert_eq!(wait_failed(&mut daemon, &topic, 0, &words,).await, why);
-    // The status may still show the first failure. A deletion before the second one would count as recovered.
+    // The status may still show the first failure. A deletion before the second one would count as
+    // recovered.
     poll_until("the second failure", async || {
         let failures = daemon.log_lines_with(&["partition FAILED"]).len();
         (failures > 1).then_some(()).ok_or_else(String::new)

@@ -1,5 +1,5 @@
-//! `truemirror verify` and the reader under it, over real Kafka. Both clusters are written by librdkafka, so that nothing
-//! of the mirror is needed.
+//! `truemirror verify` and the reader under it, over real Kafka. Both clusters are written by
+//! librdkafka, so that nothing of the mirror is needed.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -301,7 +301,8 @@ async fn a_record_may_be_missing_only_where_compaction_could_have_removed_it() {
         timestamp: Some(1_700_000_000_000),
         ..TestRecord::new(key, value)
     };
-    // Name, policy, key and value at offset 1 where the destination has a control record, whether that is equal.
+    // Name, policy, key and value at offset 1 where the destination has a control record, whether
+    // that is equal.
     let cases = [
         ("plain", "delete", "k", "old", false),
         ("excused", "compact", "k", "old", true),
@@ -540,7 +541,8 @@ async fn a_batch_above_the_fetch_size_is_read_and_the_tail_gets_shorter_for_it()
     assert_eq!(tail_of_big.from, 1_500);
     assert_eq!(offsets(&tail_of_big.batches), [1_500]);
 
-    // The reader returns an error for unreadable data: trimmed offsets, offsets that are not there yet, batches above the limit.
+    // The reader returns an error for unreadable data: trimmed offsets, offsets that are not there
+    // yet, batches above the limit.
     trim(source, &topic, 700).await;
     let mut reader = VisibleReader::new(cluster.clone(), tp.clone(), id, 0..10, options);
     let error = reader.next().await.unwrap_err();

@@ -1,4 +1,5 @@
-//! One member of the group against a coordinator that says what a test wants. Must not need a real broker.
+//! One member of the group against a coordinator that says what a test wants. Must not need a real
+//! broker.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -25,7 +26,8 @@ use truemirror::wire::consumer_protocol::{ConsumerProtocolSubscription, decode};
 use truemirror::wire::error_code::ErrorCode;
 use truemirror::wire::schema::Request;
 
-/// Long enough for a machine that has other things to do: a heartbeat that is answered within a quarter of it is no failure.
+/// Long enough for a machine that has other things to do: a heartbeat that is answered within a
+/// quarter of it is no failure.
 const SESSION: Duration = Duration::from_secs(9);
 /// From heartbeat to heartbeat.
 const PACE: Duration = Duration::from_secs(1);
@@ -330,7 +332,8 @@ async fn a_member_comes_in_through_every_obstacle() {
 
 #[tokio::test]
 async fn heartbeats_keep_the_pace_and_their_answers_lead_back_into_the_group() {
-    // Each case: the heartbeat's fault, the member id of the next join, and whether the member could decide throughout.
+    // Each case: the heartbeat's fault, the member id of the next join, and whether the member
+    // could decide throughout.
     let cases = [
         (
             Fate::Code(ErrorCode::REBALANCE_IN_PROGRESS),
@@ -391,7 +394,8 @@ async fn heartbeats_keep_the_pace_and_their_answers_lead_back_into_the_group() {
         assert_eq!(rights.try_join_next().is_none(), keeps_right, "{fate:?}");
         let beats = fake.asked.iter().filter(|(api, _)| *api == "Heartbeat");
         let beats: Vec<_> = beats.map(|(_, at)| *at).collect();
-        // Only the repeated heartbeat comes early. A heartbeat that comes after the lease shows as another join above.
+        // Only the repeated heartbeat comes early. A heartbeat that comes after the lease shows as
+        // another join above.
         let since = beats[3] - begin;
         assert!(since > 3 * PACE - Duration::from_millis(20), "{since:?}");
     };

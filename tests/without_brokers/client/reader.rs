@@ -1,4 +1,5 @@
-//! The reader of visible records against brokers of bad will and bad luck. Must not need a real broker.
+//! The reader of visible records against brokers of bad will and bad luck. Must not need a real
+//! broker.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -72,8 +73,8 @@ fn answer(asked: &Asked, said: Said) -> Reply {
     asked.answer::<FetchRequest>(&response)
 }
 
-/// Reads 0 to 20 from brokers that send these responses in order. The broker that gets the first request leads until the script has
-/// NOT_LEADER_OR_FOLLOWER. Then the other broker leads.
+/// Reads 0 to 20 from brokers that send these responses in order. The broker that gets the first
+/// request leads until the script has NOT_LEADER_OR_FOLLOWER. Then the other broker leads.
 async fn read(script: Vec<Said>, topic_id: TopicId) -> (Result<Vec<i64>, ReadError>, Vec<String>) {
     let log = Arc::new(Mutex::new(Vec::new()));
     let script = Arc::new(Mutex::new(script.into_iter()));

@@ -806,7 +806,8 @@ async fn metadata_never_asks_for_topics_to_be_created() {
     assert_eq!(topics[0].name.as_ref().unwrap().as_str(), "t");
 }
 
-/// The leader of partition 0 of topic "t", which is empty: it refuses the first batch, and takes the second.
+/// The leader of partition 0 of topic "t", which is empty: it refuses the first batch, and takes
+/// the second.
 fn refusing_once(asked: &Asked, refused: &mut bool) -> Option<Reply> {
     if asked.is::<ListOffsetsRequest>() {
         let partition = ListOffsetsPartitionResponse {

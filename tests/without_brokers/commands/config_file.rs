@@ -1,5 +1,5 @@
-//! Checks the error messages for invalid configurations, and that the shipped configurations are accurate.
-//! Must not need a broker.
+//! Checks the error messages for invalid configurations, and that the shipped configurations are
+//! accurate. Must not need a broker.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! `truemirror check --grants` before a cluster responds: its output is a script, whatever the names are. Must not need a broker.
+//! `truemirror check --grants` before a cluster responds: its output is a script, whatever the
+//! names are. Must not need a broker.
 
 use std::process::{Command, Output};
 
@@ -7,7 +8,8 @@ use rcgen::{CertificateParams, DnType, KeyPair};
 use crate::support::operate::text;
 use crate::support::process::free_port;
 
-/// Runs `check --grants` for two clusters that refuse connections. `security` are keys for the source.
+/// Runs `check --grants` for two clusters that refuse connections. `security` are keys for the
+/// source.
 fn grants(security: &str, groups: &str, arguments: &[&str]) -> Output {
     let (source, destination) = (free_port(), free_port());
     let config = format!(

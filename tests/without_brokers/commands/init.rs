@@ -10,7 +10,8 @@ use rustls::{ServerConfig, ServerConnection};
 
 use crate::support::security::Authority;
 
-/// Runs `init` in a directory with this `mm2.properties`: exit code and standard error. It must write no file.
+/// Runs `init` in a directory with this `mm2.properties`: exit code and standard error. It must
+/// write no file.
 fn refused(properties: &str, arguments: &[&str]) -> (Option<i32>, String) {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("mm2.properties"), properties).unwrap();

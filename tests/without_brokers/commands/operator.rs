@@ -1,5 +1,5 @@
-//! The operator's commands as people run them, against listeners whose answers are written here. Must not need a broker, nor
-//! the daemon.
+//! The operator's commands as people run them, against listeners whose answers are written here.
+//! Must not need a broker, nor the daemon.
 
 use std::net::SocketAddr;
 use std::process::Stdio;

@@ -1,4 +1,5 @@
-//! The process from outside: how it starts, shows itself, stops and says what is wrong. Must not need a broker.
+//! The process from outside: how it starts, shows itself, stops and says what is wrong. Must not
+//! need a broker.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,4 +1,5 @@
-//! `truemirror user` as people run it: what it prints is what a listener reads. Must not need a broker, nor the daemon.
+//! `truemirror user` as people run it: what it prints is what a listener reads. Must not need a
+//! broker, nor the daemon.
 
 use std::fs::File;
 use std::io::Write;

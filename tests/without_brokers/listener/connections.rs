@@ -1,5 +1,5 @@
-//! The listener against peers of every kind: slow, broken, hostile, ordinary Kafka clients, and another implementation of the
-//! protocol. Must not need a broker, nor the daemon.
+//! The listener against peers of every kind: slow, broken, hostile, ordinary Kafka clients, and
+//! another implementation of the protocol. Must not need a broker, nor the daemon.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -38,8 +38,8 @@ const SECOND: Duration = Duration::from_secs(1);
 /// A deadline that no test reaches, so it cannot cause the result.
 const NEVER: Duration = Duration::from_secs(3600);
 
-/// A service whose answer depends on the mirror that is asked for: "never" has none, "slow" one after 200 ms, "big" a big
-/// one; all others get theirs at once.
+/// A service whose answer depends on the mirror that is asked for: "never" has none, "slow" one
+/// after 200 ms, "big" a big one; all others get theirs at once.
 #[derive(Clone, Debug, Default)]
 struct Answers {
     active: Arc<AtomicUsize>,
@@ -195,8 +195,8 @@ async fn listening(options: ListenerOptions) -> Listening {
 }
 
 async fn listening_to(options: ListenerOptions, security: ListenerSecurity) -> Listening {
-    // While only one subscriber exists, tracing lets the first thread that reaches a log line decide whether the line is enabled. That can be
-    // the thread of a test without a subscriber.
+    // While only one subscriber exists, tracing lets the first thread that reaches a log line
+    // decide whether the line is enabled. That can be the thread of a test without a subscriber.
     static SECOND_SUBSCRIBER: LazyLock<Dispatch> = LazyLock::new(|| {
         Dispatch::new(
             tracing_subscriber::fmt()
@@ -700,7 +700,8 @@ async fn slow_senders_are_closed_at_the_deadline_and_disturb_nobody() {
         let address = listening.address;
         peers.spawn(async move {
             let mut stream = TcpStream::connect(address).await.unwrap();
-            // Half of the peers are silent. The others send a frame of 4,096 bytes, which takes longer than HANG.
+            // Half of the peers are silent. The others send a frame of 4,096 bytes, which takes
+            // longer than HANG.
             if number % 2 == 0 {
                 stream.write_all(&[0, 0, 16, 0]).await.ok();
             }

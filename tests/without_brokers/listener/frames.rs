@@ -1,5 +1,6 @@
-//! The frames of every mirror call, byte by byte from the tables of KIP-1279 and of `src/wire/mirror_rpc`, against the codec in
-//! both directions. Must not be made by the codec that it checks: the bytes are written by hand.
+//! The frames of every mirror call, byte by byte from the tables of KIP-1279 and of
+//! `src/wire/mirror_rpc`, against the codec in both directions. Must not be made by the codec that
+//! it checks: the bytes are written by hand.
 //!
 //! A frame is text: hexadecimal bytes, quoted ASCII, and comments behind `#`.
 

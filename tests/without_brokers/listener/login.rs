@@ -1,5 +1,6 @@
-//! Authentication and authorization at the listener: logins by another implementation, certificates, roles, and everything
-//! that can come before a login. Must not need a broker, nor the daemon.
+//! Authentication and authorization at the listener: logins by another implementation,
+//! certificates, roles, and everything that can come before a login. Must not need a broker, nor
+//! the daemon.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -80,8 +81,8 @@ impl Service for Counting {
     }
 }
 
-/// A listener with users: alice (operator), olga (observer), peter (peer), all with [`PASSWORD`], and any client with a certificate
-/// named `sidecar-1` (peer).
+/// A listener with users: alice (operator), olga (observer), peter (peer), all with [`PASSWORD`],
+/// and any client with a certificate named `sidecar-1` (peer).
 struct Listening {
     address: SocketAddr,
     authority: Authority,
@@ -370,7 +371,8 @@ async fn a_certificate_is_as_good_as_a_login_where_its_name_is_a_users() {
         (1, 1)
     );
 
-    // A certificate does not replace a password. A user with a password must log in with it, even if the certificate names that user.
+    // A certificate does not replace a password. A user with a password must log in with it, even
+    // if the certificate names that user.
     let peter = listening.authority.issue("peter", &[]);
     let connection = listening.connect(&security(Some(&peter))).await.unwrap();
     let write = connection
@@ -476,7 +478,8 @@ async fn a_listener_whose_certificate_does_not_hold_is_named_with_the_reason() {
             assert!(error.contains(words), "{words}: {error}");
         }
     }
-    // A client with `verify_hostname` off skips the host name check. It still runs all other certificate checks.
+    // A client with `verify_hostname` off skips the host name check. It still runs all other
+    // certificate checks.
     let authority = Authority::new("authority");
     let server = authority.issue("listener", &["kafka.example.org"]);
     let listening = Listening::start_as(&server, authority, Tls::Server, options()).await;
@@ -636,7 +639,8 @@ async fn no_bytes_before_a_login_do_anything_but_end_the_connection() {
     assert!(!text.contains(PASSWORD));
 }
 
-/// A broker that lets everybody choose a mechanism and then says `message` to whatever comes, in sessions of this length.
+/// A broker that lets everybody choose a mechanism and then says `message` to whatever comes, in
+/// sessions of this length.
 async fn fake_broker(message: Vec<u8>, session: Duration) -> (SocketAddr, JoinSet<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -1,5 +1,6 @@
-//! The alert rules that we ship: that Prometheus reads them, that they speak of metrics and labels that there are, and that they fire when
-//! they should, and only then. `promtool` evaluates them. Must not need a broker. `tests/with_brokers` has a test with a server.
+//! The alert rules that we ship: that Prometheus reads them, that they speak of metrics and labels
+//! that there are, and that they fire when they should, and only then. `promtool` evaluates them.
+//! Must not need a broker. `tests/with_brokers` has a test with a server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -263,7 +264,8 @@ fn faults() -> Vec<(
 /// The minute before which all is well.
 const FAULT: usize = 30;
 
-/// Series with a value for each minute: first those of one scrape, then those of another. Counters go on growing if `again` is true.
+/// Series with a value for each minute: first those of one scrape, then those of another. Counters
+/// go on growing if `again` is true.
 fn series(before: &str, after: &str, again: bool) -> Vec<Value> {
     let (first, then) = (parse(before), parse(after));
     let counts = |series: &str| {

@@ -116,7 +116,8 @@ async fn a_healthy_mirror_is_said_in_the_first_line() {
     assert!(
         text(&page, "summary").starts_with("22 partitions of 312: 22 MIRRORING; lag 0 records")
     );
-    // The process has just started: the charts span seconds, have no grey, and need no choice of hours.
+    // The process has just started: the charts span seconds, have no grey, and need no choice of
+    // hours.
     let lag = r"Lag of eu-to-us, last [0-9.ms ]+: 1,204 records \(0\.4 s\) now";
     assert!(Regex::new(lag).unwrap().is_match(&page), "{page}");
     let without_grey = page.matches(r#"<path class="unknown" d="">"#);

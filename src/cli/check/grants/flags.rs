@@ -7,7 +7,8 @@ use truemirror_kafka::cluster::Side;
 
 use super::needed::Extras;
 
-/// The flags of `check` about rights. They stand apart from its other arguments, whose type is released.
+/// The flags of `check` about rights. They stand apart from its other arguments, whose type is
+/// released.
 #[derive(Clone, Debug, Default)]
 pub struct GrantFlags {
     /// Print only the scripts.

@@ -41,7 +41,8 @@ pub(super) struct Script {
 }
 
 impl Script {
-    /// True if a remedy has a command that grants a right to the same principal at the same cluster.
+    /// True if a remedy has a command that grants a right to the same principal at the same
+    /// cluster.
     pub(super) fn has_grant_in(&self, remedy: &str) -> bool {
         self.commands
             .first()
@@ -58,7 +59,8 @@ impl Script {
         };
         let mut commands = account.rights.commands(&named(flags.principal.clone()));
         let takeover = config.destination.takeover.as_ref();
-        // If the controllers' listener has no login, the brokers are anonymous there too, and have the right.
+        // If the controllers' listener has no login, the brokers are anonymous there too, and have
+        // the right.
         if let Some(takeover) = takeover.filter(|_| tools.side() == Side::Destination)
             && takeover.security.principal() != "User:ANONYMOUS"
         {
@@ -113,8 +115,8 @@ fn connection<'r>(reached: &'r Reached<'_>, account: &Account<'_>) -> Option<&'r
     found.map(|(_, connected)| connected)
 }
 
-/// The scripts below the table of `check`. A cluster that lacks nothing gets none: with `allow.everyone.if.no.acl.found=true`, new ACLs
-/// would lock out its other clients.
+/// The scripts below the table of `check`. A cluster that lacks nothing gets none: with
+/// `allow.everyone.if.no.acl.found=true`, new ACLs would lock out its other clients.
 pub(super) async fn lacking(
     config: &Config,
     flags: &GrantFlags,
@@ -157,7 +159,8 @@ fn policy_note(cluster: &str, rights: &[String]) -> String {
     )
 }
 
-/// The complete scripts. Needs no response of a cluster, so it also works before truemirror can log in.
+/// The complete scripts. Needs no response of a cluster, so it also works before truemirror can log
+/// in.
 pub async fn grants(config: &Config, flags: &GrantFlags) -> Grants {
     let (mut reached, mut notes) = (Vec::new(), Vec::new());
     let all = accounts(config, Extras::default(), &[]);

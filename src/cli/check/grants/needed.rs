@@ -1,5 +1,6 @@
-//! Decides which rights a configuration needs; `docs/reference/permissions.md` has the same as a table. Must not send requests, nor depend on the
-//! topics and groups that exist: a principal without rights sees none.
+//! Decides which rights a configuration needs; `docs/reference/permissions.md` has the same as a
+//! table. Must not send requests, nor depend on the topics and groups that exist: a principal
+//! without rights sees none.
 
 use truemirror_config::{Config, Mirror};
 use truemirror_domain::address::Address;
@@ -76,7 +77,8 @@ impl Account<'_> {
     }
 }
 
-/// The rights on each source, and then on the destination. Mirrors with the same source and login share an account.
+/// The rights on each source, and then on the destination. Mirrors with the same source and login
+/// share an account.
 pub(super) fn needed<'c>(
     config: &'c Config,
     extras: Extras,
@@ -152,7 +154,8 @@ impl Direction<'_> {
         let mirror = self.mirror;
         let topics = Scope::of_all(&mirror.topics.filter.include);
         rights.add(Kind::Topic, &topics, ORIGINAL);
-        // The source may be a destination too, now or after a failback. Without this right it hides its state topic.
+        // The source may be a destination too, now or after a failback. Without this right it hides
+        // its state topic.
         rights.add(Kind::Topic, &[self.state_topic()], &[READ, DESCRIBE]);
         let groups = self.groups();
         rights.add(Kind::Group, &groups, &[DESCRIBE]);
@@ -196,7 +199,8 @@ impl Direction<'_> {
             (_, false) => rights.add(Kind::Topic, &rescue, &[CREATE]),
         }
 
-        // A repair waits for open transactions, and a coordinator lists only the transactional ids on which truemirror has Describe.
+        // A repair waits for open transactions, and a coordinator lists only the transactional ids
+        // on which truemirror has Describe.
         if self.on_divergence != OnDivergence::Fail {
             rights.add(Kind::TransactionalId, &[Scope::All], &[DESCRIBE]);
         }
@@ -212,7 +216,8 @@ impl Direction<'_> {
         if self.from.min(self.to) == Version::Current {
             rights.add(Kind::Group, &groups, &[ALTER_CONFIGS, DESCRIBE_CONFIGS]);
         }
-        // After a truncation and on a way back, truemirror moves back every group that would skip records.
+        // After a truncation and on a way back, truemirror moves back every group that would skip
+        // records.
         let goes_back = self.extras.failback || self.on_divergence == OnDivergence::Recreate;
         if self.on_divergence == OnDivergence::Truncate || (goes_back && mirror.groups.sync) {
             rights.add(Kind::Group, &[Scope::All], &[READ]);
@@ -225,7 +230,8 @@ impl Direction<'_> {
         };
         rights.add_on_cluster(markers);
         rights.add_on_cluster(&[DESCRIBE_CONFIGS]);
-        // A switch raises epochs by elections, and its way back replaces the ACLs of the write fence.
+        // A switch raises epochs by elections, and its way back replaces the ACLs of the write
+        // fence.
         if !mirror.acls.is_empty() || mirror.read_only == ReadOnlyPolicy::Acl || self.extras.switch
         {
             rights.add_on_cluster(&[ALTER]);
@@ -266,7 +272,8 @@ fn of_rescue_topics(topics: &Scope) -> Scope {
 
 fn add_takeovers(rights: &mut Rights) {
     rights.add_on_cluster(&[ALTER, CLUSTER_ACTION, DESCRIBE, DESCRIBE_CONFIGS]);
-    // The controller can place a new partition of any topic on truemirror, which must see it to move it away.
+    // The controller can place a new partition of any topic on truemirror, which must see it to
+    // move it away.
     rights.add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
 }
 

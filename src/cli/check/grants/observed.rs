@@ -1,4 +1,5 @@
-//! Reads the version, the authorizer and the present rights of a cluster, on which its script depends. Must not decide which rights are needed.
+//! Reads the version, the authorizer and the present rights of a cluster, on which its script
+//! depends. Must not decide which rights are needed.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! A set of rights on one cluster, and the commands that grant it. Must not decide which rights are needed.
+//! A set of rights on one cluster, and the commands that grant it. Must not decide which rights are
+//! needed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -60,8 +61,9 @@ impl Rights {
         listed.collect()
     }
 
-    /// One command for all resources with the same type, pattern type and operations, because Kafka's tool takes seconds to start. Leaves
-    /// out a resource if wider scopes have all of its operations.
+    /// One command for all resources with the same type, pattern type and operations, because
+    /// Kafka's tool takes seconds to start. Leaves out a resource if wider scopes have all of its
+    /// operations.
     pub(in crate::check) fn commands(&self, tools: &Tools) -> Vec<String> {
         let mut lines: BTreeMap<(Kind, Reverse<u32>, bool), Vec<&str>> = BTreeMap::new();
         for ((kind, scope), bits) in &self.0 {

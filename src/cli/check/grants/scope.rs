@@ -1,4 +1,5 @@
-//! Turns patterns of names into the names and prefixes that an ACL can have. Must not know operations.
+//! Turns patterns of names into the names and prefixes that an ACL can have. Must not know
+//! operations.
 
 use regex_syntax::hir::literal::{Extractor, Literal};
 use truemirror_config::NamePatterns;
@@ -18,7 +19,8 @@ impl Scope {
         patterns.texts().flat_map(Self::of).collect()
     }
 
-    /// Scopes that together have the matches of a pattern. They are wider if an ACL cannot express the pattern.
+    /// Scopes that together have the matches of a pattern. They are wider if an ACL cannot express
+    /// the pattern.
     pub(in crate::check) fn of(pattern: &str) -> Vec<Self> {
         let Ok(parsed) = regex_syntax::parse(&with_literal_dots(pattern)) else {
             return vec![Self::All];
@@ -92,7 +94,8 @@ const fn is_of_name(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '_' | '-')
 }
 
-/// Takes a dot between two letters or digits for itself. Otherwise `com.acme.orders` would need rights on all names that begin with `com`.
+/// Takes a dot between two letters or digits for itself. Otherwise `com.acme.orders` would need
+/// rights on all names that begin with `com`.
 fn with_literal_dots(pattern: &str) -> String {
     let mut text = String::new();
     let mut chars = pattern.chars().peekable();

@@ -1,4 +1,5 @@
-//! Turns the JSON of Kafka Connect and the resources of Strimzi into the keys of an `mm2.properties`. Must not read files.
+//! Turns the JSON of Kafka Connect and the resources of Strimzi into the keys of an
+//! `mm2.properties`. Must not read files.
 
 use serde_json::Value;
 
@@ -36,7 +37,8 @@ pub(in crate::init) fn convert(text: &str) -> Option<Result<Converted, String>> 
 }
 
 impl Converted {
-    /// Connectors and resources can stand in lists, and in the responses of Connect's API. Both parsers limit the depth.
+    /// Connectors and resources can stand in lists, and in the responses of Connect's API. Both
+    /// parsers limit the depth.
     fn search(&mut self, value: &Value) -> Result<(), String> {
         if let Some(class) = text_at(value, "/connector.class") {
             return self.add_connector(&class, value);

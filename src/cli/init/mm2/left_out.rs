@@ -1,4 +1,5 @@
-//! Names the keys of MirrorMaker 2 that have no equivalent, with the reason. Must not see values: they can be secrets.
+//! Names the keys of MirrorMaker 2 that have no equivalent, with the reason. Must not see values:
+//! they can be secrets.
 
 use std::collections::BTreeMap;
 
@@ -80,7 +81,8 @@ const OTHER: &str = "no equivalent";
 const UNREAD_SECURITY: &str = "truemirror reads the security of a cluster only from keys with its alias in front, such as \
                                ALIAS.security.protocol";
 
-/// A line for each reason, with its keys. Keys of other flows and clusters than `sources` and `target` are left out.
+/// A line for each reason, with its keys. Keys of other flows and clusters than `sources` and
+/// `target` are left out.
 pub(super) fn notes<'k>(
     keys: impl Iterator<Item = &'k str>,
     aliases: &[&str],
@@ -129,7 +131,8 @@ enum Scope {
     Flow,
 }
 
-/// The key without its flow or alias; `None` if it belongs to a flow or a cluster that is not imported.
+/// The key without its flow or alias; `None` if it belongs to a flow or a cluster that is not
+/// imported.
 fn scoped<'k>(
     key: &'k str,
     aliases: &[&str],

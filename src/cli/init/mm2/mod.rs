@@ -1,5 +1,5 @@
-//! Translates the configuration of MirrorMaker 2 (dedicated mode) into mirrors. Must not read files, nor look at the values of security
-//! keys: the configuration points at the file for them.
+//! Translates the configuration of MirrorMaker 2 (dedicated mode) into mirrors. Must not read
+//! files, nor look at the values of security keys: the configuration points at the file for them.
 
 pub(super) mod converted;
 pub(super) mod documents;
@@ -45,7 +45,8 @@ pub(super) struct Cluster {
     pub(super) alias: String,
     /// The addresses, or why the file gives none.
     pub(super) servers: Result<Vec<Address>, String>,
-    /// The file has a `security.protocol` for the cluster. Without it the configuration needs nothing from the file later.
+    /// The file has a `security.protocol` for the cluster. Without it the configuration needs
+    /// nothing from the file later.
     pub(super) has_protocol: bool,
     /// The alias with its dot, if any key begins with it.
     pub(super) prefix: Option<String>,

@@ -1,10 +1,12 @@
-//! Reads the `spec` of Strimzi's `KafkaMirrorMaker2`, with `clusters` or with `target` and `source`. Must not ask Kubernetes.
+//! Reads the `spec` of Strimzi's `KafkaMirrorMaker2`, with `clusters` or with `target` and
+//! `source`. Must not ask Kubernetes.
 
 use serde_json::Value;
 
 use super::converted::{Converted, Login, entries_at, text_at};
 
-/// The key of the security table, the reference to a Secret, and the field that names the entry in it.
+/// The key of the security table, the reference to a Secret, and the field that names the entry in
+/// it.
 const SECRETS: [(&str, &str, &str); 7] = [
     ("ca_file", "/tls/trustedCertificates/0", "/certificate"),
     (

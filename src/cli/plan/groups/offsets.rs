@@ -1,5 +1,6 @@
-//! The group offsets that `run` would commit, one row for each group. Must not choose them: `domain::groups` does. Must not send
-//! FindCoordinator, which makes brokers create `__consumer_offsets`: every broker lists the groups that it coordinates.
+//! The group offsets that `run` would commit, one row for each group. Must not choose them:
+//! `domain::groups` does. Must not send FindCoordinator, which makes brokers create
+//! `__consumer_offsets`: every broker lists the groups that it coordinates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,7 +58,8 @@ impl Commits {
             || own.is_some_and(|own| own.has(name.partition, offset))
     }
 
-    /// True if `run` moves the group back from this offset, because the records in front of it are gone.
+    /// True if `run` moves the group back from this offset, because the records in front of it are
+    /// gone.
     fn goes_back(&self, group: &Arc<str>, name: &TopicPartition, offset: i64) -> bool {
         let own = own_commits(&self.records, &name.topic, group);
         let cuts = self.inherited.get(&name.topic);
@@ -70,8 +72,9 @@ impl Commits {
     }
 }
 
-/// One row for each group whose offsets differ from the source's, or that must go back. `inherited` has the topics whose commits `run`
-/// inherits, with the new ends of their partitions. `run` deletes the topics in `deleted`.
+/// One row for each group whose offsets differ from the source's, or that must go back. `inherited`
+/// has the topics whose commits `run` inherits, with the new ends of their partitions. `run`
+/// deletes the topics in `deleted`.
 pub(super) async fn rows(
     pair: &Pair<'_>,
     topics: &MirrorTopics,
@@ -259,7 +262,8 @@ async fn of_broker(
     })
 }
 
-/// The row of one group; `None` if the destination has all its offsets. A missing copy counts as complete.
+/// The row of one group; `None` if the destination has all its offsets. A missing copy counts as
+/// complete.
 fn group_row(
     mirror: &str,
     group: &Arc<str>,

@@ -1,21 +1,26 @@
-//! Decides for each topic of a pair which cluster is active, what the mirror does next, and why. The daemon and all commands call [`plan`],
-//! so they cannot disagree. Must not read or change anything.
+//! Decides for each topic of a pair which cluster is active, what the mirror does next, and why.
+//! The daemon and all commands call [`plan`], so they cannot disagree. Must not read or change
+//! anything.
 //!
 //! # Why the acts are safe
 //!
-//! **A copy begins.** The mirror records a claim, reads the state topic of its pair to the end, and plans again. Of two mirrors that claim
-//! together, at least one reads the claim of the other, so two mirrors never copy one topic. A command at the destination withdraws the
-//! claim.
+//! **A copy begins.** The mirror records a claim, reads the state topic of its pair to the end, and
+//! plans again. Of two mirrors that claim together, at least one reads the claim of the other, so
+//! two mirrors never copy one topic. A command at the destination withdraws the claim.
 //!
-//! **A fence, a cut or a deletion** demands a [`Standby`], which only this file can make. It stands for these facts:
+//! **A fence, a cut or a deletion** demands a [`Standby`], which only this file can make. It stands
+//! for these facts:
 //!
-//! - The mirror copies the topic. Each command that sends clients to the destination stops the topic in the same append, and the code that
-//!   fences or removes checks the record of the topic last. So no such command has ended since the turn began.
-//! - The turn began because of a command that is known to be the later one, or because an operator has chosen the side.
+//! - The mirror copies the topic. Each command that sends clients to the destination stops the
+//!   topic in the same append, and the code that fences or removes checks the record of the topic
+//!   last. So no such command has ended since the turn began.
+//! - The turn began because of a command that is known to be the later one, or because an operator
+//!   has chosen the side.
 //! - The state topic of the pair is read, and the copy was not released by hand.
 //!
-//! **The content of logs** gives a direction only to a topic that has none: a new topic with records that the other cluster lacks is
-//! copied there. Such a copy gets no `Standby` unless the commands agree.
+//! **The content of logs** gives a direction only to a topic that has none: a new topic with
+//! records that the other cluster lacks is copied there. Such a copy gets no `Standby` unless the
+//! commands agree.
 
 #[cfg(test)]
 mod tests;
@@ -33,7 +38,8 @@ use crate::types::TopicId;
 pub struct Standby(());
 
 impl Standby {
-    /// A mirror without a pair has one direction. Its file is the operator's word that the destination is the standby.
+    /// A mirror without a pair has one direction. Its file is the operator's word that the
+    /// destination is the standby.
     pub const fn without_pair() -> Self {
         Self(())
     }
@@ -86,7 +92,8 @@ impl Reason {
         )
     }
 
-    /// True if neither mirror copies the topic until an operator chooses a side, or until the topic gets its first record.
+    /// True if neither mirror copies the topic until an operator chooses a side, or until the topic
+    /// gets its first record.
     pub fn awaits_direction(self) -> bool {
         self.needs_operator() || self == Self::Empty
     }
@@ -113,7 +120,8 @@ pub struct TopicPlan {
     pub fence: Result<Standby, NoStandby>,
     /// The permission to cut or delete the destination topic.
     pub repair: Result<Standby, NoStandby>,
-    /// The record with which a new turn would begin; `None` unless the pair is known to leave the topic free.
+    /// The record with which a new turn would begin; `None` unless the pair is known to leave the
+    /// topic free.
     pub next_turn: Option<Commands>,
     /// True if the plan can depend on whether the logs have records.
     pub needs_logs: bool,
@@ -146,8 +154,8 @@ pub struct Plan {
     /// The cluster of the topics that have no direction of their own.
     pub new_topics: Direction,
     pub topics: BTreeMap<Arc<str>, TopicPlan>,
-    /// The commands of the pair that this site must store. Otherwise a restart during an outage would forget them, and the next failover
-    /// would be a conflict.
+    /// The commands of the pair that this site must store. Otherwise a restart during an outage
+    /// would forget them, and the next failover would be a conflict.
     pub updates: Vec<Update>,
 }
 
@@ -159,7 +167,8 @@ impl Plan {
             .filter_map(move |(name, topic)| (topic.next_direction() == direction).then_some(name))
     }
 
-    /// True if the mirror would begin with this topic of the source, which can be newer than the listings of the plan.
+    /// True if the mirror would begin with this topic of the source, which can be newer than the
+    /// listings of the plan.
     pub fn would_begin(&self, name: &str) -> bool {
         match self.topics.get(name) {
             Some(topic) if topic.act != Act::Wait(Reason::NotAtSource) => {
@@ -174,7 +183,8 @@ impl Plan {
         }
     }
 
-    /// The cluster whose quotas and configs of groups count. They belong to a whole cluster, and two directions would undo each other.
+    /// The cluster whose quotas and configs of groups count. They belong to a whole cluster, and
+    /// two directions would undo each other.
     pub fn cluster_settings(&self) -> Direction {
         match only_side(self.topics.values().map(TopicPlan::next_direction)) {
             Direction::Open => self.new_topics,
@@ -240,7 +250,8 @@ fn only_side(directions: impl Iterator<Item = Direction>) -> Direction {
     }
 }
 
-/// The cluster of the last command for all topics. The first start of a pair counts as such a command.
+/// The cluster of the last command for all topics. The first start of a pair counts as such a
+/// command.
 fn direction_of_new_topics(
     snapshot: &Snapshot,
     positions: &Positions,
@@ -253,7 +264,8 @@ fn direction_of_new_topics(
         return Direction::Conflict;
     }
 
-    // Version 0.3.0 records a command for all topics only in the topics. A later command for all topics would have turned them.
+    // Version 0.3.0 records a command for all topics only in the topics. A later command for all
+    // topics would have turned them.
     let imported = only_side(topics.iter().map(Topic::of_unrecorded_command_for_all));
     if imported != Direction::Open {
         return imported;
@@ -264,7 +276,8 @@ fn direction_of_new_topics(
         return recorded;
     }
 
-    // The records do not say it: the state is older than they are, or an operator has ended a conflict topic by topic.
+    // The records do not say it: the state is older than they are, or an operator has ended a
+    // conflict topic by topic.
     let of_all_topics = only_side(topics.iter().map(Topic::in_use));
     if of_all_topics != Direction::Open && topics.iter().any(Topic::was_moved) {
         return of_all_topics;
@@ -291,7 +304,8 @@ fn first_start(snapshot: &Snapshot, topics: &[Topic<'_>]) -> Direction {
         return named;
     }
 
-    // Two files are alike. If only one cluster has originals with records, clients use it. An empty topic says nothing.
+    // Two files are alike. If only one cluster has originals with records, clients use it. An empty
+    // topic says nothing.
     let (mut is_source_written, mut is_destination_written) = (false, false);
     for topic in first_turns().filter(|topic| topic.facts.is_selected) {
         let Some((at_source, at_destination)) = topic.are_logs_written() else {
@@ -346,7 +360,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The recorded direction, unless the active cluster has lost the topic. A deleted topic has no clients.
+    /// The recorded direction, unless the active cluster has lost the topic. A deleted topic has no
+    /// clients.
     fn in_use(&self) -> Direction {
         match self.recorded {
             Direction::Source if self.facts.source.log == Log::Absent => Direction::Open,
@@ -355,7 +370,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The side of a stop of all topics that has no record of its command, and that no later command has turned.
+    /// The side of a stop of all topics that has no record of its command, and that no later
+    /// command has turned.
     fn of_unrecorded_command_for_all(&self) -> Direction {
         let (site, position) = match self.in_use() {
             Direction::Source => (&self.facts.source, &self.positions.theirs),
@@ -398,7 +414,8 @@ impl<'s> Topic<'s> {
         theirs.phase.is_unfinished() || theirs.has_claim
     }
 
-    /// True if the view still shows a turn of the pair that has ended before the turn of this mirror.
+    /// True if the view still shows a turn of the pair that has ended before the turn of this
+    /// mirror.
     fn has_old_view(&self) -> bool {
         let theirs = self.positions.theirs;
         theirs.phase.is_unfinished() && (1..self.positions.ours.turn).contains(&theirs.turn)
@@ -433,7 +450,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The content of a log matters until a mirror has had the topic, or until the first start of the pair is recorded.
+    /// The content of a log matters until a mirror has had the topic, or until the first start of
+    /// the pair is recorded.
     fn needs_logs(&self, pair: &Pair<'_>) -> bool {
         let Positions { link, ours, theirs } = self.positions;
         let is_new = |phase: Phase| !phase.has_turn() || phase == Phase::Adding;
@@ -465,7 +483,8 @@ impl<'s> Topic<'s> {
             return None;
         }
 
-        // The records of an earlier topic of this name count too, so that the numbers never go down.
+        // The records of an earlier topic of this name count too, so that the numbers never go
+        // down.
         let records = [&self.facts.source.record, &self.facts.destination.record];
         let last = records
             .into_iter()
@@ -490,10 +509,12 @@ impl<'s> Topic<'s> {
             Phase::Copying if self.facts.held_configs == HeldConfigs::Removed => {
                 return Act::Release;
             }
-            // Without the end of the pair's turn, the topic would look like a loop, and its history would be old.
+            // Without the end of the pair's turn, the topic would look like a loop, and its history
+            // would be old.
             Phase::Copying if self.has_old_view() => return Act::Wait(Reason::OldView),
             Phase::Copying | Phase::Stopping => return Act::Copy,
-            // A stop adds a topic without a claim, so it must not meet a turn of the pair, nor records of clients.
+            // A stop adds a topic without a claim, so it must not meet a turn of the pair, nor
+            // records of clients.
             Phase::Adding if !self.positions.theirs.phase.has_turn() && !self.is_theirs() => {
                 return match destination.is_written() {
                     Some(false) => Act::Copy,
@@ -536,7 +557,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The act while the pair copies from another cluster. Only a command at this site keeps the mirror from a topic.
+    /// The act while the pair copies from another cluster. Only a command at this site keeps the
+    /// mirror from a topic.
     fn without_pair(&self, pair: &Pair<'_>) -> Act {
         if self.positions.ours.phase == Phase::LeftToClients || self.has_unrelated_source() {
             Act::Wait(Reason::Undecided)
@@ -549,7 +571,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// True if the source has another topic than this mirror has stopped, and no way back has created it.
+    /// True if the source has another topic than this mirror has stopped, and no way back has
+    /// created it.
     fn has_unrelated_source(&self) -> bool {
         let ours = self.positions.ours;
         ours.phase == Phase::Stopped
@@ -565,7 +588,8 @@ impl<'s> Topic<'s> {
         if self.has_unrelated_source() {
             return Act::Wait(Reason::Undecided);
         }
-        // A pair that does not name this mirror begins its turns by hand, so this mirror takes only its first turn by itself.
+        // A pair that does not name this mirror begins its turns by hand, so this mirror takes only
+        // its first turn by itself.
         if link != Link::Mutual && ours.phase.has_turn() {
             return Act::Wait(Reason::ActiveHere);
         }
@@ -582,7 +606,8 @@ impl<'s> Topic<'s> {
         }
     }
 
-    /// The act for a topic that no mirror has had. The mirror never begins by itself with a log that has records: they were never a copy.
+    /// The act for a topic that no mirror has had. The mirror never begins by itself with a log
+    /// that has records: they were never a copy.
     fn as_new_topic(&self, pair: &Pair<'_>) -> Act {
         let is_only_at_source = self.facts.destination.log == Log::Absent;
         let direction = match (self.recorded, pair.new_direction) {
@@ -597,7 +622,8 @@ impl<'s> Topic<'s> {
             return Act::Wait(Reason::LogUnread);
         };
 
-        // While both clusters have clients, a new topic may belong to either. A topic that both have waits: one record can be a mistake.
+        // While both clusters have clients, a new topic may belong to either. A topic that both
+        // have waits: one record can be a mistake.
         let is_in_use_at_source =
             is_source_written && self.recorded == Direction::Open && pair.is_source_active;
 
@@ -640,7 +666,8 @@ impl<'s> Topic<'s> {
                 ..positions.as_standby(ours.turn)
             }
         } else if theirs.phase == Phase::Copying && theirs.commands.is_none() && theirs.turn > 0 {
-            // Version 0.3.0 stores no command of this site. It still copies, so its next stop is later than this command.
+            // Version 0.3.0 stores no command of this site. It still copies, so its next stop is
+            // later than this command.
             let own = ours.own().filter(|own| own.later_turn.is_none())?;
             Commands {
                 own: Some(Promotion {

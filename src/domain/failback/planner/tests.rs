@@ -1,4 +1,5 @@
-//! The decisions of the planner, as tables. `src/simulation/directions` has the search over all orders.
+//! The decisions of the planner, as tables. `src/simulation/directions` has the search over all
+//! orders.
 
 use super::Reason::{
     ActiveHere, Deleted, Empty, LogUnread, OnlyAtStandby, PairUnread, TheirTurn, Undecided,

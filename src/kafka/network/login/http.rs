@@ -1,5 +1,5 @@
-//! Sends one HTTP request to an endpoint that gives tokens or credentials. Follows no redirect and uses no proxy. Must not know the
-//! content of requests and responses.
+//! Sends one HTTP request to an endpoint that gives tokens or credentials. Follows no redirect and
+//! uses no proxy. Must not know the content of requests and responses.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,7 +42,8 @@ pub(super) struct HttpResponse {
 }
 
 impl HttpClient {
-    /// Trusts the authorities in `ca_file`, else those of the system. `timeout` is the time limit of a request.
+    /// Trusts the authorities in `ca_file`, else those of the system. `timeout` is the time limit
+    /// of a request.
     pub(super) fn new(ca_file: Option<PathBuf>, whose: &str, timeout: Duration) -> Self {
         let tls = ClientTls {
             ca_file,
@@ -56,7 +57,8 @@ impl HttpClient {
         }
     }
 
-    /// Returns the response, whatever its status is. An error quotes no header, body or query: they can hold secrets.
+    /// Returns the response, whatever its status is. An error quotes no header, body or query: they
+    /// can hold secrets.
     pub(super) async fn send(
         &self,
         method: Method,
@@ -118,8 +120,8 @@ impl HttpClient {
                 .map_err(|error| failed(&endpoint, &*error))?;
             Ok::<_, TokenError>((status, Zeroizing::new(body.to_bytes().to_vec())))
         };
-        // This future drives the connection. The endpoint may close the connection before the whole response is read, so a normal end
-        // is no error.
+        // This future drives the connection. The endpoint may close the connection before the whole
+        // response is read, so a normal end is no error.
         let driven = async {
             match connection.await {
                 Ok(()) => std::future::pending().await,

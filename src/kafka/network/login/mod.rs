@@ -1,7 +1,9 @@
-//! Logs in at brokers with SASL over an open connection. Reads the secret anew at each login, and renews the login before the
-//! session ends (KIP-368). Waits after a refusal, so that no account is locked. Must not make connections.
+//! Logs in at brokers with SASL over an open connection. Reads the secret anew at each login, and
+//! renews the login before the session ends (KIP-368). Waits after a refusal, so that no account is
+//! locked. Must not make connections.
 //!
-//! A new mechanism gets a branch in `Login::exchange`, its messages in [`truemirror_wire::sasl`], and its keys in `config/security.rs`.
+//! A new mechanism gets a branch in `Login::exchange`, its messages in [`truemirror_wire::sasl`],
+//! and its keys in `config/security.rs`.
 
 mod cloud;
 pub mod endpoint_guard;
@@ -38,17 +40,20 @@ use crate::network::connection::{Connection, LostReason, RequestError, WeakConne
 pub use crate::network::errors::LoginError;
 use crate::record_format::printable;
 
-/// How long a login waits for another one that tries the same new secret. Only one connection at a time tries a secret that no
-/// broker has accepted yet. The wait has a limit, so that a broker that does not answer delays only its own logins.
+/// How long a login waits for another one that tries the same new secret. Only one connection at a
+/// time tries a secret that no broker has accepted yet. The wait has a limit, so that a broker that
+/// does not answer delays only its own logins.
 const FIRST_LOGIN_LIMIT: Duration = Duration::from_secs(2);
 
-/// Brokers refuse to renew a login within a second (`SaslServerAuthenticator`, MIN_REAUTH_INTERVAL_ONE_SECOND_NANOS).
+/// Brokers refuse to renew a login within a second (`SaslServerAuthenticator`,
+/// MIN_REAUTH_INTERVAL_ONE_SECOND_NANOS).
 const SOONEST_RENEWAL: Duration = Duration::from_millis(1_100);
 
 /// The part of a session between two tries to get the secret for the next login.
 const RETRY_SHARE: f64 = 0.05;
 
-/// The user name in errors if the token is from a command, a file or a cloud: we do not know its subject.
+/// The user name in errors if the token is from a command, a file or a cloud: we do not know its
+/// subject.
 const SUBJECT: &str = "the token's subject";
 
 /// The most characters of a broker's message that are shown.
@@ -68,7 +73,8 @@ pub struct Login {
 
 /// The source of the secret.
 enum Secrets {
-    /// A password or a token in a file or an environment variable, which another program may change. Read anew at each login.
+    /// A password or a token in a file or an environment variable, which another program may
+    /// change. Read anew at each login.
     Stored(SecretSource),
     Token(Box<TokenSource>),
     Keytab(Box<Kerberos>),
@@ -83,8 +89,8 @@ impl fmt::Debug for Login {
 }
 
 impl Login {
-    /// Takes the settings of the configuration. Reads no file before the first login. `timeout` is the time limit of a request for
-    /// a token.
+    /// Takes the settings of the configuration. Reads no file before the first login. `timeout` is
+    /// the time limit of a request for a token.
     pub fn new(sasl: &Sasl, whose: &str, timeout: Duration) -> Self {
         let password = |mechanism, login: &config::Login| {
             let secrets = match login.password.location() {
@@ -138,7 +144,8 @@ impl Login {
         self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Logs in with this secret. Each request has the time limit `timeout`. Returns how long the session lasts, if it has an end.
+    /// Logs in with this secret. Each request has the time limit `timeout`. Returns how long the
+    /// session lasts, if it has an end.
     async fn log_in(
         &self,
         connection: &Connection,
@@ -177,8 +184,8 @@ impl Login {
         outcome
     }
 
-    /// The key of the secret in the memory of refusals. Each request for a token gives a new token, so tokens have a common, empty
-    /// key.
+    /// The key of the secret in the memory of refusals. Each request for a token gives a new token,
+    /// so tokens have a common, empty key.
     fn remembered(&self, secret: &Secret) -> Secret {
         match self.secrets {
             Secrets::Stored(_) => secret.clone(),
@@ -259,7 +266,8 @@ impl Login {
                 let first = oauthbearer::first_message(secret.expose(), &self.extensions);
                 let response = exchange.send(&first.map_err(message)?).await?;
                 if let Some(why) = oauthbearer::refusal(&response.auth_bytes.0, secret.expose()) {
-                    // The broker ends the login only after one more message from us (RFC 7628, 3.2.3).
+                    // The broker ends the login only after one more message from us (RFC 7628,
+                    // 3.2.3).
                     exchange.send(&oauthbearer::ERROR_ANSWER).await.ok();
                     return Err(self.refused(&format!(" ({why})")));
                 }
@@ -346,7 +354,8 @@ impl Exchange<'_> {
     }
 }
 
-/// Logs in on a new connection. Then renews the login before each session ends, as long as the connection has a handle.
+/// Logs in on a new connection. Then renews the login before each session ends, as long as the
+/// connection has a handle.
 pub(crate) async fn log_in(
     login: &Arc<Login>,
     connection: &Connection,
@@ -361,10 +370,11 @@ pub(crate) async fn log_in(
     Ok(())
 }
 
-/// The time between a login and its renewal. `share` is a random number from 0 to 1, so that connections do not renew all at once.
+/// The time between a login and its renewal. `share` is a random number from 0 to 1, so that
+/// connections do not renew all at once.
 ///
-/// Kafka's own clients wait for 85 to 95 % of the session. Here the renewal begins after 50 to 70 %, which leaves time if a broker
-/// or a token endpoint is slow or does not answer for a moment.
+/// Kafka's own clients wait for 85 to 95 % of the session. Here the renewal begins after 50 to 70
+/// %, which leaves time if a broker or a token endpoint is slow or does not answer for a moment.
 fn renewal_after(lifetime: Duration, share: f64) -> Duration {
     lifetime.mul_f64(0.5 + 0.2 * share).max(SOONEST_RENEWAL)
 }
@@ -384,7 +394,8 @@ async fn renew(
             }
             Ok(None) => return,
             Err(error) => {
-                // The held requests are not sent: a broker that gets another request instead of a login closes the connection.
+                // The held requests are not sent: a broker that gets another request instead of a
+                // login closes the connection.
                 connection.poison(LostReason::Login(Arc::new(error)));
                 return;
             }
@@ -393,8 +404,9 @@ async fn renew(
     }
 }
 
-/// Waits until it is time to renew a session, and gets the secret for the new login. Requests go on meanwhile, so a missing token
-/// or a pause after a refusal does not delay them. Returns `None` if the connection has ended.
+/// Waits until it is time to renew a session, and gets the secret for the new login. Requests go on
+/// meanwhile, so a missing token or a pause after a refusal does not delay them. Returns `None` if
+/// the connection has ended.
 async fn next_secret(
     login: &Login,
     connection: &WeakConnection,

@@ -1,6 +1,6 @@
-//! Gets tokens for OAUTHBEARER. An endpoint gives them for client credentials (RFC 6749, 4.4), or a cloud for the identity of this
-//! process; such a token is kept for half of its lifetime. A command prints them; it runs for each login. Must not know which brokers
-//! accept a token.
+//! Gets tokens for OAUTHBEARER. An endpoint gives them for client credentials (RFC 6749, 4.4), or a
+//! cloud for the identity of this process; such a token is kept for half of its lifetime. A command
+//! prints them; it runs for each login. Must not know which brokers accept a token.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +27,8 @@ use crate::network::errors::TokenError;
 /// The pause after an endpoint did not answer, or could not give a token at the moment.
 const FAILED_FOR: Duration = Duration::from_millis(250);
 
-/// Logins within this time share the token of a command, so that the command does not run once for each connection.
+/// Logins within this time share the token of a command, so that the command does not run once for
+/// each connection.
 const SHARED_FOR: Duration = Duration::from_secs(2);
 
 /// Gets tokens and keeps them for a while.
@@ -59,7 +60,8 @@ enum Kept {
         token: Secret,
         until: Instant,
     },
-    /// The last request failed. Until the pause is over, all callers get the same error, unless the client secret has changed.
+    /// The last request failed. Until the pause is over, all callers get the same error, unless the
+    /// client secret has changed.
     Failure {
         secret: Secret,
         error: Arc<TokenError>,
@@ -102,8 +104,8 @@ impl TokenSource {
         }
     }
 
-    /// Returns a token that is still valid for a while. Callers at the same time share one request and its result. `broker` is the
-    /// address of any broker of the cluster.
+    /// Returns a token that is still valid for a while. Callers at the same time share one request
+    /// and its result. `broker` is the address of any broker of the cluster.
     pub(super) async fn token(&self, broker: &str) -> Result<Secret, Arc<TokenError>> {
         let mut kept = self.kept.lock().await;
         let requested = Instant::now();
@@ -190,8 +192,8 @@ impl TokenSource {
                 return Ok((token, Instant::now() + SHARED_FOR));
             }
         };
-        // A session ends with its token, so an old token leads to many renewals. Only the first half of the lifetime is used for new
-        // logins.
+        // A session ends with its token, so an old token leads to many renewals. Only the first
+        // half of the lifetime is used for new logins.
         Ok((token, requested + lifetime / 2))
     }
 }
@@ -204,7 +206,8 @@ impl Endpoint {
         Ok(read?)
     }
 
-    /// RFC 6749 wants id and secret URL-encoded, and Java sends them as they are. Endpoints follow either.
+    /// RFC 6749 wants id and secret URL-encoded, and Java sends them as they are. Endpoints follow
+    /// either.
     async fn obtain(&self, secret: &Secret) -> Result<(Secret, Duration), TokenError> {
         let (id, secret) = (&self.client.client_id, secret.expose());
         let mut forms = [

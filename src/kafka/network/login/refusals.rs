@@ -1,8 +1,9 @@
-//! Remembers refused logins and spaces out the next tries, so that no broker locks the account. Must not log in.
+//! Remembers refused logins and spaces out the next tries, so that no broker locks the account.
+//! Must not log in.
 //!
-//! A refusal has one of two causes. The secret may be wrong, or this one broker may have a fault: it cannot reach its directory of
-//! users, or it offers another mechanism. If other brokers accept the secret, only this broker gets a pause. If no broker accepts
-//! it, all brokers get one.
+//! A refusal has one of two causes. The secret may be wrong, or this one broker may have a fault:
+//! it cannot reach its directory of users, or it offers another mechanism. If other brokers accept
+//! the secret, only this broker gets a pause. If no broker accepts it, all brokers get one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,7 +51,8 @@ pub(super) struct Refusals {
 }
 
 impl Refusals {
-    /// How long to wait before this secret is tried again at this broker, and the refusal that is the reason.
+    /// How long to wait before this secret is tried again at this broker, and the refusal that is
+    /// the reason.
     pub(super) fn pause(
         &self,
         broker: &str,
@@ -82,7 +84,8 @@ impl Refusals {
         }
     }
 
-    /// Notes that a broker has refused the secret. `share` is a random number from 0 to 1 that spreads the pauses.
+    /// Notes that a broker has refused the secret. `share` is a random number from 0 to 1 that
+    /// spreads the pauses.
     pub(super) fn refused(
         &mut self,
         broker: &str,
@@ -110,7 +113,8 @@ impl Refusals {
             None => false,
         };
         let is_shared = error.is_of_secret() && !elsewhere;
-        // This broker pauses longer than the others, so that they are tried first: one of them may accept the secret.
+        // This broker pauses longer than the others, so that they are tried first: one of them may
+        // accept the secret.
         let own = after(self.by_broker.get(broker), u32::from(is_shared));
         self.by_broker.insert(broker.into(), own);
         if is_shared {
@@ -163,7 +167,8 @@ mod tests {
         assert!(refusals.pause("b:1", &right, now).is_some());
         assert!(refusals.pause("a:1", &right, now).is_none());
         assert!(refusals.pause("c:1", &right, now).is_none());
-        // A broker that accepted the secret refuses it now: the password may have been changed at all brokers.
+        // A broker that accepted the secret refuses it now: the password may have been changed at
+        // all brokers.
         refusals.refused("a:1", &right, &refusal(), now, 0.0);
         assert!(!refusals.is_good(&right));
         assert!(refusals.pause("c:1", &right, now).is_some());

@@ -1,5 +1,6 @@
-//! Runs a command that prints a token for OAUTHBEARER, such as the programs of cloud providers. Must not keep the token, nor decide
-//! when a token is needed. The caller sets the deadline: dropping the future kills the command.
+//! Runs a command that prints a token for OAUTHBEARER, such as the programs of cloud providers.
+//! Must not keep the token, nor decide when a token is needed. The caller sets the deadline:
+//! dropping the future kills the command.
 
 use std::process::Stdio;
 
@@ -75,7 +76,8 @@ async fn read(stream: &mut (impl AsyncRead + Unpin), most: usize) -> Zeroizing<V
     // Reserves all memory first: a buffer that grows would leave a copy of the token behind.
     let mut bytes = Zeroizing::new(Vec::with_capacity(most));
     let mut first = stream.take(u64::try_from(most).unwrap_or(u64::MAX));
-    // If the reading fails, the token is incomplete. The command's exit code or the broker reports it.
+    // If the reading fails, the token is incomplete. The command's exit code or the broker reports
+    // it.
     first.read_to_end(&mut bytes).await.ok();
     bytes
 }

@@ -1,4 +1,5 @@
-//! A mirror on three hosts. One host keeps all its paths, so the copy, a switch and a failover must work as with that host alone.
+//! A mirror on three hosts. One host keeps all its paths, so the copy, a switch and a failover must
+//! work as with that host alone.
 
 use tokio::time::sleep;
 use tracing::info;

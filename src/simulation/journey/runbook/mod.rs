@@ -1,4 +1,5 @@
-//! The operator of a journey: follows `docs/runbook/` through failovers and ways back, and checks the promises after each step.
+//! The operator of a journey: follows `docs/runbook/` through failovers and ways back, and checks
+//! the promises after each step.
 
 mod cut_paths;
 pub(super) mod life;
@@ -100,7 +101,8 @@ impl<'w> Operator<'w> {
         })
     }
 
-    /// Repeats a check until it passes. Kills can keep a step from ending, so they stop after a while.
+    /// Repeats a check until it passes. Kills can keep a step from ending, so they stop after a
+    /// while.
     async fn until<T>(&self, mut check: impl AsyncFnMut() -> Result<T, String>) -> T {
         let (begun, events) = (Instant::now(), self.world.events.get());
         loop {
@@ -151,7 +153,8 @@ impl<'w> Operator<'w> {
         );
     }
 
-    /// Starts the chain of mirrors behind the active cluster: for the first time, or as the way back.
+    /// Starts the chain of mirrors behind the active cluster: for the first time, or as the way
+    /// back.
     async fn start_mirrors(&mut self) {
         for mirror in self.chain() {
             let destination = mirror.borrow().destination.clone();
@@ -177,7 +180,8 @@ impl<'w> Operator<'w> {
                 self.may_differ || destroyed.is_empty(),
                 "a way back without a difference destroys records: {destroyed:?}"
             );
-            // An upload of an earlier round is an obstacle too. The operator has then changed the policy for which the plan was made.
+            // An upload of an earlier round is an obstacle too. The operator has then changed the
+            // policy for which the plan was made.
             let has_obstacle = has_obstacle || mirror.borrow().settings().on_divergence != policy;
             let outdated = self.check(mirror, |pair| pair.may_have_converged(&planned_logs));
             assert!(
@@ -195,7 +199,8 @@ impl<'w> Operator<'w> {
         self.world.events.set(Events::All);
     }
 
-    /// Keeps the policy of a mirror from working at its destination. True if there is such an obstacle.
+    /// Keeps the policy of a mirror from working at its destination. True if there is such an
+    /// obstacle.
     fn put_obstacle(&self, mirror: &Mirror) -> bool {
         let mirror = mirror.borrow();
         if mirror.settings().on_divergence == "truncate" {
@@ -255,8 +260,8 @@ impl<'w> Operator<'w> {
         recovering.await;
     }
 
-    /// Waits until each partition of the applications is MIRRORING. Starts the topics that an earlier failover has stopped,
-    /// unless the mirror has a pair.
+    /// Waits until each partition of the applications is MIRRORING. Starts the topics that an
+    /// earlier failover has stopped, unless the mirror has a pair.
     async fn await_mirroring(&self, mirror: &Mirror, announced: &mut Announcements) {
         let wanted = self.world.applications.borrow().partitions();
         self.until(async || {
@@ -299,8 +304,8 @@ impl<'w> Operator<'w> {
         .await;
     }
 
-    /// After an unplanned failover, the applications create a topic again that was too new for the mirror. No record of the pair says
-    /// which of the two topics is the original.
+    /// After an unplanned failover, the applications create a topic again that was too new for the
+    /// mirror. No record of the pair says which of the two topics is the original.
     async fn has_undecided_topic(&self, mirror: &Mirror) -> bool {
         let outcome = self.command(mirror, "describe", Outcome::is_done).await;
         outcome.output.contains("no record says whose turn it is")
@@ -368,7 +373,8 @@ impl<'w> Operator<'w> {
         self.world.events.set(events);
     }
 
-    /// Moves the applications to the end of the chain. Ends when all clusters work and all mirrors are stopped.
+    /// Moves the applications to the end of the chain. Ends when all clusters work and all mirrors
+    /// are stopped.
     async fn fail_over(&mut self) {
         let chain = self.chain();
         let failover = match chain[0].borrow().settings().on_divergence {
@@ -400,7 +406,8 @@ impl<'w> Operator<'w> {
             failover == Failover::Unplanned || (failover == Failover::Paused && chance(50));
         self.world.applications.borrow_mut().stop(crashes);
         self.may_differ |= self.world.applications.borrow().has_open_transaction();
-        // The retention of a stopped cluster in the middle can remove records that the end of the chain lacks.
+        // The retention of a stopped cluster in the middle can remove records that the end of the
+        // chain lacks.
         self.may_differ |= !others.is_empty() && self.world.has_retention();
         if failover == Failover::Unplanned {
             self.lose_sources(&chain).await;
@@ -409,7 +416,8 @@ impl<'w> Operator<'w> {
         } else {
             for mirror in &chain {
                 self.stop(mirror, is_exact).await;
-                // The offsets stay taken at the source, also if their records are aborted or have expired.
+                // The offsets stay taken at the source, also if their records are aborted or have
+                // expired.
                 self.may_differ |= !is_exact && self.check(mirror, |pair| pair.lacks_offsets());
             }
         }
@@ -437,8 +445,9 @@ impl<'w> Operator<'w> {
         sleep(millis_below(3_000)).await;
     }
 
-    /// With `rescue = false`, the way back removes all records that the end of the chain lacks. The stop of the last mirror has
-    /// reported an unknown loss, and that includes the records that never reached the middle of the chain.
+    /// With `rescue = false`, the way back removes all records that the end of the chain lacks. The
+    /// stop of the last mirror has reported an unknown loss, and that includes the records that
+    /// never reached the middle of the chain.
     fn give_up_unsaved(&self, first: &Mirror, last: &Mirror) {
         if last.borrow().settings().rescue {
             return;

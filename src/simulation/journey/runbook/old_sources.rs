@@ -1,4 +1,5 @@
-//! The operator of an old cluster: copies logs that start far above 0 and are mostly holes, lets an outage leave gaps, and fails over.
+//! The operator of an old cluster: copies logs that start far above 0 and are mostly holes, lets an
+//! outage leave gaps, and fails over.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +23,8 @@ const HOUR_MS: i64 = 3_600_000;
 /// A group that has consumers at the destination only.
 const READER: &str = "reader";
 
-/// truemirror takes a cleaner for stuck after ten minutes. Kills can delay the start of these minutes.
+/// truemirror takes a cleaner for stuck after ten minutes. Kills can delay the start of these
+/// minutes.
 const STUCK: Duration = Duration::from_secs(720);
 
 /// The time at which truemirror meets offsets without records.
@@ -168,7 +170,8 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// Starts the processes, and waits until they have passed all offsets. False if the operator has stopped the mirror in the middle.
+    /// Starts the processes, and waits until they have passed all offsets. False if the operator
+    /// has stopped the mirror in the middle.
     async fn fill(&mut self) -> bool {
         let (world, mirror) = (self.world, self.first());
         let destination = &world.clusters[1];
@@ -216,7 +219,8 @@ impl<'w> Operator<'w> {
         .await;
     }
 
-    /// The cleaner stands still for a while. After a long time, a WARN and the reason of each partition with fillers name it.
+    /// The cleaner stands still for a while. After a long time, a WARN and the reason of each
+    /// partition with fillers name it.
     async fn repair_cleaner(&self) {
         let (world, destination) = (self.world, &self.world.clusters[1]);
         sleep(Duration::from_secs(30)).await;

@@ -1,4 +1,5 @@
-//! The operator of a mirror with a prefix or a late start: the copy, a stop, and for a late start the way back.
+//! The operator of a mirror with a prefix or a late start: the copy, a stop, and for a late start
+//! the way back.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! An operator who knows the output of `status`, and where the applications run. Must not look at a cluster or a log.
+//! An operator who knows the output of `status`, and where the applications run. Must not look at a
+//! cluster or a log.
 
 use serde_json::Value;
 use tracing::info;
@@ -22,7 +23,8 @@ fn behind<'t>(text: &'t str, flag: &str) -> Option<&'t str> {
 }
 
 impl Operator<'_> {
-    /// Follows each remedy once. Fails unless the pair is ready and has no task. `side_of` gives the cluster of a topic in use.
+    /// Follows each remedy once. Fails unless the pair is ready and has no task. `side_of` gives
+    /// the cluster of a topic in use.
     pub(super) async fn follow_remedies(
         &self,
         side_of: impl Fn(&str) -> Option<usize>,

@@ -1,5 +1,5 @@
-//! The operator of a pair: moves the applications with `switch`, or with `stop` when their cluster is down, and checks the promises after
-//! each move. The other mirror must take its turn by itself.
+//! The operator of a pair: moves the applications with `switch`, or with `stop` when their cluster
+//! is down, and checks the promises after each move. The other mirror must take its turn by itself.
 
 use std::time::Duration;
 
@@ -29,7 +29,8 @@ enum Victim {
     Source,
 }
 
-/// True if the switch was refused or given up. After other failures of the command it may still run.
+/// True if the switch was refused or given up. After other failures of the command it may still
+/// run.
 fn has_given_up(outcome: &Outcome) -> bool {
     outcome
         .errors
@@ -124,7 +125,8 @@ impl<'w> Operator<'w> {
         self.command(self.copying(), "describe", names_it).await;
     }
 
-    /// The applications work for a moment. The mirror may not know their newest topics and partitions yet.
+    /// The applications work for a moment. The mirror may not know their newest topics and
+    /// partitions yet.
     fn surprise_mirror(&self) {
         (0..below(8)).for_each(|_| self.world.let_applications_work(Events::All));
         let mut applications = self.world.applications.borrow_mut();
@@ -160,7 +162,8 @@ impl<'w> Operator<'w> {
         self.may_differ = false;
     }
 
-    /// An unplanned failover. The old source returns with its tail, and `on_divergence` decides about it.
+    /// An unplanned failover. The old source returns with its tail, and `on_divergence` decides
+    /// about it.
     pub(super) async fn lose_active_cluster(&mut self) {
         info!("the operator fails over without the source");
         let mirror = self.copying();
@@ -220,7 +223,8 @@ impl<'w> Operator<'w> {
             .await;
     }
 
-    /// Waits until the ACL for all users is gone, or a WARN behind `logged` has the command that removes it.
+    /// Waits until the ACL for all users is gone, or a WARN behind `logged` has the command that
+    /// removes it.
     async fn await_remedy_for_fence(&self, cluster: &Kafka, logged: usize) {
         self.until(async || {
             let story = self.world.story.since(logged);
@@ -372,7 +376,8 @@ impl<'w> Operator<'w> {
 
     /// The promises of the exit code 0.
     fn check_switched(&self) {
-        // A request of a killed process or of a broken connection can be under way. The stop then writes a control record.
+        // A request of a killed process or of a broken connection can be under way. The stop then
+        // writes a control record.
         let story = self.world.story.since(0);
         let is_clean = self.clusters().0.state().faults.lost == 0.0
             && !story.contains("a process is killed")
@@ -393,7 +398,8 @@ impl<'w> Operator<'w> {
         .unwrap_or_else(|fault| panic!("after a switch {fault}"));
     }
 
-    /// A producer writes to the old cluster, where the way back has nothing to append. `describe` must name it.
+    /// A producer writes to the old cluster, where the way back has nothing to append. `describe`
+    /// must name it.
     async fn forget_producer(&self) {
         let (world, old, stopped) = (self.world, self.clusters().1, self.standby());
         let partition = TopicPartition::new("t0", 0);
@@ -435,7 +441,8 @@ impl<'w> Operator<'w> {
         if settings.on_divergence == "fail" {
             return;
         }
-        // After an earlier repair, or while the producer has written, the topic waits for the operator.
+        // After an earlier repair, or while the producer has written, the topic waits for the
+        // operator.
         self.until(async || {
             let rows = self.describe(self.copying()).await;
             self.remove_obstacles(self.copying(), &rows).await;

@@ -1,4 +1,5 @@
-//! Changes a topic by the listings of both clusters, and chooses its next step. Must not send a request: steps are only queued.
+//! Changes a topic by the listings of both clusters, and chooses its next step. Must not send a
+//! request: steps are only queued.
 
 use std::sync::Arc;
 
@@ -31,7 +32,8 @@ pub(in crate::topics) enum Identity {
 }
 
 impl Topic {
-    /// Takes the source's topic and the history of both logs. False if a step of the topic waits or runs.
+    /// Takes the source's topic and the history of both logs. False if a step of the topic waits or
+    /// runs.
     pub(crate) fn listed(
         &mut self,
         context: &Context,
@@ -64,15 +66,16 @@ impl Topic {
         there: Option<&TopicMetadata>,
         effects: &mut Effects,
     ) -> Identity {
-        // The mirror's coordinator may have accepted a new source topic, and begun to copy it, before this process lists it.
+        // The mirror's coordinator may have accepted a new source topic, and begun to copy it,
+        // before this process lists it.
         let recorded = context.record(&self.name);
         if !self.failed_for_good() && recorded.is_some_and(|r| r.source_topic_id == found.topic_id)
         {
             self.entry.source_topic_id = found.topic_id;
         }
         if context.is_recreating(&self.name) {
-            // No other step may create, widen or hold the topic. While the old topic exists, its partitions still have owners, which
-            // report that they stand still.
+            // No other step may create, widen or hold the topic. While the old topic exists, its
+            // partitions still have owners, which report that they stand still.
             if let Some(there) = there.filter(|_| !self.ready) {
                 self.prepared(ready(there, count(found)), effects);
             }
@@ -83,7 +86,8 @@ impl Topic {
             && !known.is_zero()
             && (found.topic_id == known || self.is_untouched(context))
         {
-            // truemirror had no right to see the topic for a while, or it accepts the new topic like a process that missed the deletion.
+            // truemirror had no right to see the topic for a while, or it accepts the new topic
+            // like a process that missed the deletion.
             self.deleted = false;
             self.ready = false;
             self.hold_wanted = false;
@@ -129,7 +133,8 @@ impl Topic {
                 self.missed_at_destination = 1;
                 effects.push(Effect::Retry);
             }
-            // The mirror's coordinator may have recreated the topic, or a lagging broker shows an earlier one.
+            // The mirror's coordinator may have recreated the topic, or a lagging broker shows an
+            // earlier one.
             TopicIdentity::Recreated { .. } if !self.replaced_at_destination => {
                 self.replaced_at_destination = true;
                 effects.push(Effect::Retry);
@@ -138,7 +143,8 @@ impl Topic {
             _ if self.states(context).any(|value| is_recovered(&value)) => {
                 return Identity::Recovered;
             }
-            // The mirror's coordinator has recreated the topic, and this process has missed the mark.
+            // The mirror's coordinator has recreated the topic, and this process has missed the
+            // mark.
             TopicIdentity::Recreated { found, .. } if recorded == Some(found) => {
                 self.renewed(context, found, effects);
             }
@@ -154,10 +160,12 @@ impl Topic {
         Identity::Other
     }
 
-    /// True if nothing was compared or copied since the whole topic was stopped. A new source topic is accepted then, and both logs are
-    /// compared like any others. An operator's `start` can come before the first listing that shows the new topic.
+    /// True if nothing was compared or copied since the whole topic was stopped. A new source topic
+    /// is accepted then, and both logs are compared like any others. An operator's `start` can come
+    /// before the first listing that shows the new topic.
     fn is_untouched(&self, context: &Context) -> bool {
-        // The record of a stopped topic changes with the next hold, and nothing is copied before it.
+        // The record of a stopped topic changes with the next hold, and nothing is copied before
+        // it.
         let is_unheld = context.record(&self.name).is_some_and(|record| {
             record.restored_configs.is_empty()
                 && (record.last_round_made || record.source_topic_id.is_zero())
@@ -171,7 +179,8 @@ impl Topic {
             })
     }
 
-    /// Refuses the topic if it belongs to others, or chooses its next step. `reverse_mirror` copies the topic in the other direction.
+    /// Refuses the topic if it belongs to others, or chooses its next step. `reverse_mirror` copies
+    /// the topic in the other direction.
     pub(crate) fn reconcile(
         &mut self,
         context: &Arc<Context>,
@@ -185,8 +194,8 @@ impl Topic {
         if desired == DesiredState::Stopped && self.ready {
             self.follow_added(context);
         }
-        // A stopped topic only has to be restored. No other mirror can forbid that, and the topic may be mirrored in the other direction
-        // already.
+        // A stopped topic only has to be restored. No other mirror can forbid that, and the topic
+        // may be mirrored in the other direction already.
         if self.ready
             && context
                 .record(name)
@@ -194,7 +203,8 @@ impl Topic {
         {
             return;
         }
-        // The way back of a stopped topic is no loop. A start lists the topic again before it compares the logs.
+        // The way back of a stopped topic is no loop. A start lists the topic again before it
+        // compares the logs.
         if let Some(mirror) = reverse_mirror.filter(|_| !(self.outdated && self.ready)) {
             let reason = Code::MirrorLoop.with(mirror_loop(&mirror));
             return self.put_off(context, &reason);
@@ -227,7 +237,8 @@ impl Topic {
                 if led.is_some() {
                     self.entry.partitions = partitions;
                 }
-                // A created topic has the held configs at once, so its hold can have ended while no process coordinated the mirror.
+                // A created topic has the held configs at once, so its hold can have ended while no
+                // process coordinated the mirror.
                 let is_due = match self.is_held() {
                     true => context.must_note_hold(name),
                     false => self.hold_wanted,
@@ -251,7 +262,8 @@ impl Topic {
         }
     }
 
-    /// Takes the partitions that a stop has added if this process missed the wait. It may become their owner.
+    /// Takes the partitions that a stop has added if this process missed the wait. It may become
+    /// their owner.
     fn follow_added(&mut self, context: &Context) {
         let partitions = &mut self.entry.partitions;
         while let Some(value) = context.partition(&self.name, *partitions)
@@ -264,7 +276,8 @@ impl Topic {
 
     /// Handles a listing of the source that lacks the topic.
     pub(crate) fn missed(&mut self, context: &Context, effects: &mut Effects) {
-        // A way back that recreates the source topic deletes it for a moment. A process that starts during a way back never gets ready.
+        // A way back that recreates the source topic deletes it for a moment. A process that starts
+        // during a way back never gets ready.
         let is_finished = context
             .record(&self.name)
             .is_some_and(|record| !record.is_unfinished());
@@ -294,7 +307,8 @@ impl Topic {
         }
     }
 
-    /// Prepares the topic as the `destination` has it. With a listing of the `source`, does so only if the topic does not need the source.
+    /// Prepares the topic as the `destination` has it. With a listing of the `source`, does so only
+    /// if the topic does not need the source.
     pub(crate) fn take_as_listed(
         &mut self,
         context: &Context,
@@ -316,8 +330,9 @@ impl Topic {
         }
     }
 
-    /// Takes the partitions that another process has added to the copy, if no listing of the source will bring them. A partition gets an
-    /// owner only if the leader of the group knows it, and a stop waits for every partition.
+    /// Takes the partitions that another process has added to the copy, if no listing of the source
+    /// will bring them. A partition gets an owner only if the leader of the group knows it, and a
+    /// stop waits for every partition.
     fn follow_widened(&mut self, context: &Context, has_source: bool, there: &TopicMetadata) {
         let is_ours = |record: TopicValue| {
             let is_stopping = record.is_to_be_given_back() && !record.last_round_made;
@@ -331,12 +346,14 @@ impl Topic {
         }
     }
 
-    /// False for a topic that this process has only listed. A topic of its name at the destination then belongs to the clients there.
+    /// False for a topic that this process has only listed. A topic of its name at the destination
+    /// then belongs to the clients there.
     pub(crate) fn is_begun(&self, context: &Context) -> bool {
         context.record(&self.name).is_some() || context.partition(&self.name, 0).is_some()
     }
 
-    /// Either the source has deleted or replaced its topic, and the topic will fail. Or the topic is stopped, and only has to be restored.
+    /// Either the source has deleted or replaced its topic, and the topic will fail. Or the topic
+    /// is stopped, and only has to be restored.
     fn needs_no_source(&self, context: &Context, source: &Metadata) -> bool {
         let entry = &self.entry;
         let found = source.topics.get(&self.name).map(|found| found.topic_id);

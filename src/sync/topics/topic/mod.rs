@@ -1,5 +1,6 @@
-//! The state of one topic of a mirror. Only this folder changes it: `listing` after a round, `records` after a change of the state topic,
-//! `results` after a step. This file has the transitions that they share. Must not send a request: steps are only queued.
+//! The state of one topic of a mirror. Only this folder changes it: `listing` after a round,
+//! `records` after a change of the state topic, `results` after a step. This file has the
+//! transitions that they share. Must not send a request: steps are only queued.
 
 mod listing;
 mod records;
@@ -36,7 +37,8 @@ pub(super) struct Topic {
     new_claim: bool,
     missed_at_source: u32,
     missed_at_destination: u32,
-    /// The last listing of the destination had another topic of this name. A lagging broker may show an earlier one.
+    /// The last listing of the destination had another topic of this name. A lagging broker may
+    /// show an earlier one.
     replaced_at_destination: bool,
     /// The mirror's coordinator was recreating the topic at the last check.
     recreating: bool,
@@ -46,7 +48,8 @@ pub(super) struct Topic {
     deleted: bool,
     /// The state topic has shown a FAILED partition since the topic failed for good.
     failure_recorded: bool,
-    /// State epoch of the record by which the topic was last restored. The same record must not restore it again.
+    /// State epoch of the record by which the topic was last restored. The same record must not
+    /// restore it again.
     restored_by: Option<i32>,
     /// The last reason that was logged.
     logged: Option<String>,
@@ -82,13 +85,15 @@ impl Topic {
         }
     }
 
-    /// A topic that the state topic lists. `failed` is its number of partitions if all of them have failed for good, else 0.
+    /// A topic that the state topic lists. `failed` is its number of partitions if all of them have
+    /// failed for good, else 0.
     pub(super) fn recorded(name: &Arc<str>, record: &TopicValue, failed: i32) -> Self {
         let mut topic = Self::new(name);
         topic.entry.partitions = failed;
         topic.entry.source_topic_id = record.source_topic_id;
         topic.entry.destination_topic_id = record.destination_topic_id;
-        // A topic that failed for good is not begun anew, whatever topic has its name at the destination by now.
+        // A topic that failed for good is not begun anew, whatever topic has its name at the
+        // destination by now.
         topic.ready = failed > 0 && !record.destination_topic_id.is_zero();
         topic
     }
@@ -151,7 +156,8 @@ impl Topic {
         }
     }
 
-    /// Takes a recreated destination topic. All of its records will be copies, so its configs are held at once.
+    /// Takes a recreated destination topic. All of its records will be copies, so its configs are
+    /// held at once.
     fn renewed(&mut self, context: &Context, topic_id: TopicId, effects: &mut Effects) {
         self.entry.destination_topic_id = topic_id;
         self.entry.gate = TopicGate::Unheld;
@@ -167,8 +173,8 @@ impl Topic {
         }
     }
 
-    /// Refuses a topic that another mirror has. Also removes this mirror's record of the topic: by that record, this mirror would stop or
-    /// restore the topic of the other.
+    /// Refuses a topic that another mirror has. Also removes this mirror's record of the topic: by
+    /// that record, this mirror would stop or restore the topic of the other.
     fn refuse_rival(&mut self, context: &Arc<Context>, mirror: &str, effects: &mut Effects) {
         if context.record(&self.name).is_some() && context.coordinates() {
             let (context, name) = (Arc::clone(context), Arc::clone(&self.name));
@@ -179,14 +185,16 @@ impl Topic {
         self.put_off(context, &Code::MirroredElsewhere.with(refused_for(mirror)));
     }
 
-    /// Refuses the topic for now. When the reason is gone, the data path compares both logs anew and requests the hold again.
+    /// Refuses the topic for now. When the reason is gone, the data path compares both logs anew
+    /// and requests the hold again.
     fn put_off(&mut self, context: &Context, reason: &str) {
         self.ready = false;
         self.hold_wanted = false;
         self.fail_if_wanted(context, reason, false);
     }
 
-    /// Fails the topic because the source is another cluster. The log has the reason already, once for all topics.
+    /// Fails the topic because the source is another cluster. The log has the reason already, once
+    /// for all topics.
     pub(super) fn halt(&mut self, context: &Context, reason: &str) {
         self.logged = Some(reason.to_owned());
         self.fail(context, reason, true);
@@ -198,8 +206,8 @@ impl Topic {
         self.close(context, reason, permanent);
     }
 
-    /// Like `fail`, but logs nothing for a topic that is to be stopped: it does not need its source any more, and may be mirrored in the
-    /// other direction already.
+    /// Like `fail`, but logs nothing for a topic that is to be stopped: it does not need its source
+    /// any more, and may be mirrored in the other direction already.
     fn fail_if_wanted(&mut self, context: &Context, reason: &str, permanent: bool) {
         let reason = with_command(reason, &context.mirror, &self.name);
         if context.desired(&self.name) != DesiredState::Stopped {

@@ -1,5 +1,5 @@
-//! Changes a topic by its records in the state topic: finds out that it was started, recovered, recreated, compared or stopped. Must not
-//! write a record.
+//! Changes a topic by its records in the state topic: finds out that it was started, recovered,
+//! recreated, compared or stopped. Must not write a record.
 
 use truemirror_domain::failback::recreate::{OnDivergence, Repair, divergence};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
@@ -25,12 +25,14 @@ impl Topic {
             self.failure_recorded = true;
             return false;
         }
-        // A recovery counts only if the state topic had the failure before. If the operator is quick, this process sees both at once.
+        // A recovery counts only if the state topic had the failure before. If the operator is
+        // quick, this process sees both at once.
         let mut states = (0..).zip(&states);
         self.failure_recorded || states.any(|(index, value)| self.entry.is_recovered(index, value))
     }
 
-    /// Marks a stopped topic as outdated, and lists both clusters again after its start. True if the topic got the mark.
+    /// Marks a stopped topic as outdated, and lists both clusters again after its start. True if
+    /// the topic got the mark.
     pub(crate) fn follow_start(&mut self, record: &TopicValue, effects: &mut Effects) -> bool {
         if record.desired_of(PartitionState::Unknown) == DesiredState::Stopped {
             return !std::mem::replace(&mut self.outdated, true);
@@ -61,9 +63,10 @@ impl Topic {
         false
     }
 
-    /// Forgets the hold when the mirror's coordinator has restored the topic. Otherwise this process would append under the topic's own
-    /// configs after a start, and would not hold them as the next coordinator. A failure ends too: the source may have a new topic at the
-    /// next start, and a listing finds a cause that has stayed. True if the gate has changed.
+    /// Forgets the hold when the mirror's coordinator has restored the topic. Otherwise this
+    /// process would append under the topic's own configs after a start, and would not hold them as
+    /// the next coordinator. A failure ends too: the source may have a new topic at the next start,
+    /// and a listing finds a cause that has stayed. True if the gate has changed.
     pub(crate) fn follow_restore(&mut self, record: &TopicValue) -> bool {
         // Only a change counts: the read model can still show the record from before a new hold.
         let was_recorded = std::mem::replace(&mut self.hold_recorded, !record.was_with_clients());
@@ -91,7 +94,8 @@ impl Topic {
                 context.settings.on_divergence != OnDivergence::Fail
                     && context.desired(name) == DesiredState::Mirroring
             };
-            // The reason can have the remedy of an earlier policy, or the error of a repair that nobody wants any more.
+            // The reason can have the remedy of an earlier policy, or the error of a repair that
+            // nobody wants any more.
             let is_outdated = || {
                 let reason = reasons::reason(context, name, value, Repair::Unhindered);
                 value.error_message.as_deref() != Some(&reason)
@@ -101,7 +105,8 @@ impl Topic {
                 && (is_wanted() || is_outdated())
         };
         let has_work = match self.failed_for_good() {
-            // A stop or a pause waits until the mark of the repair is withdrawn, also if the source has lost the topic.
+            // A stop or a pause waits until the mark of the repair is withdrawn, also if the source
+            // has lost the topic.
             true => is_recreating && context.desired(name) != DesiredState::Mirroring,
             false => is_recreating || states.any(is_due),
         };
@@ -117,8 +122,8 @@ impl Topic {
         states: impl FnOnce() -> I,
         effects: &mut Effects,
     ) {
-        // A stopped partition was compared with an earlier topic, and so may be a partition that waits for an operator. Both are compared
-        // anew first.
+        // A stopped partition was compared with an earlier topic, and so may be a partition that
+        // waits for an operator. Both are compared anew first.
         let is_adopted = |value: &PartitionValue| {
             value.state != PartitionState::Stopped
                 && !value.has_failed_for_good()
@@ -129,7 +134,8 @@ impl Topic {
         }
     }
 
-    /// Holds the configs now, or as soon as the topic is ready. Holds nothing if the mirror `is_deleted`.
+    /// Holds the configs now, or as soon as the topic is ready. Holds nothing if the mirror
+    /// `is_deleted`.
     pub(crate) fn want_hold(&mut self, context: &Context, is_deleted: bool, effects: &mut Effects) {
         self.hold_wanted = true;
         // The last records of a stop are copied until all partitions are STOPPED.
@@ -147,7 +153,8 @@ impl Topic {
         }
     }
 
-    /// Queues the restore of a topic whose partitions are all STOPPED. `is_known` says that every topic was listed once.
+    /// Queues the restore of a topic whose partitions are all STOPPED. `is_known` says that every
+    /// topic was listed once.
     pub(crate) fn restore_if_stopped(
         &mut self,
         context: &Context,

@@ -13,12 +13,13 @@ use crate::topics::context::Context;
 use crate::topics::events::{Effect, Effects, Event, StepResult, Work};
 use crate::topics::step_error::StepError;
 
-/// Two mirrors can begin with the same topic at the same time. They write to different partitions of the state topic, so each waits this
-/// long for the record of the other.
+/// Two mirrors can begin with the same topic at the same time. They write to different partitions
+/// of the state topic, so each waits this long for the record of the other.
 const CLAIM_PAUSE: Duration = Duration::from_secs(1);
 
 impl Topic {
-    /// Marks the topic as new if this step can write its first record: another mirror may begin with it at the same time.
+    /// Marks the topic as new if this step can write its first record: another mirror may begin
+    /// with it at the same time.
     pub(crate) fn step_started(&mut self, context: &Context, work: &Work) {
         let claims = matches!(work, Work::Prepare(..) | Work::Hold);
         self.new_claim |= claims && context.record(&self.name).is_none();

@@ -1,4 +1,5 @@
-//! The text form of SCRAM messages: attributes, names, nonces (RFC 5802, sections 5.1 and 7). Must not know keys.
+//! The text form of SCRAM messages: attributes, names, nonces (RFC 5802, sections 5.1 and 7). Must
+//! not know keys.
 
 use std::collections::BTreeSet;
 
@@ -121,8 +122,8 @@ pub(super) fn is_nonce(text: &str) -> bool {
             .all(|byte| byte.is_ascii_graphic() && byte != b',')
 }
 
-/// A user name as it stands in a message: comma and equals sign have another meaning there. `None` if it cannot be
-/// said.
+/// A user name as it stands in a message: comma and equals sign have another meaning there. `None`
+/// if it cannot be said.
 pub(super) fn escaped(username: &str) -> Option<String> {
     let sayable = !username.is_empty() && !username.contains('\0');
     // The equals sign first, or the ones of the commas would be escaped again.

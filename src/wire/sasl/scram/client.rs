@@ -1,5 +1,5 @@
-//! SCRAM, the client's side: three steps, each possible once. Must not draw its nonce, and trusts nothing that the
-//! server says before its signature was checked.
+//! SCRAM, the client's side: three steps, each possible once. Must not draw its nonce, and trusts
+//! nothing that the server says before its signature was checked.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,8 +17,9 @@ const SERVER_FINAL: &str = "server-final";
 /// "No channel binding, no authorization id" (RFC 5802, section 7: `gs2-header`).
 const GS2_HEADER: &str = "n,,";
 
-/// The login of one user at one server: [`first_message`](Self::first_message), [`answer`](Self::answer),
-/// [`finish`](Self::finish). The server is authenticated only after `finish` succeeds.
+/// The login of one user at one server: [`first_message`](Self::first_message),
+/// [`answer`](Self::answer), [`finish`](Self::finish). The server is authenticated only after
+/// `finish` succeeds.
 pub struct ScramClient {
     hash: ScramHash,
     nonce: String,
@@ -38,11 +39,11 @@ enum Step {
 }
 
 impl ScramClient {
-    /// Begins a login. `nonce` is fresh for each, from a good source, at least 24 characters of printable ASCII without
-    /// comma.
+    /// Begins a login. `nonce` is fresh for each, from a good source, at least 24 characters of
+    /// printable ASCII without comma.
     ///
-    /// Fails if the nonce has other characters, and if the user name is empty or contains NUL. Kafka's brokers know no
-    /// other user names than ASCII.
+    /// Fails if the nonce has other characters, and if the user name is empty or contains NUL.
+    /// Kafka's brokers know no other user names than ASCII.
     pub fn new(
         hash: ScramHash,
         username: &str,
@@ -72,8 +73,9 @@ impl ScramClient {
         format!("{GS2_HEADER}{}", self.first_bare).into_bytes()
     }
 
-    /// The client-final message, as a response to server-first. Everything is checked before the password is hashed; the
-    /// hashing itself takes the processor for up to some tenths of a second, see [`Iterations`].
+    /// The client-final message, as a response to server-first. Everything is checked before the
+    /// password is hashed; the hashing itself takes the processor for up to some tenths of a
+    /// second, see [`Iterations`].
     ///
     /// After an error, and after the second call, the exchange is over.
     pub fn answer(&mut self, server_first: &[u8]) -> Result<Zeroizing<Vec<u8>>, ScramError> {
@@ -93,7 +95,8 @@ impl ScramClient {
         let signature = self.hash.hmac(&keys.stored, auth_message.as_bytes());
         let proof = masked(&keys.client, &signature);
 
-        // Two bytes of text are enough for each byte in base64; reserved as a whole, so that no piece is left behind.
+        // Two bytes of text are enough for each byte in base64; reserved as a whole, so that no
+        // piece is left behind.
         let bytes = proof.len().saturating_mul(2).saturating_add(3);
         let bytes = bytes.saturating_add(without_proof.len());
         let mut message = Zeroizing::new(String::with_capacity(bytes));
@@ -171,7 +174,8 @@ impl std::fmt::Debug for ScramClient {
     }
 }
 
-/// An error if the server sends one. The RFC has it in server-final; some servers do not wait for that.
+/// An error if the server sends one. The RFC has it in server-final; some servers do not wait for
+/// that.
 fn refused(text: &str) -> Result<(), ScramError> {
     match text.strip_prefix("e=") {
         None => Ok(()),

@@ -1,5 +1,6 @@
-//! The data that a server stores for a password. It is enough to check a login, but not to log in. Must not draw its own salts.
-//! After RFC 5802, section 3, and RFC 5803 (of whose text form this is a variant).
+//! The data that a server stores for a password. It is enough to check a login, but not to log in.
+//! Must not draw its own salts. After RFC 5802, section 3, and RFC 5803 (of whose text form this is
+//! a variant).
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +12,8 @@ use zeroize::Zeroizing;
 use super::{Iterations, IterationsError, Keys, ScramHash};
 use crate::sasl::Mechanism;
 
-/// Bytes of a salt. All credentials have salts of one length, or a client could tell invented ones from real ones.
+/// Bytes of a salt. All credentials have salts of one length, or a client could tell invented ones
+/// from real ones.
 pub const SALT_BYTES: usize = 16;
 
 /// The longest text form that is read, in bytes; the longest good one has 222.
@@ -41,11 +43,11 @@ pub enum CredentialError {
     Iterations(#[from] IterationsError),
 }
 
-/// Salt, iterations and the two keys that a server needs. The password is not in it, but it must be kept secret: an attacker could guess
-/// passwords with it at leisure, and pose as the server.
+/// Salt, iterations and the two keys that a server needs. The password is not in it, but it must be
+/// kept secret: an attacker could guess passwords with it at leisure, and pose as the server.
 ///
-/// The text form is `SCRAM-SHA-512$<iterations>:<salt>$<stored key>$<server key>`, the last three in base64. `Display` writes
-/// it; `Debug` shows stars instead of the keys.
+/// The text form is `SCRAM-SHA-512$<iterations>:<salt>$<stored key>$<server
+/// key>`, the last three in base64. `Display` writes it; `Debug` shows stars instead of the keys.
 #[derive(Clone)]
 pub struct ScramCredential {
     hash: ScramHash,
@@ -56,7 +58,8 @@ pub struct ScramCredential {
 }
 
 impl ScramCredential {
-    /// Makes the credential of a password. `salt` is random, and another one for each user. Slow, see [`Iterations`].
+    /// Makes the credential of a password. `salt` is random, and another one for each user. Slow,
+    /// see [`Iterations`].
     ///
     /// Fails if the password is empty or contains NUL.
     pub fn derive(
@@ -78,18 +81,20 @@ impl ScramCredential {
         })
     }
 
-    /// A credential for a user who does not exist. No password and no proof fits it. So the exchange looks like that of a user with a wrong
-    /// password, and is the same each time.
+    /// A credential for a user who does not exist. No password and no proof fits it. So the
+    /// exchange looks like that of a user with a wrong password, and is the same each time.
     ///
-    /// `secret` is random, and kept for as long as the real credentials. Only this server may know it, because it shows that the user does
-    /// not exist. `iterations` is the count of the real credentials.
+    /// `secret` is random, and kept for as long as the real credentials. Only this server may know
+    /// it, because it shows that the user does not exist. `iterations` is the count of the real
+    /// credentials.
     pub fn unknown_user(
         hash: ScramHash,
         secret: &[u8],
         username: &str,
         iterations: Iterations,
     ) -> Self {
-        // A label in front keeps the three values apart; none of the labels is the start of another.
+        // A label in front keeps the three values apart; none of the labels is the start of
+        // another.
         let invented = |label: &str| hash.hmac(secret, format!("{label}\0{username}").as_bytes());
         let mut salt = [0; SALT_BYTES];
         for (to, from) in salt.iter_mut().zip(invented("salt").iter()) {
@@ -105,7 +110,8 @@ impl ScramCredential {
         }
     }
 
-    /// Whether this is the password, for PLAIN. As slow for a wrong one as for the right one, see [`Iterations`].
+    /// Whether this is the password, for PLAIN. As slow for a wrong one as for the right one, see
+    /// [`Iterations`].
     pub fn verify_password(&self, password: &str) -> bool {
         let keys = Keys::derive(self.hash, password.as_bytes(), &self.salt, self.iterations);
         // HMAC fills short keys up with zeros: to it, a password with NULs behind it is the same.

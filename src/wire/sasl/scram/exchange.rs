@@ -1,5 +1,5 @@
-//! Tests of whole exchanges: vectors, client against server, and somebody between them. Must not test what one side
-//! does with a malformed message (that is beside the code).
+//! Tests of whole exchanges: vectors, client against server, and somebody between them. Must not
+//! test what one side does with a malformed message (that is beside the code).
 
 #![cfg(test)]
 
@@ -72,7 +72,8 @@ fn the_example_of_rfc_7677_is_spoken_by_both_sides() {
 
 #[test]
 fn sha_512_matches_another_implementation() {
-    // No RFC has an example; this one was computed by Python's hashlib and hmac from the inputs of RFC 7677.
+    // No RFC has an example; this one was computed by Python's hashlib and hmac from the inputs of
+    // RFC 7677.
     check_vector(
         ScramHash::Sha512,
         "gMGXRcevScNtxZ6/8lQYpGtnsNAc3mGcmNomv+xnoOMw+3R2xNJdMNnzMlTN8PPC6wdp6dybEmDYXYTxwnYPJQ==",

@@ -1,6 +1,7 @@
-//! SCRAM: both sides prove that they know a password, and neither sends it. This module has the parts that client and server share: hash,
-//! keys, bounds, errors. Must not know the order of messages (that is `client.rs` and `server.rs`).
-//! After RFC 5802, RFC 7677, and Kafka's `ScramFormatter`, `ScramMessages` and `ScramMechanism`.
+//! SCRAM: both sides prove that they know a password, and neither sends it. This module has the
+//! parts that client and server share: hash, keys, bounds, errors. Must not know the order of
+//! messages (that is `client.rs` and `server.rs`). After RFC 5802, RFC 7677, and Kafka's
+//! `ScramFormatter`, `ScramMessages` and `ScramMechanism`.
 //!
 //! ```text
 //! client-first   n,,n=<user>,r=<client nonce>
@@ -9,8 +10,9 @@
 //! server-final   v=<signature>              or e=<error>
 //! ```
 //!
-//! Names and passwords are taken as they are: like Kafka, this does not normalize them (the RFC's SASLprep). There is no
-//! channel binding, and Kafka's extension for delegation tokens is not spoken.
+//! Names and passwords are taken as they are: like Kafka, this does not normalize them (the RFC's
+//! SASLprep). There is no channel binding, and Kafka's extension for delegation tokens is not
+//! spoken.
 
 mod attributes;
 mod client;
@@ -77,20 +79,21 @@ impl ScramHash {
         Zeroizing::new(tag.as_ref().to_vec())
     }
 
-    /// Whether two keys are the same, in a time that does not tell how much of them is. The library compares only
-    /// MACs in constant time, so those are compared.
+    /// Whether two keys are the same, in a time that does not tell how much of them is. The library
+    /// compares only MACs in constant time, so those are compared.
     fn same(self, expected: &[u8], given: &[u8]) -> bool {
         let key = self.hmac_key(expected);
         hmac::verify(&key, given, hmac::sign(&key, expected).as_ref()).is_ok()
     }
 }
 
-/// How often a password is hashed. Counts outside of the bounds are refused, from a peer as in a configuration.
+/// How often a password is hashed. Counts outside of the bounds are refused, from a peer as in a
+/// configuration.
 ///
-/// The lower bound is Kafka's. Kafka does not create credentials with more than 16,384; the upper bound here is four
-/// times that, which leaves room for other brokers. A server names the count and the client pays for it, so there is
-/// a price to any bound: 65,536 rounds of SHA-512 took 0.4 s in a debug build on a busy machine, and take less in a
-/// release build.
+/// The lower bound is Kafka's. Kafka does not create credentials with more than 16,384; the upper
+/// bound here is four times that, which leaves room for other brokers. A server names the count and
+/// the client pays for it, so there is a price to any bound: 65,536 rounds of SHA-512 took 0.4 s in
+/// a debug build on a busy machine, and take less in a release build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Iterations(NonZeroU32);
 
@@ -115,7 +118,8 @@ impl Iterations {
         self.0.get()
     }
 
-    /// Reads a decimal number without sign or leading zeros; the inner error is for one that is out of bounds.
+    /// Reads a decimal number without sign or leading zeros; the inner error is for one that is out
+    /// of bounds.
     fn from_text(text: &str) -> Option<Result<Self, IterationsError>> {
         let canonical = text.bytes().all(|byte| byte.is_ascii_digit())
             && (text == "0" || !text.starts_with('0'));

@@ -1,5 +1,6 @@
-//! SCRAM, the server's side: who logs in, a challenge, a verdict. Must not look credentials up, and must not tell an
-//! unknown user from a wrong password: for one that is unknown, the caller gives [`ScramCredential::unknown_user`].
+//! SCRAM, the server's side: who logs in, a challenge, a verdict. Must not look credentials up, and
+//! must not tell an unknown user from a wrong password: for one that is unknown, the caller gives
+//! [`ScramCredential::unknown_user`].
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,7 +13,8 @@ const CLIENT_FIRST: &str = "client-first";
 const SERVER_FIRST: &str = "server-first";
 const CLIENT_FINAL: &str = "client-final";
 
-/// The login of one client: [`start`](Self::start), [`challenge`](Self::challenge), [`verify`](Self::verify).
+/// The login of one client: [`start`](Self::start), [`challenge`](Self::challenge),
+/// [`verify`](Self::verify).
 pub struct ScramServer {
     hash: ScramHash,
     gs2_header: String,
@@ -30,8 +32,9 @@ struct Challenge {
 impl ScramServer {
     /// Reads client-first. Returns the exchange and the user name that the client claims.
     ///
-    /// As in Kafka, only a client that does not ask for channel binding is taken, and an authorization id only if it is
-    /// the user name. Extensions are read over, among them Kafka's `tokenauth`.
+    /// As in Kafka, only a client that does not ask for channel binding is taken, and an
+    /// authorization id only if it is the user name. Extensions are read over, among them Kafka's
+    /// `tokenauth`.
     pub fn start(hash: ScramHash, client_first: &[u8]) -> Result<(Self, String), ScramError> {
         let malformed = |field| ScramError::Malformed {
             message: CLIENT_FIRST,
@@ -76,11 +79,11 @@ impl ScramServer {
         Ok((server, username))
     }
 
-    /// The server-first message. `server_nonce` is fresh for each login, from a good source, at least 24 characters of
-    /// printable ASCII without comma.
+    /// The server-first message. `server_nonce` is fresh for each login, from a good source, at
+    /// least 24 characters of printable ASCII without comma.
     ///
-    /// Fails if the nonce has other characters, if the credential is for another hash, and if there was a challenge
-    /// already.
+    /// Fails if the nonce has other characters, if the credential is for another hash, and if there
+    /// was a challenge already.
     pub fn challenge(
         &mut self,
         credential: &ScramCredential,
@@ -118,7 +121,8 @@ impl ScramServer {
         Ok(message)
     }
 
-    /// Checks client-final. The response is server-final; there is one only for a client that proved to know the password.
+    /// Checks client-final. The response is server-final; there is one only for a client that
+    /// proved to know the password.
     pub fn verify(self, client_final: &[u8]) -> Result<Vec<u8>, ScramError> {
         let Some(challenge) = self.challenge else {
             return Err(ScramError::OutOfTurn {

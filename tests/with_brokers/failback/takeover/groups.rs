@@ -83,7 +83,8 @@ async fn after_a_truncation_no_group_stays_behind_the_cut() {
     .await;
     assert_eq!(offset(old, early, &topic, 0).await, Some(70));
 
-    // This commit is still to be made when the process dies. The next process does not even copy offsets.
+    // This commit is still to be made when the process dies. The next process does not even copy
+    // offsets.
     (daemon.wait_logged(&[
         "WARN",
         with_member,

@@ -1,4 +1,5 @@
-//! truemirror as a broker for a moment: real brokers remove the end of their logs, on all replicas alike, and go on.
+//! truemirror as a broker for a moment: real brokers remove the end of their logs, on all replicas
+//! alike, and go on.
 
 mod groups;
 mod long;
@@ -224,7 +225,8 @@ async fn a_pause_before_the_cut_keeps_the_records() {
     }
 }
 
-/// Retention has worked during a long outage: at the new source beyond the last common offset, or at the old source up to its end.
+/// Retention has worked during a long outage: at the new source beyond the last common offset, or
+/// at the old source up to its end.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_way_back_rescues_all_records_that_were_never_copied() {
     let (new, _) = shared_pair().await;

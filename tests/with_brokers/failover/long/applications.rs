@@ -1,4 +1,5 @@
-//! Applications under librdkafka that remember what they have done: a plain producer, a transactional producer and two consumer groups.
+//! Applications under librdkafka that remember what they have done: a plain producer, a
+//! transactional producer and two consumer groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -29,7 +30,8 @@ pub(super) fn key(partition: i32, number: usize) -> String {
     format!("{partition}-{}", number % 7)
 }
 
-/// The history of the applications on all clusters. Each record has a value of its own: `record NUMBER`.
+/// The history of the applications on all clusters. Each record has a value of its own:
+/// `record NUMBER`.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     next: AtomicUsize,
@@ -128,7 +130,8 @@ impl Drop for Applications {
     }
 }
 
-/// Writes to all partitions, and begins with a new producer after every error. A transactional producer aborts every fourth transaction.
+/// Writes to all partitions, and begins with a new producer after every error. A transactional
+/// producer aborts every fourth transaction.
 fn produce(mut config: ClientConfig, transactional: bool, memory: &Memory, ends: &Ends) {
     let patience = PATIENCE.as_millis().to_string();
     config
@@ -208,7 +211,8 @@ fn write(
     }
 }
 
-/// Reads and commits. A group without a usable offset begins at the end, so that a wrong offset skips records.
+/// Reads and commits. A group without a usable offset begins at the end, so that a wrong offset
+/// skips records.
 fn consume(
     mut config: ClientConfig,
     (group, protocol): (&'static str, &str),
@@ -220,7 +224,8 @@ fn consume(
         .set("group.protocol", protocol)
         .set("isolation.level", "read_committed")
         .set("auto.offset.reset", "latest")
-        // librdkafka does not wait for a commit. At a slow broker more of them pile up before the heartbeats, and the member is fenced.
+        // librdkafka does not wait for a commit. At a slow broker more of them pile up before the
+        // heartbeats, and the member is fenced.
         .set("auto.commit.interval.ms", "1000");
     if protocol == "classic" {
         config.set("session.timeout.ms", "10000");

@@ -1,4 +1,5 @@
-//! Consumers with `assign()` that keep running while their address moves from a dead source to the destination.
+//! Consumers with `assign()` that keep running while their address moves from a dead source to the
+//! destination.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -82,7 +83,8 @@ fn librdkafka(address: &str) -> BaseConsumer {
     consumer
 }
 
-/// Waits until both consumers have the last record of `expected`. They must have exactly these records then.
+/// Waits until both consumers have the last record of `expected`. They must have exactly these
+/// records then.
 async fn both_read(
     java: &Java,
     (consumer, seen): &mut (BaseConsumer, Vec<String>),
@@ -213,7 +215,8 @@ async fn running_consumers_that_are_ahead_of_the_copy_skip_and_repeat_nothing() 
     let raised = destination.partitions(TOPIC).await.unwrap()[&0].leader_epoch;
     assert!(raised > source_epoch, "{raised}");
 
-    // The log grows beyond the position of the consumers, so that only the epochs tell them to go back.
+    // The log grows beyond the position of the consumers, so that only the epochs tell them to go
+    // back.
     write(&destination, 3, 60, &mut expected).await;
     forwarder
         .handle()

@@ -1,4 +1,5 @@
-//! Three hosts with the file of the guide, and TLS between the processes. One host loses the source, and then the source dies.
+//! Three hosts with the file of the guide, and TLS between the processes. One host loses the
+//! source, and then the source dies.
 
 use crate::support::daemon::{another_mirror, program};
 use crate::support::kafka::{ClusterOptions, KafkaCluster};

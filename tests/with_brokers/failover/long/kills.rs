@@ -1,4 +1,5 @@
-//! Kills at the steps of `switch --fence`: of the command, of the process that runs the switch, and of the source.
+//! Kills at the steps of `switch --fence`: of the command, of the process that runs the switch, and
+//! of the source.
 
 use std::time::Duration;
 
@@ -59,7 +60,8 @@ async fn is_stopped(site: &mut Site) -> bool {
     status.is_ok_and(|status| is_in(&status, TOPIC, 0, "STOPPED"))
 }
 
-/// Once the destination is writable, the source is down, or has the fence of the switch or of the pair.
+/// Once the destination is writable, the source is down, or has the fence of the switch or of the
+/// pair.
 async fn assert_one_writable_side(pair: &mut Pair) {
     if pair.active.kafka.pid(1).is_some() && is_stopped(&mut pair.passive).await {
         assert!(is_fenced(&pair.active).await, "both sides are writable");
@@ -76,7 +78,8 @@ async fn watch(pair: &mut Pair, mut switch: Switch) -> bool {
     .await
 }
 
-/// Starts a switch and holds it at a step. Returns the command, and the producer of an open transaction.
+/// Starts a switch and holds it at a step. Returns the command, and the producer of an open
+/// transaction.
 async fn hold_at(pair: &mut Pair, step: Step) -> (Switch, Option<Producer>) {
     let writer = pair.active.producer().await;
     writer.produce(TOPIC, 0, &records(1, 20)).await;
@@ -116,7 +119,8 @@ async fn hold_at(pair: &mut Pair, step: Step) -> (Switch, Option<Producer>) {
     (switch, (step == Step::LastRecords).then_some(holder))
 }
 
-/// The switch ends without the source. If it gives up, a WARN names the remedy for the fence, and the source's return lifts it.
+/// The switch ends without the source. If it gives up, a WARN names the remedy for the fence, and
+/// the source's return lifts it.
 async fn kill_source(pair: &mut Pair, switch: Switch, step: Step) {
     let remedies = |site: &mut Site| site.daemon().log_lines_with(&REMEDY).len();
     let before = remedies(&mut pair.passive);

@@ -1,5 +1,5 @@
-//! Six failovers in a row between two clusters of three brokers, under load and by the commands of the runbook. librdkafka judges. The
-//! modules do the same with `switch` and a pair.
+//! Six failovers in a row between two clusters of three brokers, under load and by the commands of
+//! the runbook. librdkafka judges. The modules do the same with `switch` and a pair.
 
 mod applications;
 mod epochs;
@@ -156,7 +156,8 @@ const DELETES: &str = "would DELETE";
 
 const DESCRIBE: &str = "truemirror describe --mirror eu-to-us";
 
-/// Producers end, then consumers. An operator resets a group while truemirror is down. Nothing is lost, and every offset arrives.
+/// Producers end, then consumers. An operator resets a group while truemirror is down. Nothing is
+/// lost, and every offset arrives.
 async fn fail_over_as_planned(
     from: &Site,
     to: &mut Site,
@@ -213,7 +214,8 @@ async fn wait_for_offsets(from: &Site, to: &Site) {
     }
 }
 
-/// The source dies under load. With `lags`, truemirror has been down for a while, and the groups have read records that it has not copied.
+/// The source dies under load. With `lags`, truemirror has been down for a while, and the groups
+/// have read records that it has not copied.
 async fn fail_over_unplanned(
     from: &Site,
     to: &mut Site,
@@ -233,12 +235,14 @@ async fn fail_over_unplanned(
     }
     to.until(DESCRIBE, &[TOPIC]).await;
     assert!(!to.loses_nothing().await, "the loss is unknown");
-    // A consumer cannot leave its group before the cluster returns, so the test does not wait for it.
+    // A consumer cannot leave its group before the cluster returns, so the test does not wait for
+    // it.
     drop(consumers);
     tokio::join!(to.stop(), producers.end());
 }
 
-/// Starts the copy from the active cluster into the other cluster. Returns whether truemirror has cut the topic, and whether it has deleted it. Both are as foreseen.
+/// Starts the copy from the active cluster into the other cluster. Returns whether truemirror has
+/// cut the topic, and whether it has deleted it. Both are as foreseen.
 async fn go_back(from: &mut Site, to: &mut Site, policy: Option<(&str, &str)>) -> [bool; 2] {
     let topic_id = to.topic_id(TOPIC).await;
     let is_new = to.daemon.is_none();

@@ -1,4 +1,5 @@
-//! A pair with one file, by the commands of the guide and with only the printed rights: ten switches, and the death of each cluster.
+//! A pair with one file, by the commands of the guide and with only the printed rights: ten
+//! switches, and the death of each cluster.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -49,7 +50,8 @@ async fn run(directory: &Path, line: &str) {
     eprintln!("$ {line}\n{printed}");
 }
 
-/// Waits until `status` has no task, and shows so many topics at the `active` cluster and none at the other.
+/// Waits until `status` has no task, and shows so many topics at the `active` cluster and none at
+/// the other.
 async fn until_ready(directory: &Path, active: &str, topics: usize) {
     poll_until("status is green", async || {
         let status: Value =

@@ -1,4 +1,5 @@
-//! Two clusters with authorizers and a pair of mirrors between them. Neither truemirror nor the applications are super users.
+//! Two clusters with authorizers and a pair of mirrors between them. Neither truemirror nor the
+//! applications are super users.
 
 use std::panic::AssertUnwindSafe;
 use std::process::Child;
@@ -48,7 +49,8 @@ pub(crate) fn application() -> ProducerOptions {
     }
 }
 
-/// Applications get no right on the cluster: the hand-over of a fence would take them for truemirror.
+/// Applications get no right on the cluster: the hand-over of a fence would take them for
+/// truemirror.
 const OF_CLIENTS: [(i8, &str); 3] = [(TOPIC, "*"), (GROUP, "*"), (TRANSACTIONAL_ID, "*")];
 
 async fn allow_all(cluster: &KafkaCluster, user: &str, resources: &[(i8, &str)]) {
@@ -187,7 +189,8 @@ impl Pair {
         (pair, keys)
     }
 
-    /// The files of the mirror from the active cluster and of its pair. A command finds a restarted process at the same port.
+    /// The files of the mirror from the active cluster and of its pair. A command finds a restarted
+    /// process at the same port.
     pub(crate) fn files(&self, include: &[&str], keys: &str) -> [String; 2] {
         let (active, passive) = (&self.active, &self.passive);
         [(active, passive), (passive, active)].map(|(from, to)| {
@@ -238,7 +241,8 @@ impl Pair {
         std::mem::swap(&mut self.active, &mut self.passive);
     }
 
-    /// Runs a part of a test. If it fails or hangs, the message has the output of `describe` for both mirrors.
+    /// Runs a part of a test. If it fails or hangs, the message has the output of `describe` for
+    /// both mirrors.
     pub(crate) async fn explained(&mut self, what: &str, part: impl AsyncFnOnce(&mut Self)) {
         const LIMIT: Duration = Duration::from_secs(240);
         let caught = AssertUnwindSafe(Box::pin(part(self))).catch_unwind();

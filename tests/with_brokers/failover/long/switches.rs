@@ -1,5 +1,5 @@
-//! Switches in a row between two clusters of three brokers with TLS, under load, with the rights that `check` prints. librdkafka and Kafka
-//! Streams judge.
+//! Switches in a row between two clusters of three brokers with TLS, under load, with the rights
+//! that `check` prints. librdkafka and Kafka Streams judge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,12 +37,14 @@ const COMPACTED: [(&str, i32); 2] = [(CHANGELOG, PARTITIONS), (PROFILES, 1)];
 struct Work {
     memory: Arc<Memory>,
     streams: Count,
-    /// The size of each batch that a client wrote to a plain topic, by topic, partition and first offset.
+    /// The size of each batch that a client wrote to a plain topic, by topic, partition and first
+    /// offset.
     written: BTreeMap<(&'static str, i32, i64), usize>,
 }
 
 impl Work {
-    /// Starts all clients, and waits until each has made progress. Returns the producers and the consumers.
+    /// Starts all clients, and waits until each has made progress. Returns the producers and the
+    /// consumers.
     async fn start(&mut self, site: &Site, round: usize) -> [Applications; 2] {
         let counted = site.offsets(APPLICATION).await;
         let bootstrap = site.kafka.application_bootstrap();
@@ -165,7 +167,8 @@ async fn prepare(pair: &mut Pair, authority: &Authority) {
     pair.mirror(&files, partitions).await;
 }
 
-/// The consumers leave. The producers and the Streams application write until the fence refuses them.
+/// The consumers leave. The producers and the Streams application write until the fence refuses
+/// them.
 async fn switch_under_load(pair: &mut Pair, work: &mut Work, round: usize) {
     let begun = Instant::now();
     let starts = plain_ends(&pair.active).await;
@@ -298,7 +301,8 @@ async fn assert_only_new_bytes(pair: &mut Pair, work: &Work, log: &Log, counts: 
         "{} records, each read and counted once; {figures}",
         log.len()
     );
-    // Joined batches have fewer headers. Far fewer bytes would mean that a counter has started again.
+    // Joined batches have fewer headers. Far fewer bytes would mean that a counter has started
+    // again.
     assert!((new * 0.25..=new * 1.02).contains(&copied), "{figures}");
 }
 

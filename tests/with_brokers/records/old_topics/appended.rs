@@ -1,4 +1,5 @@
-//! `method = "append"`: fillers in bulk, which the cleaner or a trim removes before the partition is MIRRORING.
+//! `method = "append"`: fillers in bulk, which the cleaner or a trim removes before the partition
+//! is MIRRORING.
 
 use super::*;
 use crate::support::kafka::{ConfigOf, shared_pair};

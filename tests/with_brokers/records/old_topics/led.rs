@@ -1,4 +1,5 @@
-//! `method = "takeover"`: truemirror leads the partitions, and the brokers take jumps and holes from it.
+//! `method = "takeover"`: truemirror leads the partitions, and the brokers take jumps and holes
+//! from it.
 
 use super::*;
 use crate::support::producer::{Producer, ProducerOptions};
@@ -35,7 +36,8 @@ async fn a_log_jumps_over_a_gap() {
     assert_goes_on(&turn, &mut daemon, &[&topic]).await;
 }
 
-/// The log ends with a hole, whose last offset gets a control record. kafka-go would misread an empty batch.
+/// The log ends with a hole, whose last offset gets a control record. kafka-go would misread an
+/// empty batch.
 #[tokio::test(flavor = "multi_thread")]
 async fn markers_and_aborted_records_stay_holes() {
     let turn = plain_pair().await;

@@ -1,4 +1,5 @@
-//! For `tests/run full`: kills, a stop, a cleaner that is off, and a group that reads, each during the copy of an old topic.
+//! For `tests/run full`: kills, a stop, a cleaner that is off, and a group that reads, each during
+//! the copy of an old topic.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,8 +43,8 @@ async fn wait_begun(destination: &KafkaCluster, topics: &[&str]) {
     }
 }
 
-/// Each round copies two new topics, and has a kill up to `window_ms` after the copy has begun. With full counts 25 kills hit truemirror,
-/// and 5 hit a broker or the controller.
+/// Each round copies two new topics, and has a kill up to `window_ms` after the copy has begun.
+/// With full counts 25 kills hit truemirror, and 5 hit a broker or the controller.
 async fn copy_with_kills(method: &str, prefix: i64, window_ms: u64) {
     let turn = three_destinations().await;
     let (source, destination) = (turn.source, turn.destination);
@@ -187,7 +188,8 @@ async fn a_gap_gets_control_records_until_its_reader_leaves() {
     assert_verified(&daemon).await;
 }
 
-/// Kills truemirror and stops broker 3 while truemirror leads a partition of these `brokers`, and starts truemirror again.
+/// Kills truemirror and stops broker 3 while truemirror leads a partition of these `brokers`, and
+/// starts truemirror again.
 async fn lose_a_broker_in_a_turn(turn: &Turn, topic: &str, brokers: &[i32]) -> Daemon {
     let (source, destination) = (turn.source, turn.destination);
     source.create_topic(topic, 1, 1, COMPACTED).await;

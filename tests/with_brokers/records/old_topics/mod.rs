@@ -1,5 +1,5 @@
-//! Topics of an old cluster: logs that start at high offsets, compacted logs that are mostly holes, and wide gaps. This file has the
-//! clusters and the checks of a finished copy.
+//! Topics of an old cluster: logs that start at high offsets, compacted logs that are mostly holes,
+//! and wide gaps. This file has the clusters and the checks of a finished copy.
 
 mod appended;
 mod led;
@@ -44,7 +44,8 @@ fn start_with(
     Daemon::start(&text)
 }
 
-/// Copies a new topic of one partition, and ends the daemon. Then the source loses these records, and gets `log`.
+/// Copies a new topic of one partition, and ends the daemon. Then the source loses these records,
+/// and gets `log`.
 async fn outage(turn: &Turn, topic: &str, method: &str, log: OldLog) -> Daemon {
     turn.source.create_topic(topic, 1, 1, &[]).await;
     produce(turn.source, topic, 0, &records(1, 10)).await;
@@ -81,7 +82,8 @@ fn assert_no_filler(destination: &KafkaCluster, topic: &str, partitions: i32, lo
     }
 }
 
-/// No replica has a control record, which kafka-go would show. None takes more than 1.2 times the disk of the source.
+/// No replica has a control record, which kafka-go would show. None takes more than 1.2 times the
+/// disk of the source.
 fn assert_holes_cost_nothing(turn: &Turn, topic: &str, partitions: i32) {
     let bytes = |log: &[SegmentBatch]| log.iter().map(|batch| batch.bytes).sum::<usize>();
     for index in 0..partitions {
@@ -109,14 +111,16 @@ async fn wait_given_back(destination: &KafkaCluster, topic: &str) {
     destination.wait_in_sync(topic).await;
 }
 
-/// librdkafka reads the same on both sides, every replica has the same records, and lookups by time find them.
+/// librdkafka reads the same on both sides, every replica has the same records, and lookups by time
+/// find them.
 async fn assert_copied(turn: &Turn, topic: &str, log: OldLog) {
     let destination = turn.destination;
     arrives(turn.source, destination, &[topic]).await;
     wait_given_back(destination, topic).await;
     let partitions = ends(&destination.direct_bootstrap(), topic, "read_committed").await;
     for index in partitions.into_keys() {
-        // A cleaner can be replacing a segment. Each replica drops control records and empty batches at its own times.
+        // A cleaner can be replacing a segment. Each replica drops control records and empty
+        // batches at its own times.
         let has_control = poll_until("all replicas have the same records", async || {
             let mut all = replicas(destination, topic, index, log.start);
             let has_control = all.iter().flatten().any(|batch| batch.control);
@@ -159,7 +163,8 @@ async fn assert_verified(daemon: &Daemon) {
     assert_eq!(daemon.log_lines_with(&["partition FAILED"]), [""; 0]);
 }
 
-/// The same process appends a new record to partition 0 of each topic, and so does the next process.
+/// The same process appends a new record to partition 0 of each topic, and so does the next
+/// process.
 async fn assert_goes_on(turn: &Turn, daemon: &mut Daemon, topics: &[&str]) {
     for key in ["before a restart", "after a restart"] {
         if key == "after a restart" {

@@ -1,4 +1,5 @@
-//! Applications that rely on the times of records: look-ups behind a prefix and a gap, and `min.compaction.lag.ms`.
+//! Applications that rely on the times of records: look-ups behind a prefix and a gap, and
+//! `min.compaction.lag.ms`.
 
 use std::ops::Range;
 

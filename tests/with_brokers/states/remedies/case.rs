@@ -1,4 +1,5 @@
-//! One topic, its mirror, and the steps of an operator who follows docs/reference/reasons.md. Must not cause a failure.
+//! One topic, its mirror, and the steps of an operator who follows docs/reference/reasons.md. Must
+//! not cause a failure.
 
 use truemirror::domain::state::PartitionState;
 
@@ -67,7 +68,8 @@ impl Case {
             }
         })
         .await;
-        // The owner shows a failure a moment before the state topic has it. No operator is as fast as this test.
+        // The owner shows a failure a moment before the state topic has it. No operator is as fast
+        // as this test.
         if self.shown.contains("NonRetryable") {
             poll_until("the failure is written down", async || {
                 let found = read_state(&mut self.daemon, &self.topic).await;
@@ -120,7 +122,8 @@ impl Case {
         self.recovers().await;
     }
 
-    /// The partition becomes MIRRORING, and a new record arrives. An independent client and `verify` both find the copy equal.
+    /// The partition becomes MIRRORING, and a new record arrives. An independent client and
+    /// `verify` both find the copy equal.
     pub(super) async fn mirrors(&mut self) {
         wait_mirrored(&mut self.daemon, &self.topic, 0).await;
         let record = TestRecord::new("new", "after the remedy");

@@ -1,5 +1,5 @@
-//! Each reason of docs/reference/reasons.md, followed to MIRRORING by the steps that it names. Must not take a step twice, nor a step that neither
-//! the reason nor the manual names.
+//! Each reason of docs/reference/reasons.md, followed to MIRRORING by the steps that it names. Must
+//! not take a step twice, nor a step that neither the reason nor the manual names.
 
 use kafka_protocol::messages::DescribeConfigsResponse;
 use kafka_protocol::messages::fetch_response::EpochEndOffset;

@@ -1,5 +1,5 @@
-//! Checks that the remedies in messages work, and that the messages on which operators move clients are true. Must not test the copying of
-//! records.
+//! Checks that the remedies in messages work, and that the messages on which operators move clients
+//! are true. Must not test the copying of records.
 
 mod case;
 mod long;
@@ -21,7 +21,8 @@ use crate::support::raw::{API_VERSIONS, on_answer};
 use crate::support::status::{partition, wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end, end_of, produce, restart, start, wait_in};
 
-/// Reasons that tests of other subjects follow: the words, the file, and the beginning of the test's name.
+/// Reasons that tests of other subjects follow: the words, the file, and the beginning of the
+/// test's name.
 #[rustfmt::skip]
 const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 11] = [
     ("changed by another writer", "states/commands", "a_failure_and_its_reason_survive"),

@@ -1,5 +1,6 @@
-//! The environment variables, the clouds' well-known addresses and the files that a cloud login reads. No other file of a cloud login
-//! reads a variable or has a default address, and a test gets neither. Must not send requests.
+//! The environment variables, the clouds' well-known addresses and the files that a cloud login
+//! reads. No other file of a cloud login reads a variable or has a default address, and a test gets
+//! neither. Must not send requests.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -77,7 +78,8 @@ impl Environment {
         (!value.is_empty()).then_some(value)
     }
 
-    /// The path of a file with a secret. The error is for a variable that has the secret itself, because later errors show the path.
+    /// The path of a file with a secret. The error is for a variable that has the secret itself,
+    /// because later errors show the path.
     pub(super) fn secret_file(&self, variable: &str) -> Result<Option<PathBuf>, String> {
         let value = self.get(variable);
         let is_content = |value: &str| {
@@ -98,7 +100,8 @@ impl Environment {
     }
 }
 
-/// The path, if a file is there. A service often may not enter the home directory: then no file is there.
+/// The path, if a file is there. A service often may not enter the home directory: then no file is
+/// there.
 pub(super) async fn existing(path: Option<PathBuf>) -> Option<PathBuf> {
     let path = path?;
     let exists = tokio::fs::metadata(&path).await.is_ok();

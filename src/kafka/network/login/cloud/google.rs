@@ -1,5 +1,6 @@
-//! The token of Google Cloud Managed Service for Apache Kafka: an access token of the Application Default Credentials, wrapped as
-//! Google's `GcpLoginCallbackHandler` wraps it. Must not keep credentials.
+//! The token of Google Cloud Managed Service for Apache Kafka: an access token of the Application
+//! Default Credentials, wrapped as Google's `GcpLoginCallbackHandler` wraps it. Must not keep
+//! credentials.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -84,7 +85,8 @@ pub(super) async fn token(
     Ok((wrapped(&access, principal, now), access.lifetime))
 }
 
-/// The token for OAUTHBEARER. It has the three parts of a JSON Web Token, with the access token in place of a signature.
+/// The token for OAUTHBEARER. It has the three parts of a JSON Web Token, with the access token in
+/// place of a signature.
 fn wrapped(access: &Access, principal: &str, now: u64) -> Secret {
     let header = json!({"typ": "JWT", "alg": "GOOG_OAUTH2_TOKEN"});
     let end = now.saturating_add(access.lifetime.as_secs());
@@ -100,7 +102,8 @@ fn unsigned(header: &Value, claims: &Value) -> String {
     parts.join(".")
 }
 
-/// The file that the variable names, else that of `gcloud auth application-default login` if it exists.
+/// The file that the variable names, else that of `gcloud auth application-default login` if it
+/// exists.
 async fn credentials_file(environment: &Environment) -> Result<Option<PathBuf>, TokenError> {
     let named = environment.secret_file("GOOGLE_APPLICATION_CREDENTIALS");
     if let Some(path) = named.map_err(TokenError::Cloud)? {

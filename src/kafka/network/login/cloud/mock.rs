@@ -1,4 +1,5 @@
-//! An HTTP server on loopback that plays every endpoint of a cloud, and environments that lead only there.
+//! An HTTP server on loopback that plays every endpoint of a cloud, and environments that lead only
+//! there.
 #![cfg(test)]
 
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,5 @@
-//! Makes the tokens of Amazon MSK and of Google's Kafka service, with the credentials that the cloud's own tools would find. Must not
-//! keep a token, nor decide when a token is needed.
+//! Makes the tokens of Amazon MSK and of Google's Kafka service, with the credentials that the
+//! cloud's own tools would find. Must not keep a token, nor decide when a token is needed.
 
 mod aws;
 mod environment;
@@ -23,7 +23,8 @@ pub(super) struct Cloud {
 }
 
 impl Cloud {
-    /// Reads no file and sends no request before the first token. `timeout` is the caller's time limit for one token.
+    /// Reads no file and sends no request before the first token. `timeout` is the caller's time
+    /// limit for one token.
     pub(super) fn new(provider: &CloudProvider, whose: &str, timeout: Duration) -> Self {
         Self {
             provider: provider.clone(),

@@ -49,7 +49,8 @@ fn entries(bytes: &[u8]) -> Option<Vec<Entry>> {
     Some(all)
 }
 
-/// The principal with its realm, and its newest and strongest key. The error continues a sentence about the file.
+/// The principal with its realm, and its newest and strongest key. The error continues a sentence
+/// about the file.
 pub(super) fn key_of(bytes: &[u8], principal: &str) -> Result<(String, Key), String> {
     let is_wanted = |one: &Entry| {
         one.principal == principal

@@ -1,5 +1,5 @@
-//! The messages of Kerberos (RFC 4120) and of its SASL mechanism (RFC 4121, RFC 4752). The crate picky-krb has their encoding and all
-//! cryptography. Must not send a message.
+//! The messages of Kerberos (RFC 4120) and of its SASL mechanism (RFC 4121, RFC 4752). The crate
+//! picky-krb has their encoding and all cryptography. Must not send a message.
 
 use std::time::{Duration, SystemTime};
 
@@ -133,7 +133,8 @@ impl Key {
             .checksum(&self.bytes, usage, bytes)?)
     }
 
-    /// Checks that the broker's offer of security layers has this key, and returns the choice of no layer.
+    /// Checks that the broker's offer of security layers has this key, and returns the choice of no
+    /// layer.
     pub(super) fn answer_offer(&self, offer: &[u8]) -> Result<Vec<u8>> {
         const NO_LAYER: [u8; 4] = [1, 0, 0, 0];
         const SENT_BY_ACCEPTOR: u8 = 1;

@@ -1,4 +1,5 @@
-//! Gets Kerberos tickets with a keytab, and keeps the ticket for each host for half of its lifetime. Must not connect to brokers.
+//! Gets Kerberos tickets with a keytab, and keeps the ticket for each host for half of its
+//! lifetime. Must not connect to brokers.
 
 mod kdc;
 mod keytab;
@@ -30,7 +31,8 @@ pub(super) struct Kerberos {
 #[derive(Default)]
 struct Kept {
     ticket: Option<(Ticket, Instant)>,
-    /// The last error, and the end of the pause after it. A KDC can lock a principal after many refusals.
+    /// The last error, and the end of the pause after it. A KDC can lock a principal after many
+    /// refusals.
     failure: Option<(String, Instant)>,
     failures: u32,
 }
@@ -86,7 +88,8 @@ impl Kerberos {
         )
     }
 
-    /// Gets a ticket for `broker` if necessary. An old ticket serves until its end while the KDC gives none.
+    /// Gets a ticket for `broker` if necessary. An old ticket serves until its end while the KDC
+    /// gives none.
     #[truemirror_host::boxed]
     pub(super) async fn prepare(&self, broker: &str) -> Result<(), LoginError> {
         let (service, mut all) = (self.service(broker), self.tickets.lock().await);

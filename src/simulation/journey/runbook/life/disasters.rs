@@ -1,4 +1,5 @@
-//! The disasters in the life of a pair: deaths, split sites and a release by hand. The next one can come before the pair has recovered.
+//! The disasters in the life of a pair: deaths, split sites and a release by hand. The next one can
+//! come before the pair has recovered.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +56,8 @@ impl Life<'_> {
         network::change(BTreeMap::clear);
     }
 
-    /// The last resort of the runbook: the active cluster is dead, and no process runs beside the standby.
+    /// The last resort of the runbook: the active cluster is dead, and no process runs beside the
+    /// standby.
     pub(super) async fn release_by_hand(&mut self) {
         let (dead, to) = (self.main, 1 - self.main);
         self.settle().await;
@@ -110,7 +112,8 @@ impl Life<'_> {
             .command(&self.world.mirrors[1 - to], words, has_ended)
             .await;
 
-        // A cluster that was built anew may have no topic yet. The applications then stay where they are.
+        // A cluster that was built anew may have no topic yet. The applications then stay where
+        // they are.
         if !outcome.is_done() {
             let state = self.world.clusters[to].state();
             let has_topic = self

@@ -1,4 +1,5 @@
-//! The ordinary life of a pair: administrators, deployment tools and forgotten jobs change both clusters between the switches.
+//! The ordinary life of a pair: administrators, deployment tools and forgotten jobs change both
+//! clusters between the switches.
 
 mod disasters;
 
@@ -24,7 +25,8 @@ use crate::network;
 struct Used {
     side: usize,
     id: TopicId,
-    /// The records that the first partition had when the applications came, and the records that the applications have written since.
+    /// The records that the first partition had when the applications came, and the records that
+    /// the applications have written since.
     records: RefCell<Numbers>,
     /// Readers, and whether they have their right.
     rights: BTreeMap<AclRule, bool>,
@@ -57,7 +59,8 @@ pub(in crate::journey) async fn live(world: &World) {
     if has_network {
         network::start();
     }
-    // Two files do not say which cluster is active at the first start. Then the first records do, so they come before the start.
+    // Two files do not say which cluster is active at the first start. Then the first records do,
+    // so they come before the start.
     let has_one_file = chance(50);
     for (cluster, mirror) in world.clusters.iter().zip(&world.mirrors) {
         cluster.state().add_authorizer();
@@ -213,7 +216,8 @@ impl Life<'_> {
         self.write(name, side);
     }
 
-    /// Only the standby may refuse. At the active side, the group with the name of the topic reads the record.
+    /// Only the standby may refuse. At the active side, the group with the name of the topic reads
+    /// the record.
     fn write(&self, name: &str, side: usize) {
         let (cluster, partition) = (&self.world.clusters[side], TopicPartition::new(name, 0));
         let is_active = self.used[name].side == side;

@@ -7,7 +7,8 @@ use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::ends::wait_for_same_end;
 use crate::support::kafka::ConfigOf;
 
-/// Writes one batch with a record for each letter. A later `step` begins a new segment, so that the cleaner gets the earlier ones.
+/// Writes one batch with a record for each letter. A later `step` begins a new segment, so that the
+/// cleaner gets the earlier ones.
 async fn write(cluster: &KafkaCluster, topic: &str, partition: i32, step: i64, keys: &str) {
     let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
     let record = |key: char| TestRecord {
@@ -61,7 +62,8 @@ async fn only_a_partition_that_has_lost_a_value_is_copied_again() {
     ));
     arrives(old, new, &[&topic]).await;
     stop_and_time(&mut forth, &topic, 3).await;
-    // Partition 0 keeps the common value of b, because the active segment is not cleaned. Partition 1 loses it.
+    // Partition 0 keeps the common value of b, because the active segment is not cleaned. Partition
+    // 1 loses it.
     write(old, &topic, 0, 2, "bx").await;
     write(old, &topic, 1, 2, "bx").await;
     write(old, &topic, 1, 3, "y").await;

@@ -1,4 +1,5 @@
-//! truemirror, a broker or the controller dies at any moment of a takeover. Others write to the cluster meanwhile.
+//! truemirror, a broker or the controller dies at any moment of a takeover. Others write to the
+//! cluster meanwhile.
 
 use futures::future::join_all;
 use rand::rngs::StdRng;
@@ -28,8 +29,8 @@ async fn recover_if_asked(daemon: &mut Daemon, topic: &str) {
     }
 }
 
-/// Returns at a random moment of the next takeover, with the number of partitions that truemirror has then. The moment is counted in
-/// looks at the cluster, so that it fits fast and slow machines.
+/// Returns at a random moment of the next takeover, with the number of partitions that truemirror
+/// has then. The moment is counted in looks at the cluster, so that it fits fast and slow machines.
 async fn moment(
     daemon: &mut Daemon,
     brokers: &KafkaCluster,
@@ -57,7 +58,8 @@ async fn moment(
     }
 }
 
-/// Waits until each partition has a leader, and waits for no replica of truemirror or of the dead node.
+/// Waits until each partition has a leader, and waits for no replica of truemirror or of the dead
+/// node.
 async fn wait_writable(brokers: &KafkaCluster, topic: &str, dead: i32) {
     poll_until("all partitions are writable", async || {
         let shown = brokers.partitions(topic).await?;

@@ -1,4 +1,5 @@
-//! The way back of a large topic, with three replicas on both sides. A proxy counts the bytes that the new source sends.
+//! The way back of a large topic, with three replicas on both sides. A proxy counts the bytes that
+//! the new source sends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! For `tests/run full`: takeovers with clusters of their own, compacted topics, and processes that die.
+//! For `tests/run full`: takeovers with clusters of their own, compacted topics, and processes that
+//! die.
 
 mod compacted;
 mod kills;
@@ -20,7 +21,8 @@ use crate::support::producer::{Load, every_partition};
 use crate::support::status::scaled;
 use crate::support::steps::{stop_and_time, wait_mirroring};
 
-/// The first request of a takeover that changes a partition. truemirror is fenced and not cordoned then.
+/// The first request of a takeover that changes a partition. truemirror is fenced and not cordoned
+/// then.
 const ALTER_PARTITION_REASSIGNMENTS: i16 = 45;
 
 /// truemirror is unfenced and in sync at this request.
@@ -36,7 +38,8 @@ async fn five_records(brokers: &KafkaCluster, cluster: &Cluster) -> (String, Vec
     (topic, cuts)
 }
 
-/// Drives `work` until its next request of this API is in the proxy. The proxy stands still until the returned sender is dropped.
+/// Drives `work` until its next request of this API is in the proxy. The proxy stands still until
+/// the returned sender is dropped.
 async fn hold_at(
     brokers: &KafkaCluster,
     api_key: i16,

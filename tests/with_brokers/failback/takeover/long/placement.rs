@@ -1,4 +1,5 @@
-//! Somebody creates topics while truemirror is a broker. None of their replicas may stay on truemirror.
+//! Somebody creates topics while truemirror is a broker. None of their replicas may stay on
+//! truemirror.
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
@@ -15,8 +16,8 @@ async fn replicas(brokers: &KafkaCluster, topic: &str) -> Vec<Vec<i32>> {
     shown.into_values().map(|view| view.replicas).collect()
 }
 
-/// Lets the controller place a new topic. Does not wait for its leaders, because a request of the takeover is held meanwhile. Returns the
-/// name, and whether truemirror has got a replica.
+/// Lets the controller place a new topic. Does not wait for its leaders, because a request of the
+/// takeover is held meanwhile. Returns the name, and whether truemirror has got a replica.
 async fn place(brokers: &KafkaCluster, partitions: i32, factor: i16) -> (String, bool) {
     let name = unique("placed");
     let topic = CreatableTopic::default()
@@ -34,7 +35,8 @@ async fn place(brokers: &KafkaCluster, partitions: i32, factor: i16) -> (String,
 
 /// Each partition has a leader, and a replica on each real broker and on no other.
 async fn assert_on_real_brokers(brokers: &KafkaCluster, topic: &str) {
-    // A broker can show the end of a move later than the broker that truemirror has asked. Brokers show changes in order.
+    // A broker can show the end of a move later than the broker that truemirror has asked. Brokers
+    // show changes in order.
     brokers.wait_unfenced().await;
     for mut found in replicas(brokers, topic).await {
         found.sort_unstable();
@@ -90,7 +92,8 @@ async fn a_fenced_broker_gets_replicas_too() {
     assert_on_real_brokers(brokers, &wide).await;
     assert_replicas_end_at(brokers, &topic, 0, 0).await;
 
-    // A process that dies stays registered. The next takeover moves the replicas that it has got since.
+    // A process that dies stays registered. The next takeover moves the replicas that it has got
+    // since.
     let (topic, cuts) = five_records(brokers, &cluster).await;
     let dying = Box::pin(takeover.cut(&cuts));
     drop(hold_at(brokers, ALTER_PARTITION_REASSIGNMENTS, dying).await);

@@ -12,8 +12,9 @@ const UNREGISTER_BROKER: i16 = 64;
 const NOT_CONTROLLER: i16 = 41;
 const BROKER_ID_NOT_REGISTERED: i16 = 102;
 
-/// Returns the active controller, when all others but `absent` know that they are not. Fails if truemirror is registered there. Unlike
-/// the metadata of a broker, the response of the controller is never late.
+/// Returns the active controller, when all others but `absent` know that they are not. Fails if
+/// truemirror is registered there. Unlike the metadata of a broker, the response of the controller
+/// is never late.
 async fn active_without_us(brokers: &KafkaCluster, absent: Option<i32>) -> i32 {
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(US));
     poll_until("one controller is active", async || {
@@ -45,7 +46,8 @@ async fn a_takeover_leaves_nothing_behind_when_the_active_controller_changes() {
         controllers: 3,
         ..KafkaOptions::new("takeover-quorum").proxied()
     };
-    // A broker waits so long for a frozen controller before it forwards a request to the next. That is longer than truemirror waits.
+    // A broker waits so long for a frozen controller before it forwards a request to the next. That
+    // is longer than truemirror waits.
     let options = options
         .with("controller.socket.timeout.ms", "12000")
         .with("broker.session.timeout.ms", "60000");

@@ -37,7 +37,8 @@ async fn a_missing_right_and_a_shared_listener() {
         client_protocol: "SASL_PLAINTEXT".into(),
         ..KafkaOptions::version("takeover-shared", "4.0.0")
     };
-    // The listener with a login goes to the controller, so clients and brokers share the other listener.
+    // The listener with a login goes to the controller, so clients and brokers share the other
+    // listener.
     let options = with_sasl(options)
         .with("controller.listener.names", "CONTROLLER,CLIENT")
         .with("listener.name.client.sasl.enabled.mechanisms", "PLAIN")
@@ -66,7 +67,8 @@ async fn a_missing_right_and_a_shared_listener() {
     refuses(brokers, configure, "use the same listener").await;
 }
 
-/// Brokers list only the topics that a user may describe, so truemirror would not find its replicas in other topics.
+/// Brokers list only the topics that a user may describe, so truemirror would not find its replicas
+/// in other topics.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_who_cannot_describe_all_topics() {
     const DESCRIBE: i8 = 8;

@@ -1,6 +1,7 @@
-//! Decides where the credentials for Amazon come from, in the order of Amazon's SDKs: the environment, web identity, the profile, the
-//! container, the instance. The first origin that is configured decides: its failure must not lead to another identity. Must not read
-//! files or send requests.
+//! Decides where the credentials for Amazon come from, in the order of Amazon's SDKs: the
+//! environment, web identity, the profile, the container, the instance. The first origin that is
+//! configured decides: its failure must not lead to another identity. Must not read files or send
+//! requests.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -13,7 +14,8 @@ use super::signer::Credentials;
 use crate::network::login::cloud::environment::Environment;
 use crate::network::login::http::{host_of, parse_url};
 
-/// The session name is a part of the principal, and a broker refuses a renewed login of another principal. So it never changes.
+/// The session name is a part of the principal, and a broker refuses a renewed login of another
+/// principal. So it never changes.
 const SESSION_NAME: &str = "truemirror";
 
 /// The agents of ECS and EKS, which speak no TLS.
@@ -131,7 +133,8 @@ fn first_configured(environment: &Environment, profiles: &Profiles) -> Result<Ch
     Ok(Chain::of(name, origin))
 }
 
-/// Follows `source_profile` to a profile with credentials. `None` if the first profile has other settings only.
+/// Follows `source_profile` to a profile with credentials. `None` if the first profile has other
+/// settings only.
 fn of_profile(
     first: &str,
     environment: &Environment,
@@ -149,7 +152,8 @@ fn of_profile(
             profile.get("aws_session_token"),
         );
         let keys = keys.map_err(fault)?;
-        // The keys of a source profile count more than its role, so a profile can be its own source.
+        // The keys of a source profile count more than its role, so a profile can be its own
+        // source.
         let arn = profile.get("role_arn");
         let Some(arn) = arn.filter(|_| seen.is_empty() || keys.is_none()) else {
             let process = profile.get("credential_process");

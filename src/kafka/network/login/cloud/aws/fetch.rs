@@ -171,7 +171,8 @@ fn of_sts(response: &HttpResponse) -> Result<Credentials, TokenError> {
     })
 }
 
-/// The text of the first element with this name. Keys, tokens and times have no character that XML escapes.
+/// The text of the first element with this name. Keys, tokens and times have no character that XML
+/// escapes.
 fn element<'x>(xml: &'x str, name: &str) -> Option<&'x str> {
     let (_, rest) = xml.split_once(format!("<{name}>").as_str())?;
     let (text, _) = rest.split_once('<')?;

@@ -1,5 +1,5 @@
-//! The token of Amazon MSK with IAM: finds the region and the credentials, and signs with them. Must not keep credentials, so that a
-//! changed file is in force at the next token.
+//! The token of Amazon MSK with IAM: finds the region and the credentials, and signs with them.
+//! Must not keep credentials, so that a changed file is in force at the next token.
 
 mod chain;
 mod fetch;
@@ -20,7 +20,8 @@ use crate::network::login::http::HttpClient;
 
 const AGENT: &str = concat!("truemirror/", env!("CARGO_PKG_VERSION"));
 
-/// The least lifetime of a token. During an outage, instances give expired credentials that Amazon still accepts.
+/// The least lifetime of a token. During an outage, instances give expired credentials that Amazon
+/// still accepts.
 const SHORTEST_LIFETIME: Duration = Duration::from_secs(10);
 
 /// A new token and its lifetime.
@@ -86,7 +87,8 @@ async fn shared_file(
     }
 }
 
-/// The region of the cluster. The host name counts more than the environment, because a mirror often spans two regions.
+/// The region of the cluster. The host name counts more than the environment, because a mirror
+/// often spans two regions.
 fn region<'r>(
     login: &'r AwsLogin,
     broker: &'r str,

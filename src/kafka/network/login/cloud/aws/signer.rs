@@ -1,5 +1,5 @@
-//! Signs URLs with Amazon's Signature Version 4, and makes the token of Amazon MSK, which is such a URL. Must not find credentials, nor
-//! read the clock.
+//! Signs URLs with Amazon's Signature Version 4, and makes the token of Amazon MSK, which is such a
+//! URL. Must not find credentials, nor read the clock.
 
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
@@ -121,8 +121,9 @@ mod tests {
     }
 
     /// The expected tokens are from aws-msk-iam-sasl-signer-python 1.0.2 with botocore 1.45.8:
-    /// `generate_auth_token_from_credentials_provider(region, provider)`. The provider returned these keys,
-    /// `botocore.auth.get_current_datetime` was patched to return 2026-01-02 03:04:05, and `AWS_EC2_METADATA_DISABLED` was `true`.
+    /// `generate_auth_token_from_credentials_provider(region,
+    /// provider)`. The provider returned these keys, `botocore.auth.get_current_datetime` was
+    /// patched to return 2026-01-02 03:04:05, and `AWS_EC2_METADATA_DISABLED` was `true`.
     #[test]
     fn the_token_is_that_of_amazons_signer() {
         for (region, session_token, wanted) in [
@@ -156,7 +157,8 @@ mod tests {
         }
     }
 
-    /// The expected query is from `SigV4QueryAuth(keys, "sts", "eu-west-1", expires=900)` of the same botocore, at the same time.
+    /// The expected query is from `SigV4QueryAuth(keys, "sts", "eu-west-1", expires=900)` of the
+    /// same botocore, at the same time.
     #[test]
     fn parameters_are_sorted_for_the_signature() {
         let credentials = keys(None);
