@@ -3,7 +3,9 @@
 use std::process::ExitCode;
 
 use futures::{FutureExt, TryFutureExt};
-use truemirror_cli::program::{self, DaemonError};
+use truemirror_cli::program::{
+    DaemonError, {self},
+};
 use truemirror_domain::error_chain::chain;
 
 #[global_allocator]

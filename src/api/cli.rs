@@ -1,13 +1,15 @@
 //! The commands and their arguments.
 
-pub use crate::legacy::cli::{Cli, parse};
 pub use truemirror_cli::{CheckArgs, Command, ConfigArgs, DEFAULT_CONFIG, Flags};
 
+pub use crate::legacy::cli::{Cli, parse};
+
 pub mod check {
-    pub use crate::legacy::cli::{check, check_with};
     pub use truemirror_cli::check::{
         CheckReport, Findings, GrantFlags, Grants, Row, Verdict, grants,
     };
+
+    pub use crate::legacy::cli::{check, check_with};
 }
 
 pub mod drill {
@@ -19,8 +21,9 @@ pub mod exit {
 }
 
 pub mod init {
-    pub use crate::legacy::cli::init;
     pub use truemirror_cli::init::{InitArgs, InitError, InitFlags, init as init_with};
+
+    pub use crate::legacy::cli::init;
 }
 
 pub mod mirrors {
@@ -28,12 +31,13 @@ pub mod mirrors {
 }
 
 pub mod operate {
-    pub use crate::legacy::cli::{describe, recover, resume, start};
     pub use truemirror_cli::operate::{
         ChangeArgs, DeleteArgs, DescribeArgs, LimitArgs, ListArgs, MirrorArgs, OperateError,
         RemovalFlags, ServerArgs, StartArgs, StopArgs, SwitchArgs, TopicArgs, delete, list, pause,
         recover as recover_with, resume as resume_with, start as start_with, stop, switch,
     };
+
+    pub use crate::legacy::cli::{describe, recover, resume, start};
 }
 
 pub mod plan {
@@ -47,8 +51,9 @@ pub mod reverse {
 }
 
 pub mod stdin {
-    pub use crate::legacy::renamed::TypedError;
     pub use truemirror_cli::stdin::StdinError;
+
+    pub use crate::legacy::renamed::TypedError;
 }
 
 pub mod strimzi {
@@ -56,8 +61,9 @@ pub mod strimzi {
 }
 
 pub mod typed {
-    pub use crate::legacy::renamed::TypedError;
     pub use truemirror_cli::stdin::StdinError;
+
+    pub use crate::legacy::renamed::TypedError;
 }
 
 pub mod user {

@@ -1,6 +1,5 @@
 //! The configuration file: every key, every default, every check, all faults at once.
 
-pub use crate::legacy::renamed::{Fault, HostPort};
 pub use truemirror_config::{
     Acks, AclFilter, Append, AwsLogin, Changes, ClientTls, CloudProvider, Config, ConfigError,
     ConfigErrors, Connection, Destination, Fetch, Fill, Group, Groups, HostPortError, Http,
@@ -8,3 +7,5 @@ pub use truemirror_config::{
     OauthClient, OnUnselected, Policy, Quotas, Sasl, SecretSource, Security, ServerTls, Source,
     State, Takeover, TokenOrigin, Topics, Verify,
 };
+
+pub use crate::legacy::renamed::{Fault, HostPort};

@@ -1,10 +1,11 @@
 //! The states of mirrors: coordinates them in the state topic.
 
-pub use crate::legacy::renamed::{ReadAnswer, WriteAnswer};
 pub use truemirror_coordinator::{
     CoordinatorParts, Coordinators, Deletion, Earlier, Handle, MirrorWork, ReadModel, ReadResponse,
     Sharing, StateTopic, StateTopicError, Unavailable, WriteResponse, read_elsewhere,
 };
+
+pub use crate::legacy::renamed::{ReadAnswer, WriteAnswer};
 
 pub mod messages {
     pub use truemirror_coordinator::messages::{

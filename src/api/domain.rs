@@ -15,20 +15,22 @@ pub mod address {
 }
 
 pub mod align {
-    pub use crate::legacy::logs::first_difference;
-    pub use crate::legacy::renamed::FirstLook;
     pub use truemirror_domain::records::align::{
         AlignFailure, COMPARED_OFFSETS, Ends, InitialCheck, OnGap, Ownership, Shared, first_look,
     };
+
+    pub use crate::legacy::logs::first_difference;
+    pub use crate::legacy::renamed::FirstLook;
 }
 
 pub mod append {
-    pub use crate::legacy::renamed::{AppendAnswer as Answer, FillAnswer};
     pub use truemirror_domain::append::{
         AppendConfig, AppendFailure, AppendMachine, Comparison, DRAIN, Effect, EndRead,
         FillResponse, PRODUCER_EXPIRATION, ProducerEntry, Response, ResumeCause, Send, Span,
         is_of_truemirror, producer_id,
     };
+
+    pub use crate::legacy::renamed::{AppendAnswer as Answer, FillAnswer};
 }
 
 pub mod assign {
@@ -42,13 +44,14 @@ pub mod back_off {
 }
 
 pub mod desired {
-    pub use crate::legacy::renamed::Sight;
     pub use truemirror_domain::topics::desired::{
         Creation, HeldRule, Hold, Policy, RefusedPartitions, SourceConfigs, Step, TopicEntry,
         TopicGate, TopicIdentity, TopicSet, Values, Wanted, another_source, belongs_to_its_owner,
         creation, held_configs, is_copied, max_message_bytes, may_be_mirrored, missing_holds,
         never_copied, next_step, refused_for, restored_configs, sight, tombstones_kept,
     };
+
+    pub use crate::legacy::renamed::Sight;
 }
 
 pub mod distance {
@@ -91,12 +94,13 @@ pub mod pace {
 }
 
 pub mod partition {
-    pub use crate::legacy::renamed::{Life, PartitionScene as Scene, StopScene, WayOut};
     pub use truemirror_domain::partition::{
         After, Beginning, CatchUp, Cause, Failure, Goal, HeldBack, Hidden, Incomparable, Inputs,
         Logs, Next, Prefix, Reading, Recovery, SourceEnds, State, Stop, StopInputs, Task,
         TimePoint, TimePoint as Moment, Transactions, Trim, Undecided,
     };
+
+    pub use crate::legacy::renamed::{Life, PartitionScene as Scene, StopScene, WayOut};
 
     pub mod retry {
         pub use truemirror_domain::partition::retry::RetryPolicy;
@@ -114,18 +118,20 @@ pub mod quotas {
 }
 
 pub mod read_only {
-    pub use crate::legacy::renamed::Wish;
     pub use truemirror_domain::topics::read_only::{
         AclAction, LIFTING, ReadOnlyChanges, ReadOnlyPolicy, acl_action, acl_action as wish,
         denied_of_cluster, is_probe, probe, probe_group, rule, topic_of,
     };
+
+    pub use crate::legacy::renamed::Wish;
 }
 
 pub mod recreate {
-    pub use crate::legacy::renamed::RecreateScene as Scene;
     pub use truemirror_domain::failback::recreate::{
         Inputs, Next, OnDivergence, Repair, begins_anew, divergence, next, present_reason,
     };
+
+    pub use crate::legacy::renamed::RecreateScene as Scene;
 }
 
 pub mod rescue {
@@ -160,7 +166,6 @@ pub mod state {
 }
 
 pub mod state_log {
-    pub use crate::legacy::renamed::Doubts;
     pub use truemirror_domain::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
     pub use truemirror_domain::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
     pub use truemirror_domain::state_topic::source_watch::{
@@ -173,6 +178,8 @@ pub mod state_log {
         StateValue, StoppedTopicValue, TopicValue, WriteFences, new_configs, new_replicas,
         unfit_configs,
     };
+
+    pub use crate::legacy::renamed::Doubts;
 }
 
 pub mod status {
@@ -184,10 +191,11 @@ pub mod status {
 }
 
 pub mod takeover {
-    pub use crate::legacy::renamed::{Asked, FollowerAnswer as Answer, Surprise};
     pub use truemirror_domain::takeover::{
         AbortReason, Aim, CutLog, FollowerRequest, FollowerResponse, Shown, Step, next,
     };
+
+    pub use crate::legacy::renamed::{Asked, FollowerAnswer as Answer, Surprise};
 }
 
 pub mod topic_configs {

@@ -28,11 +28,12 @@ pub mod backoff {
 }
 
 pub mod cluster {
+    pub use truemirror_domain::side::Side;
     pub use truemirror_kafka::cluster::leaders::{
         Leaders, Metadata, Node, PartitionMetadata, TopicMetadata,
     };
     pub use truemirror_kafka::cluster::{
-        Cluster, ClusterError, ClusterOptions, Lane, Side, Topics, cluster_id_of,
+        Cluster, ClusterError, ClusterOptions, Lane, Topics, cluster_id_of,
     };
 }
 
@@ -86,8 +87,9 @@ pub mod fetch_session {
 }
 
 pub mod fetcher {
-    pub use crate::legacy::renamed::FetchFault;
     pub use truemirror_kafka::records::fetcher::{FetchError, FetchOutcome, Fetched, Fetcher};
+
+    pub use crate::legacy::renamed::FetchFault;
 }
 
 pub mod group {
@@ -121,11 +123,12 @@ pub mod oauth {
 }
 
 pub mod offsets {
-    pub use crate::legacy::renamed::PartitionFault;
     pub use truemirror_kafka::offsets::{
         ListedOffset, OffsetKind, PartitionError, PerPartition, delete_records, describe_producers,
         list_offsets,
     };
+
+    pub use crate::legacy::renamed::PartitionFault;
 }
 
 pub mod peer {
@@ -139,9 +142,10 @@ pub mod quotas {
 }
 
 pub mod read_error {
-    pub use crate::legacy::renamed::ReadTrouble as Trouble;
     pub use truemirror_kafka::records::read_error::{ReadError, TransientError};
     pub use truemirror_kafka::records::reader::may_pass;
+
+    pub use crate::legacy::renamed::ReadTrouble as Trouble;
 }
 
 pub mod reader {
@@ -166,19 +170,21 @@ pub mod share_offsets {
 }
 
 pub mod tail {
-    pub use crate::legacy::logs::tail;
     pub use truemirror_kafka::records::tail::{Tail, content_bytes, proof_start};
+
+    pub use crate::legacy::logs::tail;
 }
 
 pub mod visible {
-    pub use crate::legacy::logs::tail;
-    pub use crate::legacy::renamed::ReadTrouble as Trouble;
     pub use truemirror_kafka::record_format::{describe, same};
     pub use truemirror_kafka::records::read_error::{ReadError, TransientError};
     pub use truemirror_kafka::records::reader::{
         ReadOptions, VisibleBatch, VisibleReader, may_pass,
     };
     pub use truemirror_kafka::records::tail::{Tail, content_bytes};
+
+    pub use crate::legacy::logs::tail;
+    pub use crate::legacy::renamed::ReadTrouble as Trouble;
 }
 
 pub mod words {

@@ -18,8 +18,9 @@ pub mod forecast {
 }
 
 pub mod groups {
-    pub use crate::legacy::tasks::run_groups as run;
     pub use truemirror_sync::groups::LastRound;
+
+    pub use crate::legacy::tasks::run_groups as run;
 }
 
 pub mod jobs {
@@ -35,6 +36,7 @@ pub mod read_only {
 }
 
 pub mod topics {
-    pub use crate::legacy::tasks::run_topics as run;
     pub use truemirror_sync::topics::{TopicsError, TopicsOptions};
+
+    pub use crate::legacy::tasks::run_topics as run;
 }

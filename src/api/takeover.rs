@@ -1,5 +1,6 @@
 //! Changes logs at the destination as only their leader can: removes their end, starts them at a
 //! later offset, or adds batches with holes.
 
-pub use crate::legacy::renamed::TakeoverTrouble as Trouble;
 pub use truemirror_takeover::{Cut, Takeover, TakeoverError};
+
+pub use crate::legacy::renamed::TakeoverTrouble as Trouble;

@@ -105,11 +105,12 @@ pub mod api {
 }
 
 pub mod batch {
-    pub use crate::legacy::renamed::BatchFault;
     pub use truemirror_wire::batch::{
         BatchError, BatchErrorKind, Batches, CutOff, HEADER_BYTES, MAGIC, ProducerStamp, RawBatch,
         rewrite_header,
     };
+
+    pub use crate::legacy::renamed::BatchFault;
 }
 
 pub mod bounded {
@@ -181,10 +182,11 @@ pub mod recode {
 }
 
 pub mod records {
-    pub use crate::legacy::renamed::RecordFault;
     pub use truemirror_wire::records::{
         Header, Record, RecordErrorKind, Records, RecordsError, is_abort_marker,
     };
+
+    pub use crate::legacy::renamed::RecordFault;
 }
 
 pub mod sasl {

@@ -25,12 +25,13 @@ use tracing::{error, info};
 use truemirror_config::{Config, Connection, FullConfig, Http, Listener, Security};
 use truemirror_coordinator::{CoordinatorParts, Coordinators, Handle, Sharing, StateTopic};
 use truemirror_domain::assign::offers::Offer;
+use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
 use truemirror_host as host;
 use truemirror_host::random::random;
 use truemirror_host::wall_clock_ms;
 use truemirror_http as http;
-use truemirror_kafka::cluster::{Cluster, ClusterOptions, Side};
+use truemirror_kafka::cluster::{Cluster, ClusterOptions};
 use truemirror_kafka::membership::{
     GroupError, GroupHandle, GroupMember, GroupOptions, Identity, StateTopicName, Wanted,
 };
@@ -40,9 +41,8 @@ use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
 use truemirror_readiness::Depth;
 use truemirror_security::{CertificateCallback, FileError, TlsServer, Users};
-use truemirror_server::Sources;
 use truemirror_server::{
-    self as server, Forecasts, ListenerOptions, ListenerSecurity, MirrorService,
+    Forecasts, ListenerOptions, ListenerSecurity, MirrorService, Sources, {self as server},
 };
 use truemirror_sync::topics::TopicsError;
 use truemirror_wire::mirror_rpc::MirrorMember;

@@ -12,13 +12,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
-use truemirror_config::{self as config, Changes, FullConfig, NameFilter};
-use truemirror_coordinator::TopicSelector;
-use truemirror_coordinator::{Handle, MirrorWork, Pairing, Upstream};
+use truemirror_config::{
+    Changes, FullConfig, NameFilter, {self as config},
+};
+use truemirror_coordinator::{Handle, MirrorWork, Pairing, TopicSelector, Upstream};
 use truemirror_domain::address::Address;
 use truemirror_domain::append::DRAIN;
 use truemirror_domain::assign::STATE_TOPIC;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::status::MirrorStatus;
 use truemirror_domain::topics::drill::is_of_drill;
@@ -28,25 +30,31 @@ use truemirror_failover::removals::Previews;
 use truemirror_failover::switch::Switcher;
 use truemirror_failover::write_fence::WriteFence;
 use truemirror_failover::{epochs, source_watch};
-use truemirror_kafka::cluster::Side;
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::membership::GroupHandle;
 use truemirror_kafka::network::dial::Secured;
 use truemirror_metrics::Metrics;
 use truemirror_mirror::status::cluster_status;
-use truemirror_mirror::{self as mirror, MirrorParts};
+use truemirror_mirror::{
+    MirrorParts, {self as mirror},
+};
 use truemirror_readiness::Inspector;
 use truemirror_removal::Settings;
 use truemirror_server::ConfiguredMirror;
-use truemirror_sync::access::read_only::{self, ReadOnly};
-use truemirror_sync::access::standby_fence;
-use truemirror_sync::access::{acls, quotas};
+use truemirror_sync::access::read_only::{
+    ReadOnly, {self},
+};
+use truemirror_sync::access::{acls, quotas, standby_fence};
 use truemirror_sync::configs::{ConfigSync, bulk_fill};
-use truemirror_sync::groups::{self, LastRound, SwitchRounds};
+use truemirror_sync::groups::{
+    LastRound, SwitchRounds, {self},
+};
 use truemirror_sync::jobs::Jobs;
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::late_starts;
-use truemirror_sync::topics::{self, TopicsOptions};
+use truemirror_sync::topics::{
+    TopicsOptions, {self},
+};
 use truemirror_takeover::Takeover;
 
 use super::view::MirrorView;

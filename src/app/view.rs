@@ -10,8 +10,7 @@ use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use truemirror_config::{Config, are_known_to_differ};
-use truemirror_coordinator::TopicSelector;
-use truemirror_coordinator::{Handle, LastRounds, MirrorWork, ReadModel};
+use truemirror_coordinator::{Handle, LastRounds, MirrorWork, ReadModel, TopicSelector};
 use truemirror_domain::address::Address;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::additions::Listing;
@@ -43,9 +42,9 @@ use truemirror_server::{ConfiguredMirror, Sources};
 use truemirror_sync::access::left_fences;
 use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::jobs::Jobs;
-use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 use truemirror_wire::mirror_rpc::{
-    DescribeClusterMirrorsRequest, EpochForecast, MirrorRemovals, RemovalQuery,
+    DescribeClusterMirrorsRequest, DescribeReadinessRequest, EpochForecast, MirrorRemovals,
+    RemovalQuery,
 };
 use truemirror_wire::switch_record::SwitchResult;
 

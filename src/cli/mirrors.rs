@@ -2,8 +2,9 @@
 
 use truemirror_config::{Config, Connection, Mirror, Security};
 use truemirror_domain::address::Address;
+use truemirror_domain::side::Side;
 use truemirror_domain::topics::prefix::TopicPrefix;
-use truemirror_kafka::cluster::{ClusterOptions, Side};
+use truemirror_kafka::cluster::ClusterOptions;
 use truemirror_kafka::network::dial::Secured;
 
 /// The configuration does not have the mirror.

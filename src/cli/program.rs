@@ -2,7 +2,9 @@
 //! not do the work of a command.
 
 use std::fmt::Display;
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -10,9 +12,7 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use tokio::runtime::Runtime;
 use tracing::error;
-use truemirror_config::choose_site;
-use truemirror_config::chosen_site;
-use truemirror_config::{Config, FullConfig, Log, LogFormat};
+use truemirror_config::{Config, FullConfig, Log, LogFormat, choose_site, chosen_site};
 use truemirror_domain::error_chain::chain;
 use truemirror_kafka::record_format::hide_records;
 
@@ -22,8 +22,9 @@ use crate::init::{InitArgs, InitFlags};
 use crate::logging::start_logging;
 use crate::mirrors::UnknownMirror;
 use crate::operate::route::Choice;
-use crate::operate::{self, OperateError};
-use crate::operate::{RouteFlags, TopicArgs};
+use crate::operate::{
+    OperateError, RouteFlags, TopicArgs, {self},
+};
 use crate::output::to_json;
 use crate::plan::{Plan, PlanArgs};
 use crate::reverse::{ReverseArgs, ReverseError};

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 
 use clap::Args;
 use toml::{Table, Value};
-use truemirror_config::ConfigError;
-use truemirror_config::{Config, ConfigErrors, HTTP_BIND, LISTENER_BIND};
-use truemirror_config::{tables_of, way_back};
+use truemirror_config::{
+    Config, ConfigError, ConfigErrors, HTTP_BIND, LISTENER_BIND, tables_of, way_back,
+};
 
 use super::ConfigArgs;
 use super::mirrors::{NotOneMirror, only};

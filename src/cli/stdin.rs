@@ -1,7 +1,9 @@
 //! Reads lines from standard input, and passwords without echo. Must not keep or validate a line.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{
+    IsTerminal, Read, Write, {self},
+};
 use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};

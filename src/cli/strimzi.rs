@@ -13,7 +13,9 @@ use truemirror_kafka::admin::{describe_configs, topic_configs};
 
 use super::ConfigArgs;
 use super::mirrors::{Endpoint, UnknownMirror, selected};
-use super::survey::{self, Connected, connect};
+use super::survey::{
+    Connected, connect, {self},
+};
 
 /// Topics of one DescribeConfigs.
 const DESCRIBED_AT_ONCE: usize = 100;

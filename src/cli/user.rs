@@ -1,7 +1,9 @@
 //! `truemirror user`: creates an entry for the users file of a listener. Must not read or write
 //! that file, nor show a password.
 
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 
 use clap::Args;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};

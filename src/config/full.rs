@@ -11,8 +11,10 @@ use toml::de::{DeTable, Deserializer};
 use truemirror_domain::state_topic::late_start::Start;
 
 use super::document::Document;
-use super::{BROKER_ID, Changes, Config, ConfigErrors, NamePatterns, keys, read_file};
-use super::{Mirror, read_document, sites};
+use super::{
+    BROKER_ID, Changes, Config, ConfigErrors, Mirror, NamePatterns, keys, read_document, read_file,
+    sites,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FullConfig {

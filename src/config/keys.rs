@@ -19,13 +19,11 @@ use super::security::{path, read_security, read_server_tls, secret};
 use super::servers::read_servers;
 use super::takeover::read_takeover;
 use super::{
-    Acks, AclFilter, Append, Config, Connection, Destination, Fetch, Fill, Group, Groups, Http,
-    Limits, Listener, Log, LogFormat, Mirror, NameFilter, OnUnselected, Policy, Quotas, Source,
-    State, Verify, read_advertised,
+    Acks, AclFilter, AddedMirrorKeys, Append, Config, Connection, Destination, Fetch, Fill,
+    FullConfig, Group, Groups, Http, Limits, Listener, Log, LogFormat, Mirror, NameFilter,
+    OnUnselected, Policy, Quotas, Source, State, Verify, read_advertised,
 };
-use super::{AddedMirrorKeys, FullConfig};
-use crate::topics::read_patterns;
-use crate::topics::read_topics;
+use crate::topics::{read_patterns, read_topics};
 
 const SERVERS: &str = "bootstrap_servers";
 const SERVERS_EXAMPLE: &str = "[\"kafka-1.example.org:9092\"]";

@@ -53,10 +53,8 @@ pub use self::full::{AddedMirrorKeys, FullConfig, tables_of};
 pub use self::kerberos::Keytab;
 pub use self::keys::{HTTP_BIND, LISTENER_BIND, is_topic_name};
 pub use self::lists::split_list;
-pub use self::location::Location;
-pub use self::location::Property;
-pub use self::properties::PropertiesError;
-pub use self::properties::{Properties, read_limited, refuse_pipe};
+pub use self::location::{Location, Property};
+pub use self::properties::{Properties, PropertiesError, read_limited, refuse_pipe};
 pub use self::security::{
     ClientTls, Identity, Login, Oauth, OauthClient, Sasl, SecretSource, Security, ServerTls,
     TokenOrigin,

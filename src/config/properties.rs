@@ -3,7 +3,9 @@
 
 use std::fmt;
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{
+    Read as _, {self},
+};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 

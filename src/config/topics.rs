@@ -6,10 +6,8 @@ use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::topics::prefix::TopicPrefix;
 
-use crate::document::Section;
-use crate::document::Text;
-use crate::{AddedMirrorKeys, NameFilter, OnUnselected, Topics};
-use crate::{NamePatterns, is_topic_name};
+use crate::document::{Section, Text};
+use crate::{AddedMirrorKeys, NameFilter, NamePatterns, OnUnselected, Topics, is_topic_name};
 
 /// Configs that depend on the cluster.
 const CONFIG_EXCLUDE: [&str; 6] = [

@@ -4,8 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_domain::access::acls::AclRule;
-use truemirror_domain::access::acls::ResourceType;
+use truemirror_domain::access::acls::{AclRule, ResourceType};
 use truemirror_domain::state_topic::late_start;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::topics::prefix::TopicPrefix;

@@ -9,8 +9,7 @@ use truemirror_domain::failback::history::{Author, Fact, History};
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
-use truemirror_domain::types::LeaderEpoch;
-use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
 use super::ReadModel;
 

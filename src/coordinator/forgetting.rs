@@ -1,15 +1,13 @@
 //! Removes the records of deleted mirrors and of ended topics from the state partitions of this
 //! process. Must not mark them.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use truemirror_domain::shard::Shard;
-use truemirror_domain::state_topic::notes::Note;
-use truemirror_domain::state_topic::notes::NoteKey;
+use truemirror_domain::state_topic::notes::{Note, NoteKey};
 use truemirror_domain::state_topic::route;
 
 use super::Coordinators;

@@ -522,7 +522,8 @@ mod tests {
         ended.await;
         assert_eq!(*loaded.borrow(), [1].into());
     }
-    use truemirror_kafka::cluster::{ClusterOptions, Side};
+    use truemirror_domain::side::Side;
+    use truemirror_kafka::cluster::ClusterOptions;
     use truemirror_kafka::membership::{GroupMember, GroupOptions, Identity};
 
     #[tokio::test]

@@ -11,22 +11,17 @@ use truemirror_domain::failback::history::History;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::shard::Shard;
-use truemirror_domain::state_topic::group_records::Ends;
-use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords};
-use truemirror_domain::state_topic::late_start;
-use truemirror_domain::state_topic::notes::AnyRecord;
-use truemirror_domain::state_topic::notes::Note;
-use truemirror_domain::state_topic::notes::{NoteKey, notes_about};
-use truemirror_domain::state_topic::route;
+use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords};
+use truemirror_domain::state_topic::notes::{AnyRecord, Note, NoteKey, notes_about};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{
     CoordinatorValue, LastMirrorEpochsValue, MirrorPartition, MirrorValue, PartitionValue,
     StateKey, StateRecord, StateValue, StoppedTopicValue, TopicValue,
 };
+use truemirror_domain::state_topic::{late_start, route};
 use truemirror_domain::topics::cleaning::{is_recorded, topic_stage};
 use truemirror_domain::topics::prefix::TopicPrefix;
-use truemirror_domain::types::TopicId;
-use truemirror_domain::types::TopicPartition;
+use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 
 /// No closure: it runs under the read lock, and a second read would deadlock with a waiting writer.

@@ -18,6 +18,7 @@ pub mod records;
 #[cfg(test)]
 mod rng;
 pub mod shard;
+pub mod side;
 pub mod state_topic;
 pub mod status;
 pub mod takeover;

@@ -6,18 +6,19 @@ pub mod random;
 pub mod simulated;
 pub mod workers;
 
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
-
-use rustix::time::{ClockId, clock_gettime};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
 
 /// Makes an `async fn` return a boxed future. Each crate that awaits a plain `async fn` compiles
 /// its whole body again, so large functions that other crates call have this attribute. It costs an
 /// allocation for each call.
 pub use async_recursion::async_recursion as boxed;
+use rustix::time::{ClockId, clock_gettime};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
 
 /// A connection, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}

@@ -3,11 +3,12 @@
 use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
-use truemirror_cli::check::{CheckReport, GrantFlags};
-use truemirror_cli::check::{Findings, Sites};
+use truemirror_cli::check::{CheckReport, Findings, GrantFlags, Sites};
 use truemirror_cli::init::{InitArgs, InitError, InitFlags};
 use truemirror_cli::mirrors::UnknownMirror;
-use truemirror_cli::operate::{self, ChangeArgs, OperateError, RemovalFlags, StartArgs};
+use truemirror_cli::operate::{
+    ChangeArgs, OperateError, RemovalFlags, StartArgs, {self},
+};
 use truemirror_cli::plan::Plan;
 use truemirror_cli::{AFTER_HELP, Command, Flags};
 use truemirror_config::Config;

@@ -11,12 +11,15 @@ use truemirror_app::AppError;
 use truemirror_config::{AclFilter, Config, FullConfig, NameFilter};
 use truemirror_coordinator::Upstream;
 use truemirror_domain::topics::desired::TopicSet;
-use truemirror_http::AddedSources;
-use truemirror_http::{Access, Sources};
+use truemirror_http::{Access, AddedSources, Sources};
 use truemirror_mirror::MirrorParts;
-use truemirror_sync::groups::{self, SwitchRounds};
+use truemirror_sync::groups::{
+    SwitchRounds, {self},
+};
 use truemirror_sync::jobs::context::MirrorContext;
-use truemirror_sync::topics::{self, TopicsError, TopicsOptions};
+use truemirror_sync::topics::{
+    TopicsError, TopicsOptions, {self},
+};
 
 /// Runs the daemon until SIGTERM or SIGINT. Reloads the mirrors of `path` on SIGHUP and after a
 /// change of the file. Keys for which [`Config`] has no field come from this file.

@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::time::Instant;
 use truemirror_domain::append::Effect;
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 
 use super::keys::{FetcherKey, LaneKey, PartitionKey, Tag};
 use super::response::{PartitionResponse, Response};

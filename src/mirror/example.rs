@@ -12,10 +12,11 @@ use tokio_util::sync::CancellationToken;
 use truemirror_config::Config;
 use truemirror_coordinator::Handle;
 use truemirror_domain::append::DRAIN;
+use truemirror_domain::side::Side;
 use truemirror_domain::topics::desired::{Hold, TopicEntry, TopicGate, TopicSet};
 use truemirror_domain::types::TopicId;
+use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::contact::Contact;
-use truemirror_kafka::cluster::{Cluster, Side};
 use truemirror_kafka::membership::GroupHandle;
 use truemirror_metrics::Metrics;
 

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{debug, warn};
-use truemirror_domain::append::{self, is_of_truemirror};
+use truemirror_domain::append::{
+    is_of_truemirror, {self},
+};
 use truemirror_domain::fill::{FillStage, Way};
 use truemirror_domain::partition::{State, Trim};
 use truemirror_domain::state_topic::state::PartitionState;

@@ -53,7 +53,7 @@ use truemirror_config::AddedMirrorKeys;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::append::{AppendMachine, Effect, PRODUCER_EXPIRATION};
 use truemirror_domain::partition::{Event, State};
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 
 use self::append::{Appenders, Markers, Reads};
 use self::bulk::Bulks;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use tokio::time::Instant;
+use truemirror_domain::side::Side;
 use truemirror_domain::throughput::rate_limit::Pace;
-use truemirror_kafka::cluster::Side;
 
 use super::effects::{Effects, Timer};
 

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_coordinator::{Unavailable, WriteResponse};
-use truemirror_domain::append::{self, EndRead, FillResponse, ProducerEntry};
+use truemirror_domain::append::{
+    EndRead, FillResponse, ProducerEntry, {self},
+};
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{Checked, SourceEnds, Undecided};
 use truemirror_domain::shard::PartitionWrite;

@@ -9,8 +9,9 @@ use futures::future::join_all;
 use tracing::{debug, info};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::groups::{GroupKind, group_kind};
+use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
-use truemirror_kafka::cluster::{Cluster, Lane, Side};
+use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
 use truemirror_kafka::consumer_groups::share_offsets::{knows_share_groups, shared_topics};
 

@@ -1,7 +1,6 @@
 //! Reads the facts of one cluster for a verdict. Must not judge them.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,11 +11,8 @@ use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_kafka::admin::acls::describe_acls;
 use truemirror_kafka::admin::describe_broker_configs;
 use truemirror_kafka::admin::quotas::describe_scram_users;
-use truemirror_kafka::cluster::Cluster;
-use truemirror_kafka::cluster::Metadata;
-use truemirror_kafka::cluster::{Lane, Topics};
-use truemirror_kafka::membership::described::DescribedMember;
-use truemirror_kafka::membership::described::describe_members;
+use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
+use truemirror_kafka::membership::described::{DescribedMember, describe_members};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::topic_ends;
 use truemirror_wire::error_code::ErrorCode;

@@ -17,17 +17,13 @@ mod tasks;
 mod topics;
 mod verdict;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
 use truemirror_config::{FullConfig, Mirror, NamePatterns};
-use truemirror_coordinator::Pairing;
-use truemirror_coordinator::ReadModel;
-use truemirror_coordinator::TopicSelector;
-use truemirror_coordinator::Upstream;
+use truemirror_coordinator::{Pairing, ReadModel, TopicSelector, Upstream};
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::snapshot::Direction as Side;
 use truemirror_domain::state_topic::state::DesiredState;

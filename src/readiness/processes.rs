@@ -2,12 +2,8 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::assign::offers::Duty;
-use truemirror_domain::assign::offers::Offer;
-use truemirror_domain::assign::offers::Offers;
-use truemirror_domain::assign::offers::Target;
-use truemirror_domain::assign::paths::blocked_listeners;
-use truemirror_domain::assign::paths::unreached_owner;
+use truemirror_domain::assign::offers::{Duty, Offer, Offers, Target};
+use truemirror_domain::assign::paths::{blocked_listeners, unreached_owner};
 use truemirror_domain::reasons::Code;
 use truemirror_kafka::membership::Identity;
 use truemirror_kafka::membership::described::DescribedMember;

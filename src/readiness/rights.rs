@@ -1,27 +1,22 @@
 //! The findings about applications that could not work at the destination: their ACLs and SCRAM
 //! users. Must not compare ACLs: `domain::failover::rights` does.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_coordinator::ReadModel;
-use truemirror_domain::access::acls::AclRule;
-use truemirror_domain::access::acls::{Operation, PatternType, ResourceType};
+use truemirror_domain::access::acls::{AclRule, Operation, PatternType, ResourceType};
 use truemirror_domain::failover::rights::{Client, Rights};
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::topics::read_only::rule;
-use truemirror_kafka::cluster::tools::PREFIXED;
-use truemirror_kafka::cluster::tools::in_prose;
+use truemirror_kafka::cluster::tools::{PREFIXED, in_prose};
 use truemirror_kafka::offsets::OffsetKind;
 
 use crate::Finding;
 use crate::Severity::{Note as Unchecked, Obstacle, Task};
 use crate::clusters::Access;
-use crate::direction::Direction;
-use crate::direction::IN_COMMAND;
-use crate::direction::in_words;
+use crate::direction::{Direction, IN_COMMAND, in_words};
 
 const ON_PURPOSE: &str = "If that is on purpose, add the principal to mirror.acls.ignore_principals, or switch with --ignore-rights";
 

@@ -1,16 +1,14 @@
 //! The findings that last until an operator has dealt with them: lost, late and rescued records,
 //! and fences that are gone.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;
 use std::sync::Arc;
 
 use truemirror_coordinator::Pairing;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::notes::Note;
-use truemirror_domain::topics::rescue::is_rescue_topic;
-use truemirror_domain::topics::rescue::rescue_prefix;
+use truemirror_domain::topics::rescue::{is_rescue_topic, rescue_prefix};
 use truemirror_domain::topics::write_fence::KEEP_FENCE;
 use truemirror_kafka::offsets::OffsetKind;
 

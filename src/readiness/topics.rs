@@ -1,24 +1,18 @@
 //! Accounts for each topic of the source that the mirror selects or has. Topics with the same cause
 //! share a finding.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::{Act, Reason as PlanReason};
 use truemirror_domain::failback::snapshot::Direction as Side;
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::notes::Note;
-use truemirror_domain::state_topic::state::DesiredState;
-use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::state_topic::values::MirrorPartition;
-use truemirror_domain::state_topic::values::PartitionValue;
-use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::status::with_command;
-use truemirror_domain::topics::ending::has_ended;
-use truemirror_domain::topics::ending::is_gone;
+use truemirror_domain::topics::ending::{has_ended, is_gone};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::quoted;
 

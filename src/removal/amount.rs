@@ -1,6 +1,6 @@
 //! Counts the records that a deletion or a truncation removes. Must not save them.
 
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 use truemirror_rescue::Rescue;
 use truemirror_verify::Surplus;
 

@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::side::Side;
 use truemirror_domain::topics::desired::Values;
 use truemirror_domain::types::{ProducerEpoch, ProducerId};
 use truemirror_kafka::admin::describe_cluster;
 use truemirror_kafka::admin::permissions::{CLUSTER_ACTION, missing};
-use truemirror_kafka::cluster::{Lane, Side};
+use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::network::connection::RequestError;
 use truemirror_verify::Ends;
 use truemirror_wire::api::txn_markers::{

@@ -5,6 +5,7 @@ use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_domain::side::Side;
 use truemirror_domain::takeover::Tiering;
 use truemirror_domain::topics::configs::to_be_held;
 use truemirror_domain::topics::desired::{Policy, Values, Wanted, creation, held_configs};
@@ -16,7 +17,7 @@ use truemirror_kafka::admin::{
     Configs, NewTopic, create_topic, describe_broker_configs, describe_configs, effective, passes,
     to_be_copied, topic_configs, validate_topic_configs,
 };
-use truemirror_kafka::cluster::{Lane, Side, Topics};
+use truemirror_kafka::cluster::{Lane, Topics};
 use truemirror_kafka::network::connection::Connection;
 use truemirror_kafka::offsets::transactions::{Listing, listing};
 use truemirror_rescue::create_rescue_topic;

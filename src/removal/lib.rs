@@ -18,8 +18,7 @@ use truemirror_verify::Surplus;
 pub use self::amount::Amount;
 pub use self::comparison::Verdict;
 pub use self::later_steps::{Extent, may_create};
-pub use self::obstacle::Obstacle;
-pub use self::obstacle::Resource;
+pub use self::obstacle::{Obstacle, Resource};
 pub use self::subject::{Settings, Subject, Unknown};
 
 /// The next thing that happens to a topic whose desired state is MIRRORING.

@@ -2,9 +2,10 @@
 //! request.
 
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
 use truemirror_kafka::admin::{AdminError, passes};
+use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::PREFIXED;
-use truemirror_kafka::cluster::{Cluster, Side};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::subject::Unknown;

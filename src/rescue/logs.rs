@@ -1,8 +1,9 @@
 //! Opens both logs of a partition, and reads their ends. Must not write, nor search where they
 //! part: `verify::surplus` does.
 
+use truemirror_domain::side::Side;
 use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::cluster::{Lane, Side};
+use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LastStable, LogStart};
 use truemirror_kafka::offsets::log_ends::LogEnds;
 use truemirror_kafka::records::log::Log;

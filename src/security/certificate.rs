@@ -16,7 +16,9 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 
 use super::secret::{Secret, read_secret_at};
-use super::store::{self, Chain};
+use super::store::{
+    Chain, {self},
+};
 use super::watched::FileError;
 
 /// The largest certificate file or store that is read. The authorities that a system trusts take

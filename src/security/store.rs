@@ -9,7 +9,9 @@ use x509_parser::der_parser::parse_der;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 
-use super::jks::{self, Jks};
+use super::jks::{
+    Jks, {self},
+};
 
 const JCEKS_MAGIC: &[u8] = b"\xce\xce\xce\xce";
 const WRONG_PASSWORD: &str = "cannot be opened: the password is wrong, or the store is damaged";

@@ -1,11 +1,10 @@
 //! Builds a value from files, and builds it again when the files change. While the new files are
 //! broken, the old value stays in use. Must not interpret the files.
 
-use std::fmt;
-use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::SystemTime;
+use std::{fmt, io};
 
 use tracing::{info, warn};
 use truemirror_domain::error_chain::chain;

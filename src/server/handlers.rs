@@ -13,18 +13,16 @@ use truemirror_domain::shard::{Refusal, TopicChange};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
-use truemirror_wire::mirror_rpc::DescribeReadinessResponse;
 use truemirror_wire::mirror_rpc::{
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
-    DescribeClusterMirrorsResponse, LastMirrorEpochPartition, LastMirrorEpochResult,
-    ListClusterMirrorsRequest, ListClusterMirrorsResponse, ListedMirror, MirrorResponse,
-    PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, ReadMirrorStatesRequest,
-    ReadMirrorStatesResponse, ReadMirrorStatesTopicResult, RecoverMirrorTopicsRequest,
-    RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse,
-    StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
-    StopMirrorTopicsResponse, WriteMirrorStatesRequest, WriteMirrorStatesResponse,
-    WriteMirrorStatesTopicResult,
+    DescribeClusterMirrorsResponse, DescribeReadinessRequest, DescribeReadinessResponse,
+    LastMirrorEpochPartition, LastMirrorEpochResult, ListClusterMirrorsRequest,
+    ListClusterMirrorsResponse, ListedMirror, MirrorResponse, PauseMirrorTopicsRequest,
+    PauseMirrorTopicsResponse, ReadMirrorStatesRequest, ReadMirrorStatesResponse,
+    ReadMirrorStatesTopicResult, RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse,
+    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsRequest,
+    StartMirrorTopicsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
+    WriteMirrorStatesRequest, WriteMirrorStatesResponse, WriteMirrorStatesTopicResult,
 };
 use truemirror_wire::switch_record::SwitchOptionsFields;
 

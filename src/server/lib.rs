@@ -41,9 +41,8 @@ use self::connection_error::{ConnectionError, ErrorLog};
 use self::dispatch::Dispatch;
 pub use self::forecast::Forecasts;
 use self::login::Login;
-pub use self::mirror_service::Sources;
 pub use self::mirror_service::{
-    ConfiguredMirror, MembersSource, MirrorService, MirrorsSource, StatusSource,
+    ConfiguredMirror, MembersSource, MirrorService, MirrorsSource, Sources, StatusSource,
 };
 pub use self::service::Service;
 

@@ -10,8 +10,9 @@ use truemirror_coordinator::{Handle, TopicSelector};
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::status::Status;
-use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
-use truemirror_wire::mirror_rpc::{EpochForecast, MirrorMember, MirrorRemovals, RemovalQuery};
+use truemirror_wire::mirror_rpc::{
+    DescribeReadinessRequest, EpochForecast, MirrorMember, MirrorRemovals, RemovalQuery,
+};
 use truemirror_wire::switch_record::SwitchResult;
 
 use super::forecast::Forecasts;

@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_coordinator::messages::{refused, unavailable};
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::shard::{PartitionWrite, Refusal};
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
+use truemirror_domain::state_topic::values::{
+    DataLoss, MirrorPartition, PartitionValue, TopicValue,
+};
 use truemirror_domain::topics::rescue::is_rescue_topic;
-use truemirror_wire::mirror_rpc::ACKNOWLEDGES_TASK;
 use truemirror_wire::mirror_rpc::{
-    ACKNOWLEDGES_WRITES, MirrorTopicName, MirrorTopicResult, RecoverMirrorTopicsRequest,
+    ACKNOWLEDGES_TASK, ACKNOWLEDGES_WRITES, MirrorTopicName, MirrorTopicResult,
+    RecoverMirrorTopicsRequest,
 };
 
 use super::changes::{Failure, topic_result};

@@ -2,12 +2,10 @@
 //! versions.
 
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
-use truemirror_wire::mirror_rpc::DescribeReadinessResponse;
-use truemirror_wire::mirror_rpc::MirrorResponse;
 use truemirror_wire::mirror_rpc::{
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
-    DescribeClusterMirrorsResponse, ListClusterMirrorsRequest, ListClusterMirrorsResponse,
+    DescribeClusterMirrorsResponse, DescribeReadinessRequest, DescribeReadinessResponse,
+    ListClusterMirrorsRequest, ListClusterMirrorsResponse, MirrorResponse,
     PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, ReadMirrorStatesRequest,
     ReadMirrorStatesResponse, RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse,
     ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsRequest,

@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use tokio::io::{DuplexStream, copy_bidirectional, duplex};
 use tokio::sync::watch;
-use tokio::task::{self, Id};
+use tokio::task::{
+    Id, {self},
+};
 use truemirror_host::simulated;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

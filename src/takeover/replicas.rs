@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
-use kafka_protocol::messages::{self, DescribeClusterRequest, DescribeTopicPartitionsRequest};
+use kafka_protocol::messages::{
+    DescribeClusterRequest, DescribeTopicPartitionsRequest, {self},
+};
 use truemirror_domain::address::Address;
 use truemirror_domain::takeover::{RealBroker, Step, without_isr};
 use truemirror_domain::types::{BrokerId, TopicPartition, by_topic};

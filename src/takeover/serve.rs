@@ -168,8 +168,7 @@ fn check_replicas(
 
 #[cfg(test)]
 mod tests {
-    use truemirror_domain::types::LeaderEpoch;
-    use truemirror_domain::types::TopicId;
+    use truemirror_domain::types::{LeaderEpoch, TopicId};
     use truemirror_kafka::cluster::{PartitionMetadata, TopicMetadata};
     use truemirror_wire::error_code::ErrorCode;
 

@@ -9,8 +9,9 @@ use truemirror_domain::partition::Hidden;
 use truemirror_domain::records::align::{
     AlignFailure, Ends, InitialCheck, Ownership, Shared, first_look,
 };
+use truemirror_domain::side::Side;
 use truemirror_domain::types::{LeaderEpoch, ProducerId, TopicPartition};
-use truemirror_kafka::cluster::{Lane, Side};
+use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds};
 use truemirror_kafka::records::reader::{ReadError, VisibleReader};

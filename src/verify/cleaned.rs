@@ -7,8 +7,8 @@
 
 use std::ops::Range;
 
+use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
-use truemirror_kafka::cluster::Side;
 
 use super::guarantees::Guarantees;
 use super::sides::{Sides, Unread};

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 use truemirror_wire::records::Record;
 
 /// The most keys that are remembered for both sides together: about 50 MB.

@@ -2,7 +2,7 @@
 //! a difference.
 
 use truemirror_domain::records::compaction::ALL_OFFSETS;
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 use truemirror_kafka::record_format::differing_parts;
 use truemirror_kafka::records::reader::{ReadError, VisibleReader};
 use truemirror_wire::records::Record;

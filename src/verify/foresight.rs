@@ -8,8 +8,8 @@ use truemirror_domain::failback::history::stopped_ends;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::records::compaction::CompactionNotes;
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
-use truemirror_kafka::cluster::Side;
 
 use super::alignment::{Alignment, Request, align};
 use super::bounds::read_bounds;

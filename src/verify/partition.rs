@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::align::Shared;
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 use truemirror_kafka::record_format::describe;
 use truemirror_kafka::records::reader::ReadError;
 

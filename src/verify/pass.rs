@@ -1,7 +1,7 @@
 //! Compares a range of both logs in one pass, record by record, up to the first difference. Must
 //! not interpret the ends of the logs.
 
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 use truemirror_kafka::record_format::describe;
 
 use super::Progress;

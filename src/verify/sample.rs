@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::side::Side;
 use truemirror_domain::types::{TopicId, TopicPartition};
-use truemirror_kafka::cluster::{Cluster, Side};
+use truemirror_kafka::cluster::Cluster;
 
 use super::guarantees::Guarantees;
 use super::partition::PartitionCheck;

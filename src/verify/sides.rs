@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::records::compaction::ALL_OFFSETS;
+use truemirror_domain::side::Side;
 use truemirror_domain::types::{TopicId, TopicPartition};
-use truemirror_kafka::cluster::{Cluster, Side};
+use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::{ReadError, VisibleBatch};
 

@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::align::{COMPARED_OFFSETS, Shared};
+use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, TopicPartition};
-use truemirror_kafka::cluster::{Side, Topics};
+use truemirror_kafka::cluster::Topics;
 use truemirror_kafka::records::reader::{ReadError, TransientError};
 use truemirror_kafka::records::tail::proof_start;
 

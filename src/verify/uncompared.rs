@@ -9,8 +9,8 @@ use std::ops::Range;
 
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::records::align::Shared;
+use truemirror_domain::side::Side;
 use truemirror_domain::types::LeaderEpoch;
-use truemirror_kafka::cluster::Side;
 use truemirror_wire::empties::is_empty;
 
 use super::ends::Ends;

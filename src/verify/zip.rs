@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use futures::future::try_join_all;
 use truemirror_domain::append::is_of_truemirror;
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 use truemirror_kafka::records::reader::{VisibleBatch, VisibleReader};
 use truemirror_wire::records::Record;
 

@@ -284,7 +284,8 @@ mod tests {
 
     #[test]
     fn the_numbers_are_those_of_another_implementation() {
-        use kafka_protocol::{ResponseError, error::ParseResponseErrorCode};
+        use kafka_protocol::ResponseError;
+        use kafka_protocol::error::ParseResponseErrorCode;
         for number in -1..134 {
             let Some(theirs) = number.err() else { continue };
             if let ResponseError::Unknown(_) = theirs {

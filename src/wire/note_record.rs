@@ -10,9 +10,13 @@ use truemirror_domain::state_topic::values::{
 };
 
 use crate::bounded::EncodeError;
-use crate::commands_record::{self, COMMANDS};
+use crate::commands_record::{
+    COMMANDS, {self},
+};
 use crate::group_record::INHERITED;
-use crate::state_record::{self, StateRecordError};
+use crate::state_record::{
+    StateRecordError, {self},
+};
 
 fn with_type(key: &Bytes, type_id: i16) -> Bytes {
     let mut new = BytesMut::new();

@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use truemirror_domain::assign::offers::Duty;
-use truemirror_domain::assign::offers::Paths;
-use truemirror_domain::assign::offers::Target;
+use truemirror_domain::assign::offers::{Duty, Paths, Target};
 use truemirror_domain::types::BrokerId;
 
 use crate::bounded::{EncodeError, Reader, Writer};

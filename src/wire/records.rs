@@ -5,7 +5,9 @@
 //! Layout: `DefaultRecord` of Kafka. Compression framings: `Compression*` classes of Kafka, and
 //! what other clients write.
 
-use std::io::{self, Read};
+use std::io::{
+    Read, {self},
+};
 
 use bytes::{Buf, Bytes};
 use thiserror::Error;

@@ -430,7 +430,9 @@ macro_rules! wire_api {
     };
 }
 
-pub(crate) use {default_of, wire_api, wire_struct};
+pub(crate) use default_of;
+pub(crate) use wire_api;
+pub(crate) use wire_struct;
 
 /// The tag section: the fields that differ from their defaults.
 pub(crate) fn put_tagged<const N: usize>(w: &mut Writer, fields: [Option<(u32, Writer)>; N]) {

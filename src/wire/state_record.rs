@@ -18,7 +18,9 @@ use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 
 use super::bounded::{DecodeError, EncodeError, Reader, Writer};
 use super::epochs_record::LeaderEpochsFields;
-use super::group_record::{self, COMMITS, CONFIGS, INHERITED};
+use super::group_record::{
+    COMMITS, CONFIGS, INHERITED, {self},
+};
 use super::history_record::{HistoryFields, PartitionHistoryFields};
 use super::schema::{Field, Layout, wire_struct};
 use super::switch_record::SwitchFields;
@@ -701,8 +703,7 @@ mod tests {
         LateProducer, SourceWatch, WatchedPartition,
     };
     use truemirror_domain::state_topic::values::{LeaderEpochs, Origin, Raise};
-    use truemirror_domain::types::BrokerId;
-    use truemirror_domain::types::ProducerId;
+    use truemirror_domain::types::{BrokerId, ProducerId};
 
     use super::*;
 

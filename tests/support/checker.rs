@@ -6,13 +6,10 @@ use std::collections::{BTreeMap, HashSet};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use rdkafka::ClientConfig;
-use rdkafka::Offset;
-use rdkafka::Timestamp;
-use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Headers, Message};
+use rdkafka::{ClientConfig, Offset, Timestamp, TopicPartitionList};
 use tokio::time::Instant;
 
 use super::HANG;

@@ -16,9 +16,8 @@ use kafka_protocol::messages::{
     GroupId, OffsetCommitRequest, OffsetFetchRequest, ShareGroupHeartbeatRequest, TopicName,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
-use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
-use rdkafka::{Offset, TopicPartitionList};
+use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
 use super::kafka::KafkaCluster;
 use super::{client, poll_until};

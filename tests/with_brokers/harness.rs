@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::support::checker::{CheckOptions, assert_equal, compare, read_all};
 use crate::support::ends::{ends, wait_for_same_end};
 use crate::support::kafka::{ClusterOptions, ConfigOf, KafkaCluster, shared_pair, unique};
@@ -15,7 +17,6 @@ use crate::support::producer::{
 use crate::support::proxy::{Action, Mode, Rule};
 use crate::support::segments::{batch_count, batches};
 use crate::support::status::scaled;
-use tokio::time::Instant;
 
 const PRODUCE: i16 = 0;
 const METADATA: i16 = 3;

@@ -2,7 +2,7 @@
 //! change them.
 
 use truemirror_config::Mirror;
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 
 use super::permissions::{ALTER, ALTER_CONFIGS, Operation, lacks};
 use super::report::CheckReport;

@@ -13,7 +13,8 @@ use kafka_protocol::messages::{
 use tokio_util::task::TaskTracker;
 use truemirror_config as config;
 use truemirror_domain::error_chain::chain;
-use truemirror_kafka::cluster::{Side, cluster_id_of};
+use truemirror_domain::side::Side;
+use truemirror_kafka::cluster::cluster_id_of;
 use truemirror_kafka::network::connect::{Address, ConnectError};
 use truemirror_kafka::network::connection::{Connection, ConnectionOptions, UnsupportedVersion};
 use truemirror_kafka::network::dial::Secured;
@@ -30,7 +31,9 @@ use truemirror_wire::schema::Request;
 
 use super::report::{CheckReport, some};
 use crate::mirrors::Endpoint;
-use crate::survey::{self, Connected};
+use crate::survey::{
+    Connected, {self},
+};
 
 /// An API that truemirror uses.
 struct Need {

@@ -27,11 +27,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use truemirror_config::ConfigErrors;
-use truemirror_config::FullConfig;
-use truemirror_config::{Config, Mirror};
-use truemirror_coordinator::ReadModel;
-use truemirror_coordinator::TopicSelector;
+use truemirror_config::{Config, ConfigErrors, FullConfig, Mirror};
+use truemirror_coordinator::{ReadModel, TopicSelector};
 use truemirror_domain::error_chain::chain;
 use truemirror_kafka::admin::{describe_broker_configs, permissions};
 
@@ -39,9 +36,13 @@ use self::clusters::connect;
 pub use self::grants::{GrantFlags, Grants, grants};
 pub use self::report::{CheckReport, Findings, Row, Verdict};
 use super::mirrors::Endpoint;
-use super::plan::{self, Action};
+use super::plan::{
+    Action, {self},
+};
 use super::survey::topics::plan_topics;
-use super::survey::{self, Connected, Pair};
+use super::survey::{
+    Connected, Pair, {self},
+};
 
 /// The configuration of this site, and with the file of a pair that of the other site.
 pub struct Sites {

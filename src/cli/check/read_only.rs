@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::side::Side;
 use truemirror_domain::topics::read_only::{ReadOnlyPolicy, probe_group, topic_of};
 use truemirror_kafka::admin::acls::no_super_user;
-use truemirror_kafka::cluster::Side;
 use truemirror_kafka::cluster::tools::quoted;
 
 use super::permissions::{ALTER, lacks};

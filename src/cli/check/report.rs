@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::Serialize;
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 
 use super::grants::Script;
 use crate::output::{abridged, framed_table};

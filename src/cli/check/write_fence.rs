@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 
 use super::permissions::{ALTER, lacks};
 use super::report::{CheckReport, some};

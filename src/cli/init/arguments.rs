@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use truemirror_config::is_topic_name;
-use truemirror_config::{Server, split_servers};
+use truemirror_config::{Server, is_topic_name, split_servers};
 use truemirror_domain::address::{Address, BadAddress};
 
 use crate::ConfigArgs;

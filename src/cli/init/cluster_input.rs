@@ -7,10 +7,9 @@ use std::time::Duration;
 use truemirror_config::{ConfigErrors, Security};
 use truemirror_domain::address::{Address, BadAddress};
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
 use truemirror_kafka::admin::acls::has_no_authorizer;
-use truemirror_kafka::cluster::{
-    Cluster, ClusterError, ClusterOptions, Lane, Metadata, Side, Topics,
-};
+use truemirror_kafka::cluster::{Cluster, ClusterError, ClusterOptions, Lane, Metadata, Topics};
 use truemirror_kafka::network::dial::Secured;
 
 use super::arguments::Servers;

@@ -1,8 +1,12 @@
 //! Writes the files of `init`: the configuration and typed passwords. Never replaces a file without
 //! consent. Must not prompt.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::fs::{
+    File, OpenOptions, {self},
+};
+use std::io::{
+    Write, {self},
+};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 

@@ -3,7 +3,7 @@
 
 use std::io::Read as _;
 
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 use truemirror_security::{Store, store_kind};
 
 use super::files::Files;

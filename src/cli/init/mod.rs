@@ -15,13 +15,16 @@ mod request;
 mod security;
 mod text;
 
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use truemirror_config::{Config, ConfigErrors, is_topic_name};
 use truemirror_domain::address::BadAddress;
-use truemirror_kafka::cluster::{Metadata, Side};
+use truemirror_domain::side::Side;
+use truemirror_kafka::cluster::Metadata;
 
 use self::arguments::Servers;
 pub use self::arguments::{InitArgs, InitFlags};
@@ -30,8 +33,7 @@ use self::files::Files;
 use self::prompt::Prompt;
 use self::request::{Request, request};
 use self::security::Keys;
-use self::text::Settings;
-use self::text::{Detected, Draft, configuration, shortened, usual};
+use self::text::{Detected, Draft, Settings, configuration, shortened, usual};
 use super::output::counted;
 use super::selection::{Selection, literal, topic_list};
 use super::stdin::StdinError;

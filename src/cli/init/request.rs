@@ -1,21 +1,19 @@
 //! Joins the arguments of `init` and the configuration of MirrorMaker 2; the arguments win. Must
 //! not connect or prompt.
 
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use truemirror_config::decode;
-use truemirror_config::read_limited;
-use truemirror_config::refuse_pipe;
-use truemirror_config::{Properties, resolved};
-use truemirror_kafka::cluster::Side;
+use truemirror_config::{Properties, decode, read_limited, refuse_pipe, resolved};
+use truemirror_domain::side::Side;
 
 use super::InitError;
 use super::arguments::{InitArgs, InitFlags, Servers};
 use super::cluster_input::{Given, flag};
 use super::mm2::converted::Converted;
 use super::mm2::documents::convert;
-use super::mm2::{self, Cluster, Flow};
+use super::mm2::{
+    Cluster, Flow, {self},
+};
 use super::security::Keys;
 use super::text::Settings;
 use crate::selection::Selection;

@@ -264,7 +264,7 @@ fn best(offered: &str) -> Option<&'static str> {
 mod tests {
     use std::sync::Arc;
 
-    use truemirror_kafka::cluster::Side;
+    use truemirror_domain::side::Side;
     use truemirror_kafka::network::errors::{LostReason, RequestError};
     use truemirror_wire::sasl::Mechanism;
 

@@ -12,8 +12,7 @@ use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 
 use super::security::Keys;
 use crate::output::{abridged, counted};
-use crate::quoting::key;
-use crate::quoting::value;
+use crate::quoting::{key, value};
 
 /// The most names in one comment.
 const NAMED: usize = 20;

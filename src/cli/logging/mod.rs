@@ -4,7 +4,9 @@ mod bursts;
 mod targets;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::io::{self, IsTerminal};
+use std::io::{
+    IsTerminal, {self},
+};
 use std::panic;
 
 use tracing::error;

@@ -1,17 +1,18 @@
 //! Commands that change the desired state of topics: sends the call and prints the outcome. Must
 //! not check if a change is allowed: the server does.
 
-use std::io::{self, BufRead, Write};
+use std::io::{
+    BufRead, Write, {self},
+};
 use std::sync::Arc;
 
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_host as host;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::ACKNOWLEDGES_TASK;
 use truemirror_wire::mirror_rpc::{
-    ACKNOWLEDGES_WRITES, DescribedMirror, DescribedMirrorTopic, MirrorTopicName, MirrorTopicResult,
-    PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest,
-    StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
+    ACKNOWLEDGES_TASK, ACKNOWLEDGES_WRITES, DescribedMirror, DescribedMirrorTopic, MirrorTopicName,
+    MirrorTopicResult, PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest,
+    ResumeMirrorTopicsRequest, StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
 };
 use truemirror_wire::switch_record::SwitchOptionsFields;
 

@@ -9,8 +9,7 @@ use truemirror_domain::failover::source_liveness::VERDICT_WAIT;
 use truemirror_domain::reasons::Code;
 use truemirror_readiness::{Depth, Finding, Report, Severity};
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
-use truemirror_wire::mirror_rpc::MirrorResponse;
+use truemirror_wire::mirror_rpc::{DescribeReadinessRequest, MirrorResponse};
 
 use super::server::{OperateError, Server, ServerArgs, accepted};
 use crate::selection::Selection;

@@ -22,7 +22,9 @@ mod topics;
 mod watch;
 mod writable;
 
-use std::io::{self, IsTerminal};
+use std::io::{
+    IsTerminal, {self},
+};
 
 use clap::Args;
 use truemirror_config::NamePatterns;

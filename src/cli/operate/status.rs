@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_host as host;
 use truemirror_readiness::{Depth, Finding, Severity, Verdict};
 use truemirror_wire::mirror_rpc::DescribedMirror;

@@ -8,7 +8,9 @@ use truemirror_host as host;
 
 use super::change::{TopicCommand, confirm, write};
 use super::epochs;
-use super::forecast::{self, LimitArgs, halted};
+use super::forecast::{
+    LimitArgs, halted, {self},
+};
 use super::server::OperateError;
 use super::topics::Resolved;
 use super::writable::until_writable;

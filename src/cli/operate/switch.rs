@@ -2,7 +2,9 @@
 //! a step: the mirror's coordinator does.
 
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal};
+use std::io::{
+    IsTerminal, {self},
+};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,13 +23,12 @@ use truemirror_wire::mirror_rpc::{
 use truemirror_wire::switch_record::{SwitchOptionsFields, SwitchResult};
 
 use super::change::{confirm, write};
-use super::epochs;
-use super::findings;
 use super::members::address_of;
 use super::server::{OperateError, Server, ServerArgs, accepted, secured};
 use super::stop::RESTART;
 use super::topics::TopicArgs;
 use super::writable::until_writable;
+use super::{epochs, findings};
 use crate::output::{abridged, counted};
 use crate::selection::Selection;
 

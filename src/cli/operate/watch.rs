@@ -1,6 +1,8 @@
 //! `--watch`: prints an output again and again. Must not make the output.
 
-use std::io::{self, IsTerminal};
+use std::io::{
+    IsTerminal, {self},
+};
 use std::time::Duration;
 
 use tokio::time::sleep;

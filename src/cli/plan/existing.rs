@@ -13,7 +13,9 @@ use truemirror_takeover::Takeover;
 
 use super::rows::{Action, Row};
 use crate::survey::topics::{MirrorTopics, TopicPlan, count};
-use crate::survey::{self, Pair};
+use crate::survey::{
+    Pair, {self},
+};
 
 const WHAT: &str = "existing topic";
 

@@ -27,7 +27,9 @@ pub use self::rows::{Action, Plan, Row};
 use super::ConfigArgs;
 use super::mirrors::{Endpoint, UnknownMirror, selected};
 use super::survey::topics::plan_topics;
-use super::survey::{self, Pair, connect};
+use super::survey::{
+    Pair, connect, {self},
+};
 
 /// Arguments of `plan`.
 #[derive(Debug, Args)]

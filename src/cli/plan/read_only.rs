@@ -135,7 +135,7 @@ fn new_row(mirror: &str, topic: &Arc<str>, there: &BTreeSet<AclRule>, tools: &To
 #[cfg(test)]
 mod tests {
     use truemirror_domain::access::acls::example_rule as allow_read;
-    use truemirror_kafka::cluster::Side;
+    use truemirror_domain::side::Side;
 
     use super::*;
 

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::output::{abridged, grouped};
-use crate::output::{framed_table, to_json};
+use crate::output::{abridged, framed_table, grouped, to_json};
 
 /// The action of `run`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

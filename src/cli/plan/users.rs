@@ -71,7 +71,7 @@ fn missing_users(mirror: &str, source: &Users, destination: &Users, tools: &Tool
 
 #[cfg(test)]
 mod tests {
-    use truemirror_kafka::cluster::Side;
+    use truemirror_domain::side::Side;
 
     use super::*;
 

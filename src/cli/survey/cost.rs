@@ -19,7 +19,9 @@ use truemirror_domain::types::BrokerId;
 use truemirror_kafka::records::cleaner::broker_obstacle;
 use truemirror_takeover::TAKEOVER_PARTITIONS;
 
-use super::stretches::{self, Part, TopicStretches, number};
+use super::stretches::{
+    Part, TopicStretches, number, {self},
+};
 use super::{Pair, SurveyError};
 use crate::output::{abridged, counted};
 

@@ -20,14 +20,13 @@ use truemirror_coordinator::{ReadModel, TopicSelector, Upstream};
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::quotas::Quotas;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::admin::acls::describe_acls;
 use truemirror_kafka::admin::quotas::describe_quotas;
 use truemirror_kafka::admin::{AdminError, describe_cluster};
 use truemirror_kafka::cluster::tools::Tools;
-use truemirror_kafka::cluster::{
-    Cluster, ClusterOptions, Lane, Metadata, Side, TopicMetadata, Topics,
-};
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Metadata, TopicMetadata, Topics};
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_removal as removal;

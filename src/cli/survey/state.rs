@@ -7,13 +7,11 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use truemirror_config as config;
-use truemirror_coordinator::Upstream;
-use truemirror_coordinator::{ReadModel, read_elsewhere};
+use truemirror_coordinator::{ReadModel, Upstream, read_elsewhere};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
 use truemirror_kafka::admin::{Configs, NewTopic, create_topic, describe_configs};
-use truemirror_kafka::cluster::Topics;
-use truemirror_kafka::cluster::{Cluster, Metadata};
+use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::{Connected, SurveyError};

@@ -19,7 +19,9 @@ use truemirror_kafka::offsets::times::look_up;
 use truemirror_kafka::records::cleaner::{compaction_lag, horizon};
 use truemirror_verify::{Ends, VerifyOptions, read_ends};
 
-use super::samples::{self, Uncopied};
+use super::samples::{
+    Uncopied, {self},
+};
 use super::topics::configs;
 use super::{Connected, Pair, SurveyError};
 

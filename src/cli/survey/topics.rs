@@ -10,6 +10,7 @@ use truemirror_coordinator::{Earlier, Pairing};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::pair_words::mirror_loop;
 use truemirror_domain::failback::planner::{Act, Reason};
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{
     Creation, Policy, SourceConfigs, Step, Wanted, belongs_to_its_owner, creation, next_step,
@@ -19,7 +20,7 @@ use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::admin::{
     AdminError, Configs, Creatable, NewTopic, creatable_topic, describe_configs, topic_configs,
 };
-use truemirror_kafka::cluster::{Side, TopicMetadata};
+use truemirror_kafka::cluster::TopicMetadata;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::{Connected, POLICY, Pair, SurveyError};

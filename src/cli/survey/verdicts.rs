@@ -5,14 +5,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::timeout;
-use truemirror_config::FullConfig;
-use truemirror_config::Mirror;
-use truemirror_coordinator::Pairing;
-use truemirror_coordinator::ReadModel;
-use truemirror_coordinator::Upstream;
+use truemirror_config::{FullConfig, Mirror};
+use truemirror_coordinator::{Pairing, ReadModel, Upstream};
 use truemirror_domain::reasons::Code;
-use truemirror_kafka::cluster::Cluster;
-use truemirror_kafka::cluster::Topics;
+use truemirror_kafka::cluster::{Cluster, Topics};
 use truemirror_readiness::{Depth, Finding, Inspector, Severity, Verdict};
 
 use super::state;

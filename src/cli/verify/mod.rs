@@ -4,7 +4,9 @@
 mod json;
 mod text;
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{
+    IsTerminal, Write, {self},
+};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,10 +24,9 @@ use truemirror_verify::{
     verify_with_history,
 };
 
-use super::ConfigArgs;
 use super::mirrors::{Endpoint, UnknownMirror, selected};
 use super::selection::{Selection, topic_list};
-use super::survey;
+use super::{ConfigArgs, survey};
 
 /// Refresh interval of the progress bar.
 const BAR_INTERVAL: Duration = Duration::from_millis(200);

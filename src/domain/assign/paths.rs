@@ -5,8 +5,7 @@
 //! member has had better paths for a while. So a cluster that is dead for all members moves no
 //! work.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 

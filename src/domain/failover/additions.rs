@@ -75,8 +75,9 @@ impl Wait {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use PartitionState::{Failed, LogTruncation, Mirroring, Unknown};
+
+    use super::*;
 
     #[test]
     fn a_stop_waits_for_partitions_whose_copy_has_not_begun() {

@@ -1,8 +1,7 @@
 //! Compares the rights of applications at both clusters. Must not send requests. Hosts and super
 //! users are not known here.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};

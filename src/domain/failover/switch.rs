@@ -291,8 +291,9 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use SwitchStep::{Check, Commits, Compare, Quiet, Records};
+
+    use super::*;
 
     const fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)

@@ -1,7 +1,6 @@
 //! Collects the records of requests before the append. Must not decide which changes are allowed.
 
-use std::collections::BTreeMap;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::{Shard, topic_key};

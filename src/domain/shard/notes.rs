@@ -1,15 +1,12 @@
 //! Records notes, and removes the records of topics that have ended. Must not decide whether a
 //! topic has ended.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Draft, Shard};
 use crate::state_topic::group_records::Ends;
-use crate::state_topic::notes::AnyRecord;
-use crate::state_topic::notes::Note;
-use crate::state_topic::notes::NoteKey;
+use crate::state_topic::notes::{AnyRecord, Note, NoteKey};
 use crate::state_topic::values::{GroupKey, StateKey};
 
 /// True for a key that ends with the topic of the note.

@@ -12,7 +12,7 @@ use crate::access::acls::example_rule as rule;
 use crate::state_topic::notes::Note;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::state::PartitionState::{
-    self, Failed, LogTruncation, Mirroring, Paused, Pausing, Stopped, Stopping, Unknown,
+    Failed, LogTruncation, Mirroring, Paused, Pausing, Stopped, Stopping, Unknown, {self},
 };
 use crate::state_topic::values::{CoordinatorValue, DataLoss, Divergence};
 use crate::types::{LeaderEpoch, TopicId, TopicPartition};

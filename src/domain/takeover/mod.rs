@@ -26,6 +26,5 @@ mod model;
 pub use self::cut_log::{CutLog, FollowerRequest, FollowerResponse};
 pub use self::placement::{RealBroker, is_added, is_stray, largest_rack, obeys_cordon, without_us};
 pub use self::served_log::{Demand, Served, ServedLog, Unserved};
-pub use self::steps::without_isr;
-pub use self::steps::{AbortReason, Aim, Shown, Step, next};
+pub use self::steps::{AbortReason, Aim, Shown, Step, next, without_isr};
 pub use self::uploads::{Tiering, Uncuttable, Uploads};

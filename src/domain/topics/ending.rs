@@ -3,8 +3,7 @@
 
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::TopicValue;
-use crate::topics::desired::TopicIdentity;
-use crate::topics::desired::sight;
+use crate::topics::desired::{TopicIdentity, sight};
 use crate::types::TopicId;
 
 /// True if a cluster that lists `found` under a name has lost the `known` topic.

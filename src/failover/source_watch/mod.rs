@@ -11,8 +11,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info, warn};
-use truemirror_coordinator::TopicSelector;
-use truemirror_coordinator::Upstream;
+use truemirror_coordinator::{TopicSelector, Upstream};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::forgotten_producers::{
     Look, Successor, add_producers, aged, deleted, go_on_at, listed,

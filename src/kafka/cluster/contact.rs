@@ -7,8 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{info, warn};
 use truemirror_domain::error_chain::chain;
-
-use crate::cluster::Side;
+use truemirror_domain::side::Side;
 
 /// Whether one cluster answers. All users of the cluster share this value.
 #[derive(Debug)]

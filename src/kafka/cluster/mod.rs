@@ -21,6 +21,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 use truemirror_config as config;
+use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_host::random::{random, shuffle};
 use truemirror_wire::api::admin::text;
@@ -43,24 +44,6 @@ const TRIED_AT_ONCE: usize = 3;
 
 /// The most tries of one refresh. A lost connection leads to another try at another broker.
 const REFRESH_TRIES: u32 = 3;
-
-/// The role of a cluster in a mirror, for logs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Side {
-    /// The cluster that records are copied from.
-    Source,
-    /// The cluster that records are copied to.
-    Destination,
-}
-
-impl fmt::Display for Side {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Source => "source",
-            Self::Destination => "destination",
-        })
-    }
-}
 
 /// How to reach a cluster.
 #[derive(Clone, Debug)]

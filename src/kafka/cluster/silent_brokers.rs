@@ -1,8 +1,7 @@
 //! A broker that falls silent closes no connection. This file keeps it from costing more than the
 //! time in which Kafka notices it.
 
-use std::sync::Arc;
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};

@@ -1,10 +1,11 @@
 //! Commands of Kafka's own tools that an operator can paste into a shell. Must not run them, nor
 //! decide which rights are needed.
 
+use truemirror_domain::side::Side;
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::TopicPartition;
 
-use crate::cluster::{Cluster, ClusterOptions, Side};
+use crate::cluster::{Cluster, ClusterOptions};
 use crate::network::dial::Secured;
 
 /// Stands for a principal that only the broker knows. A shell refuses the command until the

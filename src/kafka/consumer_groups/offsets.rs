@@ -21,8 +21,7 @@ use truemirror_wire::api::groups::{FindCoordinatorRequest, FindCoordinatorRespon
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::cluster::{Cluster, Lane};
-pub use crate::consumer_groups::committed::passes;
-pub use crate::consumer_groups::committed::{Committed, GroupOffsets};
+pub use crate::consumer_groups::committed::{Committed, GroupOffsets, passes};
 use crate::consumer_groups::share_offsets::{
     alter_share_offsets, fetch_share_offsets, knows_share_groups,
 };

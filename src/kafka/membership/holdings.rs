@@ -7,9 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::{Notify, watch};
 use truemirror_domain::assign::STATE_TOPIC;
-use truemirror_domain::assign::offers::Offer;
-use truemirror_domain::assign::offers::Offers;
-use truemirror_domain::assign::offers::Paths;
+use truemirror_domain::assign::offers::{Offer, Offers, Paths};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_wire::consumer_protocol::MemberData;
 

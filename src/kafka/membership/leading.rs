@@ -6,14 +6,18 @@ use std::sync::Arc;
 
 use tracing::warn;
 use truemirror_domain::assign::offers::{Offer, Offers, assign_offered};
-use truemirror_domain::assign::{self, Assignment, Member, Shares, Work};
+use truemirror_domain::assign::{
+    Assignment, Member, Shares, Work, {self},
+};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_wire::api::groups::{JoinGroupResponseMember, SyncGroupRequestAssignment};
 use truemirror_wire::bounded::EncodeError;
 use truemirror_wire::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupData, MemberData, decode, encode,
 };
-use truemirror_wire::paths::{self, Reports};
+use truemirror_wire::paths::{
+    Reports, {self},
+};
 
 use super::offering::offer_of;
 use super::{Identity, StateTopicName, Wanted};

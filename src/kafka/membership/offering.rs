@@ -9,7 +9,9 @@ use truemirror_domain::assign::offers::{Offer, OfferedTopic, Offers};
 use truemirror_domain::types::BrokerId;
 use truemirror_wire::bounded::EncodeError;
 use truemirror_wire::consumer_protocol::{MemberData, MemberMirror, MemberTopic};
-use truemirror_wire::paths::{self, Reports};
+use truemirror_wire::paths::{
+    Reports, {self},
+};
 
 use super::GroupMember;
 

@@ -1,11 +1,10 @@
 //! Makes a byte stream to a host. Resolves the name anew at every attempt, and tries every address.
 //! Must not know the Kafka protocol, keep connections or decide when to retry.
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};

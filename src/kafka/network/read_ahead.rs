@@ -1,7 +1,9 @@
 //! Turns the small reads of rustls into large reads of the socket. Must not keep a buffer while it
 //! waits for the socket.
 
-use std::io::{self, IoSlice};
+use std::io::{
+    IoSlice, {self},
+};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 
 use super::{ListedOffset, OffsetKind, PartitionError, PerPartition, list_offsets};
-use crate::cluster::Metadata;
-use crate::cluster::{Cluster, Lane, Side};
+use crate::cluster::{Cluster, Lane, Metadata};
 use crate::network::errors::{ConnectError, RequestError};
 
 /// Why the ends of a log are unknown.

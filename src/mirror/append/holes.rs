@@ -12,10 +12,9 @@ use truemirror_wire::fillers::FILLER_TIME;
 
 use crate::context::Context;
 use crate::effects::Effects;
-use crate::gaps;
 use crate::memory::Memory;
 use crate::partition::{Partition, Queued};
-use crate::takeovers;
+use crate::{gaps, takeovers};
 
 /// Begins to fill the next hole of a partition, if this process may decide. True for the
 /// partition's first hole.

@@ -9,7 +9,9 @@ use truemirror_domain::append::Span;
 use truemirror_domain::partition::Gate;
 use truemirror_domain::throughput::joining::{Cost, Facts, joins};
 use truemirror_domain::types::{BrokerId, Codec};
-use truemirror_host::workers::{self, Pool};
+use truemirror_host::workers::{
+    Pool, {self},
+};
 use truemirror_wire::batch::RawBatch;
 use truemirror_wire::join::join;
 

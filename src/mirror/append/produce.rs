@@ -7,7 +7,9 @@ use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use tracing::debug;
 use truemirror_config::Acks;
-use truemirror_domain::append::{self, AppendMachine};
+use truemirror_domain::append::{
+    AppendMachine, {self},
+};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::network::connection::{Connection, RequestError};

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use truemirror_domain::partition::Gate;
 use truemirror_domain::types::BrokerId;
-use truemirror_host::workers::{self, Pool};
+use truemirror_host::workers::{
+    Pool, {self},
+};
 use truemirror_wire::fillers::{FillOptions, Filled, Part, WORK_BYTES, fill};
 
 use crate::admission::{Admission, admit};

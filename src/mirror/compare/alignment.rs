@@ -18,7 +18,9 @@ use truemirror_verify::alignment::{Alignment, Request, align};
 use truemirror_verify::bounds::read_bounds;
 use truemirror_verify::{BothTopics, PartitionHistory};
 
-use super::markers::{self, Coordinators, follows_clients};
+use super::markers::{
+    Coordinators, follows_clients, {self},
+};
 use crate::context::Context;
 use crate::effects::Effects;
 use crate::keys::{FetcherKey, Tag};

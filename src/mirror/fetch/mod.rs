@@ -15,8 +15,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::debug;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, TopicPartition};
-use truemirror_kafka::cluster::{Lane, Side};
+use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::records::fetcher::{FetchOutcome, Fetched, Fetcher};
 use truemirror_wire::error_code::ErrorCode;
 

@@ -8,7 +8,9 @@ use std::sync::atomic::Ordering;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::types::{BrokerId, LeaderEpoch};
-use truemirror_host::workers::{self, Pool};
+use truemirror_host::workers::{
+    Pool, {self},
+};
 use truemirror_wire::batch::RawBatch;
 use truemirror_wire::recode::{Piece, RecodeError, RecodeLimits, recode};
 use truemirror_wire::records::RecordsError;

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::warn;
-use truemirror_domain::fill::Method;
-use truemirror_domain::fill::{FillStage, Kind, Means, Stretch, Way, choose};
+use truemirror_domain::fill::{FillStage, Kind, Means, Method, Stretch, Way, choose};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::throughput::hole_pace::Rates;

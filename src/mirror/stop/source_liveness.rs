@@ -107,10 +107,13 @@ async fn connect_to_any(cluster: &Cluster, contact: &Contact) -> NoEnds {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{self, ErrorKind};
+    use std::io::{
+        ErrorKind, {self},
+    };
 
     use futures::future::BoxFuture;
-    use truemirror_kafka::cluster::{ClusterOptions, Side};
+    use truemirror_domain::side::Side;
+    use truemirror_kafka::cluster::ClusterOptions;
     use truemirror_kafka::network::connect::{Address, BoxStream, Connect, ConnectError};
 
     use super::*;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use truemirror_domain::failback::planner::{Act, Plan, TopicPlan, plan};
 use truemirror_domain::failback::snapshot::{
-    self, Direction, HeldConfigs, Link, Snapshot, TopicFacts,
+    Direction, HeldConfigs, Link, Snapshot, TopicFacts, {self},
 };
 use truemirror_domain::shard::{Command, FenceChange, StopOptions, TopicChange};
 use truemirror_domain::state_topic::commands::{Cause, Commands};

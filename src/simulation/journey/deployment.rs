@@ -1,8 +1,7 @@
 //! The truemirror processes of one mirror, and the operator's commands for them. Must not know the
 //! runbook.
 
-use std::cell::Cell;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,7 +1,9 @@
 //! The events of a journey and the logs of its processes, as one text.
 
 use std::fmt;
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 use std::sync::{Arc, Mutex};
 
 use tokio::time::Instant;

@@ -15,9 +15,9 @@ use kafka_protocol::messages::offset_fetch_response::{
 };
 use kafka_protocol::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, ListGroupsRequest, ListGroupsResponse,
-    OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+    OffsetFetchRequest, OffsetFetchResponse,
 };
-use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use tokio::time::Instant;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_host::random::random;

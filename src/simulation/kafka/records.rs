@@ -10,7 +10,7 @@ use truemirror_host::random::random;
 use truemirror_wire::api::delete_records::*;
 use truemirror_wire::api::fetch::*;
 use truemirror_wire::api::leader_epoch::{
-    self, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult, {self},
 };
 use truemirror_wire::api::list_offsets::*;
 use truemirror_wire::api::produce::{

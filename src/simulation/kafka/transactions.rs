@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::describe_transactions_response::{self as described, TopicData};
+use kafka_protocol::messages::describe_transactions_response::{
+    TopicData, {self as described},
+};
 use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ListTransactionsRequest,

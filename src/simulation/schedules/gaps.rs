@@ -8,7 +8,7 @@ use rand::Rng;
 use tokio::time::{Instant, sleep};
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::shard::TopicChange;
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 
 use super::{World, warnings};
 use crate::seeds;

@@ -29,10 +29,10 @@ use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, sleep, timeout};
 use truemirror_coordinator::Handle;
 use truemirror_domain::shard::{PartitionWrite, TopicChange};
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{DataLoss, PartitionValue, TopicValue};
 use truemirror_domain::types::ProducerId;
-use truemirror_kafka::cluster::Side;
 use truemirror_metrics::Metrics;
 
 use self::clusters::{BROKERS, cluster};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use truemirror_domain::fill::FillStage;
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_kafka::cluster::Side;
 use truemirror_wire::records::Record;
 
 use super::process::key;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use rand::Rng;
 use tokio::time::sleep;
 use truemirror_domain::shard::TopicChange;
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_kafka::cluster::Side;
 
 use super::{World, warnings};
 use crate::seeds;

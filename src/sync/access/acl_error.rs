@@ -3,9 +3,10 @@
 
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
 use truemirror_kafka::admin::{AdminError, Refusal};
+use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::Tools;
-use truemirror_kafka::cluster::{Cluster, Side};
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_wire::error_code::ErrorCode;
 

@@ -22,6 +22,7 @@ use truemirror_coordinator::Upstream;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
 use truemirror_domain::claims::AclClaims;
 use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::read_only::is_probe;
@@ -30,7 +31,7 @@ use truemirror_kafka::admin::acls::{ACLS_AT_ONCE, create_acls, delete_acls, desc
 use truemirror_kafka::admin::permissions::{ALTER, lacks};
 use truemirror_kafka::admin::{Refusal, describe_cluster};
 use truemirror_kafka::cluster::tools::Tools;
-use truemirror_kafka::cluster::{Cluster, Lane, Side};
+use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::connection::Connection;
 
 use crate::access::acl_error::{AclError, acl_error, at_destination, is_certain, remedy};

@@ -201,8 +201,8 @@ fn round_error(error: &AdminError, tools: &Tools, operation: &str) -> RoundError
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::side::Side;
     use truemirror_kafka::admin::Refusal;
-    use truemirror_kafka::cluster::Side;
 
     use super::*;
 

@@ -447,7 +447,7 @@ impl ReadOnlyCheck {
 
 #[cfg(test)]
 mod tests {
-    use truemirror_kafka::cluster::Side;
+    use truemirror_domain::side::Side;
 
     use super::*;
 

@@ -16,10 +16,7 @@ use truemirror_domain::shard::FenceChange;
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::write_fence::KEEP_FENCE;
-use truemirror_domain::topics::write_fence::denial;
-use truemirror_domain::topics::write_fence::is_taking_over;
-use truemirror_domain::topics::write_fence::may_take_over;
+use truemirror_domain::topics::write_fence::{KEEP_FENCE, denial, is_taking_over, may_take_over};
 
 use super::read_only::ReadOnly;
 use super::standbys::standbys;

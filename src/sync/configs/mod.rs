@@ -25,6 +25,7 @@ use tracing::{debug, info, warn};
 use truemirror_config::NamePatterns;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::cleaning::is_reserved;
 use truemirror_domain::topics::configs::{
@@ -40,7 +41,7 @@ use truemirror_kafka::admin::{
     topic_configs,
 };
 use truemirror_kafka::cluster::tools::Tools;
-use truemirror_kafka::cluster::{Cluster, Lane, Side};
+use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::configs::alter::{Altered, alter};

@@ -9,14 +9,15 @@ use tracing::{info, warn};
 use truemirror_config::NameFilter;
 use truemirror_domain::claims::GroupConfigClaims;
 use truemirror_domain::groups::config_changes;
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupValue, copied_configs};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::configs::in_words;
 use truemirror_domain::topics::desired::{Values, Wanted};
 use truemirror_kafka::admin::{Refusal, passes};
+use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::cluster::{Lane, Side};
 use truemirror_kafka::consumer_groups::configs::{
     alter_group_configs, find_group_configs, read_group_configs,
 };

@@ -2,8 +2,7 @@
 //! The next switch would bring them back. Must not remove a commit that this process has not seen
 //! at the source, or that another client has made.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;
 use std::sync::Arc;
 
@@ -12,13 +11,10 @@ use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use tracing::{info, warn};
-use truemirror_domain::state_topic::group_records::GroupRecords;
-use truemirror_domain::state_topic::group_records::own_commits;
+use truemirror_domain::state_topic::group_records::{GroupRecords, own_commits};
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::types::BrokerId;
-use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::cluster::Cluster;
-use truemirror_kafka::cluster::Lane;
+use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::{coordinators, read_offsets_at};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::error_code::ErrorCode;

@@ -5,8 +5,9 @@ use std::error::Error;
 
 use tracing::debug;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
+use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::cluster::{Cluster, Side};
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, passes};
 use truemirror_wire::error_code::ErrorCode;
 

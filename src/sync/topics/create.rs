@@ -11,8 +11,9 @@ use truemirror_domain::topics::desired::{
     HeldRule, Policy, Step, Values, creation, held_configs, next_step, restored_configs,
 };
 use truemirror_domain::types::TopicId;
-use truemirror_kafka::admin::effective;
-use truemirror_kafka::admin::{AdminError, Configs, NewTopic, create_partitions, create_topic};
+use truemirror_kafka::admin::{
+    AdminError, Configs, NewTopic, create_partitions, create_topic, effective,
+};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;

@@ -1,8 +1,7 @@
 //! Finds the records whose topics are gone, removes the mirror's ACLs of these names, and marks the
 //! records as ended. Must not decide: `domain::topics::ending` does.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tracing::info;

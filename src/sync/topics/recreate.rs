@@ -11,22 +11,22 @@ use tracing::{info, warn};
 use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
 use truemirror_domain::records::align::Shared;
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::delete_topic;
-use truemirror_kafka::cluster::Side;
 use truemirror_removal::{Extent, Subject, Verdict};
 use truemirror_wire::error_code::ErrorCode;
 
-use super::compaction;
 use super::context::Context;
 use super::create::{create, create_from_record};
 use super::describe::{at_destination, at_source, count, wait_for_leaders};
 use super::events::Ready;
 use super::hand_over::take_over;
-use super::own_configs;
-use super::reasons::{self, begin_anew, give_up, partition_states, show_obstacle};
+use super::reasons::{
+    begin_anew, give_up, partition_states, show_obstacle, {self},
+};
 use super::rescue::{Which, save_records};
 use super::restraint::{note_repair, restraint};
 use super::step_error::{StepError, refused};
@@ -35,6 +35,7 @@ use super::truncate::{
     REMOVED, RepairError, check_later_steps, foresee_truncation, give_partitions_back,
     permit_repair, truncate,
 };
+use super::{compaction, own_configs};
 use crate::jobs::polls::{PAUSES, Polls};
 
 /// After all owners have stopped, late requests may still arrive for so long, from a dead process

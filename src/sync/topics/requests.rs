@@ -1,23 +1,18 @@
 //! The requests about one topic that the steps of many topics share. Each topic gets its own
 //! outcome. Must not retry.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_coordinator::Upstream;
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::topics::desired::Wanted;
-use truemirror_kafka::admin::alter_topic_configs;
 use truemirror_kafka::admin::{
-    AdminError, Configs, NewTopic, Refusal, create_topics, describe_configs,
+    AdminError, Configs, NewTopic, Refusal, alter_topic_configs, create_topics, describe_configs,
 };
-use truemirror_kafka::cluster::Cluster;
-use truemirror_kafka::cluster::Metadata;
-use truemirror_kafka::cluster::Topics;
-use truemirror_kafka::network::connection::Connection;
-use truemirror_kafka::network::connection::RequestError;
+use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
+use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::topic_ends;
 

@@ -7,15 +7,13 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failback::recreate::OnDivergence;
-use truemirror_domain::failback::recreate::divergence;
+use truemirror_domain::failback::recreate::{OnDivergence, divergence};
 use truemirror_domain::failback::restraint::{Difference, Restraint};
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::late_start;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::PartitionValue;
-use truemirror_domain::types::TopicId;
-use truemirror_domain::types::TopicPartition;
+use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;

@@ -145,7 +145,7 @@ pub(super) fn refused(
 
 #[cfg(test)]
 mod tests {
-    use truemirror_kafka::cluster::Side;
+    use truemirror_domain::side::Side;
 
     use super::*;
 

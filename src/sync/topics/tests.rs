@@ -2,13 +2,14 @@
 //! step is run.
 
 use truemirror_coordinator::Handle;
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::values::{
     MirrorValue, StateKey, StateRecord, StateValue, TopicValue,
 };
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId};
 use truemirror_kafka::cluster::contact::Contact;
-use truemirror_kafka::cluster::{Cluster, ClusterOptions, PartitionMetadata, Side, TopicMetadata};
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, PartitionMetadata, TopicMetadata};
 use truemirror_metrics::Metrics;
 use truemirror_wire::error_code::ErrorCode;
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::time::sleep;
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::failback::transactions::{Transactions, UndecidedRecords, judge};
+use truemirror_domain::side::Side;
 use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::cluster::Side;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::offsets::transactions::{
     Listing, awaited, listing, pending_markers, undecided_records,

@@ -12,7 +12,9 @@ use truemirror_domain::failback::restraint::Restraint;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::types::TopicId;
-use truemirror_removal::{self as removal, Extent, Subject, Unknown};
+use truemirror_removal::{
+    Extent, Subject, Unknown, {self as removal},
+};
 use truemirror_takeover::{Takeover, TakeoverError};
 use truemirror_verify::Surplus;
 

@@ -8,20 +8,18 @@ use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable};
 use regex::Regex;
 
-use super::{
-    api_versions::*,
-    broker_lifecycle::*,
-    delete_records::*,
-    fetch::*,
-    groups::*,
-    leader_epoch::*,
-    list_offsets::*,
-    produce::*,
-    producers::*,
-    replicas::*,
-    sasl::{SaslHandshakeRequest, SaslHandshakeResponse},
-    txn_markers::*,
-};
+use super::api_versions::*;
+use super::broker_lifecycle::*;
+use super::delete_records::*;
+use super::fetch::*;
+use super::groups::*;
+use super::leader_epoch::*;
+use super::list_offsets::*;
+use super::produce::*;
+use super::producers::*;
+use super::replicas::*;
+use super::sasl::{SaslHandshakeRequest, SaslHandshakeResponse};
+use super::txn_markers::*;
 use crate::bounded::{Reader, Writer};
 use crate::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use crate::mirror_rpc::*;

@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use clap::Parser;
-use truemirror::cli::{self, Cli, exit};
+use truemirror::cli::{
+    Cli, exit, {self},
+};
 
 fn path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("deploy/systemd/truemirror.service")

@@ -5,11 +5,6 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
-use crate::support::operate;
-use crate::support::producer::{Producer, ProducerOptions, records};
-use crate::support::steps::{grow, produce, trim};
-use crate::support::{HANG, poll_until};
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::{CreateAclsRequest, DescribeAclsRequest};
 use kafka_protocol::protocol::StrBytes;
@@ -33,6 +28,11 @@ use truemirror::sync::context::MirrorContext;
 use truemirror::sync::jobs::Jobs;
 use truemirror::sync::read_only::ReadOnly;
 use truemirror::sync::topics::{TopicsError, TopicsOptions, run};
+
+use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
+use crate::support::producer::{Producer, ProducerOptions, records};
+use crate::support::steps::{grow, produce, trim};
+use crate::support::{HANG, operate, poll_until};
 
 fn patterns(texts: &[&str]) -> NamePatterns {
     let mut patterns = NamePatterns::default();

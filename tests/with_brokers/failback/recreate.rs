@@ -1,14 +1,20 @@
 //! `on_divergence`: a destination topic that is ahead of its source or differs from it is deleted
 //! and mirrored again, or is not, also where that is a way back after a failover, on real Kafka.
 
-use crate::support::operate::{operate, text, topic_command};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{MetadataRequest, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use rand::Rng;
+use tokio::time::sleep;
 
 use crate::states::commands::failed_after;
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config, member};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
+use crate::support::operate::{operate, text, topic_command};
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::producer::{Load, records};
@@ -20,11 +26,6 @@ use crate::support::status::{
 use crate::support::steps::{
     all_ends, arrives, end, end_of, produce, reconfigure, restart, start, trim, wait_in,
 };
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{MetadataRequest, TopicName};
-use kafka_protocol::protocol::StrBytes;
-use rand::Rng;
-use tokio::time::sleep;
 
 const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"\n";
 

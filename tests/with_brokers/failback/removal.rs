@@ -23,7 +23,7 @@ use truemirror::wire::mirror_rpc::{
 use crate::commands::init::TYPIST;
 use crate::failback::rescue::{rescue_topics, restored};
 use crate::security::acls::{
-    self, ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, TOPIC, TRANSACTIONAL_ID, rule,
+    ALL, ALLOW, CLUSTER, DENY, GROUP, LITERAL, PREFIXED, TOPIC, TRANSACTIONAL_ID, rule, {self},
 };
 use crate::support::daemon::{Daemon, config, state_topic};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};

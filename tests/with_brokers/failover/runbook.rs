@@ -258,7 +258,6 @@ mod long {
     use super::*;
     use crate::failback::rescue::{only_at, rescue_topics, restored};
     use crate::support::daemon::state_topic;
-
     use crate::support::process::free_port;
 
     const HEADING: &str = "Failback by truncation";

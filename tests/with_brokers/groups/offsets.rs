@@ -20,7 +20,6 @@ use crate::support::groups::{
 };
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, done, planned};
-use crate::support::pairs;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::on_answer;
@@ -28,7 +27,7 @@ use crate::support::status::{wait_mirrored, wait_rounds};
 use crate::support::steps::{
     all_ends, arrives, end_of, produce, reconfigure, restart, stop_and_time, wait_in,
 };
-use crate::support::{HANG, poll_until};
+use crate::support::{HANG, pairs, poll_until};
 
 /// A mirror of these topics with groups whose names begin so, synced often.
 fn start(
@@ -512,10 +511,10 @@ async fn a_source_that_is_frozen_at_the_start_is_synced_when_it_is_back() {
 
 /// For `tests/run full`: a broker restarts, and Java applications run.
 mod long {
-    use crate::brokers::protocol;
     use kafka_protocol::messages::ListGroupsRequest;
 
     use super::*;
+    use crate::brokers::protocol;
     use crate::configs::quotas::{set_quota, wait_quotas};
     use crate::support::checker::read_all;
     use crate::support::daemon::another_mirror;

@@ -1,12 +1,13 @@
 //! Monitoring of a running daemon on real Kafka: the gauges of the group and of the state topic,
 //! and the status.
 
+use serde_json::{Value, json};
+
 use crate::support::daemon::{Daemon, beside, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::status::{partition, wait_mirrored};
-use serde_json::{Value, json};
 
 /// A sidecar beside a broker, with lines of its own in its mirror's retry table.
 fn sidecar(

@@ -5,11 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use crate::support::kafka::{ClusterOptions as KafkaOptions, KafkaCluster, shared_pair, unique};
-use crate::support::pairs::proxied_pair;
-use crate::support::proxy::Mode;
-use crate::support::status::scaled;
-use crate::support::{HANG, client, poll_until, started_once};
 use kafka_protocol::messages::FindCoordinatorRequest;
 use kafka_protocol::protocol::StrBytes;
 use tokio::sync::{RwLock, watch};
@@ -22,6 +17,12 @@ use truemirror::kafka::cluster::{Cluster, ClusterOptions, Side};
 use truemirror::kafka::group::{
     GroupError, GroupHandle, GroupMember, GroupOptions, Identity, Membership, Wanted, boot_time,
 };
+
+use crate::support::kafka::{ClusterOptions as KafkaOptions, KafkaCluster, shared_pair, unique};
+use crate::support::pairs::proxied_pair;
+use crate::support::proxy::Mode;
+use crate::support::status::scaled;
+use crate::support::{HANG, client, poll_until, started_once};
 
 /// Three brokers for the tests in `long`. Each test has its own group.
 struct Shared {

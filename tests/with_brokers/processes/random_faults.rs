@@ -5,6 +5,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
 use crate::processes::single_writer::{STATE_PARTITIONS, assert_one_story};
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{
@@ -17,10 +22,6 @@ use crate::support::poll_until;
 use crate::support::process::signal;
 use crate::support::producer::Load;
 use crate::support::status::{scaled, seed};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
-use serde_json::Value;
-use tokio::time::{Instant, sleep};
 
 /// Each has a third of the topics.
 const MIRRORS: [&str; 3] = ["test", "second", "third"];

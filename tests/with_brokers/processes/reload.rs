@@ -3,6 +3,8 @@
 
 use std::fs;
 
+use serde_json::Value;
+
 use crate::support::daemon::{Daemon, another_mirror, config, member};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
 use crate::support::operate::{described, done};
@@ -10,7 +12,6 @@ use crate::support::poll_until;
 use crate::support::process::signal;
 use crate::support::producer::records;
 use crate::support::steps::{arrives, end, end_of, produce, reconfigure, start};
-use serde_json::Value;
 
 fn second_mirror(source: &KafkaCluster, topic: &str) -> String {
     another_mirror("second", &source.bootstrap(), &[topic])

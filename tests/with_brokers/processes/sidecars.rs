@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep_until};
+
 use crate::processes::single_writer::assert_one_story;
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, SHORT_SESSION, config, member, state_topic};
@@ -15,7 +17,6 @@ use crate::support::process::signal;
 use crate::support::producer::{Load, every_partition, records};
 use crate::support::status::{count, hold_to, partitions, scaled, wait_mirrored};
 use crate::support::steps::{all_ends, all_flow, arrives, end, produce};
-use tokio::time::{Instant, sleep_until};
 
 const PARTITIONS: i32 = 12;
 /// The shortest that brokers allow by default (`group.min.session.timeout.ms`).

@@ -17,12 +17,10 @@ use truemirror::wire::encode::{BatchOptions, encode_batch};
 use truemirror::wire::records::Record;
 
 use crate::support::checker::read_all;
-use crate::support::client;
 use crate::support::daemon::{Daemon, config};
 use crate::support::ends::{ends, wait_for_same_end};
 use crate::support::kafka::{ClusterOptions, KafkaCluster, shared_pair, unique};
 use crate::support::pairs::{Kind, Turn, proxied_pair, take_turn, three_sources};
-use crate::support::poll_until;
 use crate::support::process::resident_bytes;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
@@ -30,6 +28,7 @@ use crate::support::raw::{FETCH, on_fetch_answer, produce_raw};
 use crate::support::segments::batches;
 use crate::support::status::{is_in, reason, wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end_of, produce, start, trim, wait_in};
+use crate::support::{client, poll_until};
 
 /// A source behind a proxy, and a destination that forgets producers and looks for old segments as
 /// often as it can.

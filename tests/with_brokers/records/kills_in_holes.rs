@@ -6,6 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, config};
 use crate::support::ends::wait_for_same_end;
@@ -15,10 +20,6 @@ use crate::support::poll_until;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::status::{scaled, seed};
 use crate::support::steps::{end_of, produce, start};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
-use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 async fn equal(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str]) {
     let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());

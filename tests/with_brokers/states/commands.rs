@@ -3,6 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::Value;
+use tokio::time::Instant;
+use truemirror::domain::route::of_mirror;
+use truemirror::domain::state::PartitionState;
+use truemirror::domain::state_log::{MirrorValue, StateKey, StateValue};
+
 use crate::states::fixtures::{STATE_PARTITIONS, state_record};
 use crate::states::recovery::read_state;
 use crate::support::checker::{CheckOptions, assert_equal, read_all};
@@ -20,11 +26,6 @@ use crate::support::status::{is_in, partition, reason, wait_failed, wait_mirrore
 use crate::support::steps::{
     arrives, end, end_of, produce, reconfigure, restart, start, wait_config, wait_in,
 };
-use serde_json::Value;
-use tokio::time::Instant;
-use truemirror::domain::route::of_mirror;
-use truemirror::domain::state::PartitionState;
-use truemirror::domain::state_log::{MirrorValue, StateKey, StateValue};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_topic_stands_still_over_restarts_until_it_is_resumed() {

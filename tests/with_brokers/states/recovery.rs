@@ -5,6 +5,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::{
+    CreateAclsRequest, DescribeAclsRequest, DescribeConfigsResponse, InitProducerIdRequest,
+    MetadataResponse, ResponseHeader,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
+use kafka_protocol::records::{
+    Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
+};
+use serde_json::Value;
+use tokio::time::Instant;
+use truemirror::domain::state::PartitionState;
+use truemirror::domain::state_log::{PartitionValue, StateKey, StateValue};
+use truemirror::kafka::connect::Address;
+use truemirror::kafka::peer::Peers;
+use truemirror::wire::mirror_rpc::ReadMirrorStatesPartitionResult;
+
 use crate::states::fixtures::{
     STATE_PARTITIONS, make_state_topic, partition_key, read_request, state_record,
 };
@@ -26,23 +44,6 @@ use crate::support::steps::{
     all_ends, arrives, end, end_of, grow, produce, reconfigure, restart, restart_without_source,
     start, stop_and_time, wait_in, wait_mirroring, wait_shared,
 };
-use bytes::{Bytes, BytesMut};
-use kafka_protocol::messages::create_acls_request::AclCreation;
-use kafka_protocol::messages::{
-    CreateAclsRequest, DescribeAclsRequest, DescribeConfigsResponse, InitProducerIdRequest,
-    MetadataResponse, ResponseHeader,
-};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
-use kafka_protocol::records::{
-    Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
-};
-use serde_json::Value;
-use tokio::time::Instant;
-use truemirror::domain::state::PartitionState;
-use truemirror::domain::state_log::{PartitionValue, StateKey, StateValue};
-use truemirror::kafka::connect::Address;
-use truemirror::kafka::peer::Peers;
-use truemirror::wire::mirror_rpc::ReadMirrorStatesPartitionResult;
 
 /// Api key of Metadata.
 const METADATA: i16 = 3;

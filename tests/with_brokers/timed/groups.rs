@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::stream;
+use futures::{StreamExt, stream};
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, committed};

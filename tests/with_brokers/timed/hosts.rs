@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
+
 use crate::support::daemon::{Daemon, beside, config, member};
 use crate::support::kafka::{KafkaCluster, unique};
 use crate::support::operate::{described, done};
@@ -14,7 +16,6 @@ use crate::support::producer::{Load, every_partition, records};
 use crate::support::status::{count, hold_to, partitions, scaled};
 use crate::support::steps::{all_flow, arrives, end_of, produce, restart, wait_mirroring};
 use crate::support::stillness::Stillness;
-use tokio::time::{Instant, sleep};
 
 const PARTITIONS: i32 = 12;
 /// The default of `group.session_timeout`, and the time in which late requests of a lost host may

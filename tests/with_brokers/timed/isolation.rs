@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::daemon::{Daemon, another_mirror, config};
 use crate::support::ends::{ends, wait_for_same_end};
@@ -14,7 +16,6 @@ use crate::support::producer::{Load, every_partition};
 use crate::support::status::{count, hold_to, partition, scaled};
 use crate::support::steps::start;
 use crate::support::stillness::Stillness;
-use tokio::time::Instant;
 
 const PARTITIONS: i32 = 6;
 

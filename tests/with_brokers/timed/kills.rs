@@ -3,6 +3,10 @@
 
 use std::time::Duration;
 
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tokio::time::{Instant, sleep};
+
 use crate::support::checker::{CheckOptions, assert_equal};
 use crate::support::ends::{look, wait_for_same_end};
 use crate::support::kafka::{KafkaCluster, unique};
@@ -11,9 +15,6 @@ use crate::support::poll_until;
 use crate::support::producer::{Load, LoadCounts, every_partition};
 use crate::support::status::{hold_to, scaled, seed};
 use crate::support::steps::start;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
-use tokio::time::{Instant, sleep};
 
 /// Records flow again within this time of a restart or of an election.
 const QUICK: Duration = Duration::from_secs(5);

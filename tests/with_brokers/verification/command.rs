@@ -4,19 +4,19 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::support::checker;
+use serde_json::Value;
+use truemirror::domain::types::{TopicId, TopicPartition};
+use truemirror::kafka::cluster::{Cluster, ClusterOptions, Lane, Side, Topics};
+use truemirror::kafka::reader::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
+use truemirror::kafka::tail::tail;
+
 use crate::support::ends::ends;
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::producer::{
     CODECS, Producer, ProducerOptions, TestRecord, odd_records, records,
 };
 use crate::support::steps::trim;
-use crate::support::{HANG, poll_until};
-use serde_json::Value;
-use truemirror::domain::types::{TopicId, TopicPartition};
-use truemirror::kafka::cluster::{Cluster, ClusterOptions, Lane, Side, Topics};
-use truemirror::kafka::reader::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
-use truemirror::kafka::tail::tail;
+use crate::support::{HANG, checker, poll_until};
 
 struct Ran {
     code: i32,

@@ -6,8 +6,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::support::fake_broker::{Asked, FakeBroker, Reply, answer_metadata, metadata};
-use crate::support::poll_until;
 use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -25,6 +23,9 @@ use truemirror::wire::api::groups::{
 use truemirror::wire::consumer_protocol::{ConsumerProtocolSubscription, decode};
 use truemirror::wire::error_code::ErrorCode;
 use truemirror::wire::schema::Request;
+
+use crate::support::fake_broker::{Asked, FakeBroker, Reply, answer_metadata, metadata};
+use crate::support::poll_until;
 
 /// Long enough for a machine that has other things to do: a heartbeat that is answered within a
 /// quarter of it is no failure.

@@ -4,7 +4,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::fake_broker::{Asked, FakeBroker, Reply, answer_metadata, metadata};
 use bytes::{Bytes, BytesMut};
 use truemirror::domain::types::{Codec, TopicId, TopicPartition};
 use truemirror::kafka::cluster::{Cluster, ClusterOptions, Lane, Side};
@@ -15,6 +14,8 @@ use truemirror::wire::api::fetch::{
 use truemirror::wire::encode::{BatchOptions, encode_batch};
 use truemirror::wire::error_code::ErrorCode;
 use truemirror::wire::records::Record;
+
+use crate::support::fake_broker::{Asked, FakeBroker, Reply, answer_metadata, metadata};
 
 const ID: TopicId = TopicId([7; 16]);
 

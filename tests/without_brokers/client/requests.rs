@@ -7,10 +7,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use crate::support::HANG;
-use crate::support::fake_broker::{
-    Asked, FakeBroker, Reply, Script, answer_metadata, metadata, serve,
-};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest, MetadataResponse};
@@ -41,6 +37,11 @@ use truemirror::wire::api::producers::{
 };
 use truemirror::wire::error_code::ErrorCode;
 use truemirror::wire::records::Record;
+
+use crate::support::HANG;
+use crate::support::fake_broker::{
+    Asked, FakeBroker, Reply, Script, answer_metadata, metadata, serve,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 

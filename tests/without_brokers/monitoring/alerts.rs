@@ -6,14 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::support::daemon::{Daemon, config};
-use crate::support::{poll_until, process};
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use truemirror::domain::state::PartitionState;
 use truemirror::domain::types::TopicPartition;
 use truemirror::metrics::Metrics;
+
+use crate::support::daemon::{Daemon, config};
+use crate::support::{poll_until, process};
 
 /// Prometheus' rule file, as strict as Prometheus is about unknown keys.
 #[derive(Deserialize)]

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::support::browser::{commands, document, shown, text};
 use regex::Regex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -22,6 +21,8 @@ use truemirror::metrics::Metrics;
 use truemirror::wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
 };
+
+use crate::support::browser::{commands, document, shown, text};
 
 /// An endpoint that shows `status` until the set is dropped.
 async fn served(

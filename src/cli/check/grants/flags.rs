@@ -3,7 +3,7 @@
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Arg, ArgAction, ArgMatches};
 use truemirror_config::FullConfig;
-use truemirror_kafka::cluster::Side;
+use truemirror_domain::side::Side;
 
 use super::needed::Extras;
 

@@ -12,8 +12,8 @@ use futures::future::join_all;
 use serde::Serialize;
 use truemirror_config::Config;
 use truemirror_domain::address::Address;
+use truemirror_domain::side::Side;
 use truemirror_kafka::admin::permissions::CLUSTER_ACTION;
-use truemirror_kafka::cluster::Side;
 use truemirror_kafka::cluster::tools::{Tools, quoted};
 
 pub use self::flags::GrantFlags;
@@ -22,7 +22,9 @@ use self::needed::{Account, Extras, Version, needed};
 pub(super) use self::rights::{Kind, Rights};
 pub(super) use self::scope::Scope;
 use crate::mirrors::Endpoint;
-use crate::survey::{self, Connected};
+use crate::survey::{
+    Connected, {self},
+};
 
 /// The clusters that have responded.
 pub(super) type Reached<'c> = [(Endpoint<'c>, Connected)];

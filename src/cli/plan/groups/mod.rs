@@ -11,7 +11,9 @@ use truemirror_domain::state_topic::group_records::Ends;
 use super::existing::Restarts;
 use super::rows::Row;
 use crate::survey::topics::MirrorTopics;
-use crate::survey::{self, Pair};
+use crate::survey::{
+    Pair, {self},
+};
 
 /// The rows of all groups.
 pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics, restarts: Restarts) -> Vec<Row> {

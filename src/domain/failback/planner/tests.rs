@@ -1,6 +1,8 @@
 //! The decisions of the planner, as tables. `src/simulation/directions` has the search over all
 //! orders.
 
+use Act::Wait;
+
 use super::Reason::{
     ActiveHere, Deleted, Empty, LogUnread, OnlyAtStandby, PairUnread, TheirTurn, Undecided,
 };
@@ -10,7 +12,6 @@ use crate::failback::snapshot::Site;
 use crate::state_topic::commands::Cause;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Addition, Claim, TopicValue};
-use Act::Wait;
 
 /// The ids of the topic at the source and at the destination, and of a later topic.
 const SOURCE: TopicId = TopicId([1; 16]);

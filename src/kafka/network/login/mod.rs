@@ -23,8 +23,9 @@ use base64::prelude::BASE64_STANDARD_NO_PAD;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
-use truemirror_config::Location;
-use truemirror_config::{self as config, Oauth, Sasl, SecretSource, TokenOrigin};
+use truemirror_config::{
+    Location, Oauth, Sasl, SecretSource, TokenOrigin, {self as config},
+};
 use truemirror_domain::error_chain::chain;
 use truemirror_security::{Secret, read_secret};
 use truemirror_wire::api::sasl::{

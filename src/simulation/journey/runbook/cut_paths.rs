@@ -8,7 +8,9 @@ use super::Operator;
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::deployment::Outcome;
 use crate::journey::world::World;
-use crate::network::{self, Cut};
+use crate::network::{
+    Cut, {self},
+};
 
 impl<'w> Operator<'w> {
     pub(in crate::journey) async fn lose_paths(world: &'w World) {

@@ -12,8 +12,7 @@ use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::announcements::Announcements;
 use crate::journey::applications::GROUPS;
 use crate::journey::deployment::Outcome;
-use crate::journey::world::abort_open_transactions;
-use crate::journey::world::{Events, World};
+use crate::journey::world::{Events, World, abort_open_transactions};
 use crate::kafka::Kafka;
 
 /// The start, the end and the committed records of a log.

@@ -8,13 +8,14 @@ use truemirror_domain::failback::pair_words::mirror_loop;
 use truemirror_domain::failover::additions::is_new;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::records::align::Shared;
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::{
     Step, TopicGate, TopicIdentity, belongs_to_its_owner, next_step, sight,
 };
 use truemirror_domain::types::TopicId;
-use truemirror_kafka::cluster::{Metadata, Side, TopicMetadata};
+use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 
 use super::Topic;
 use crate::topics::context::Context;

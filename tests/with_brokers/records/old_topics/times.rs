@@ -5,7 +5,9 @@ use std::ops::Range;
 
 use super::*;
 use crate::support::kafka::{ConfigOf, shared_pair};
-use crate::support::steps::{self, trim};
+use crate::support::steps::{
+    trim, {self},
+};
 
 const SMALL_SEGMENTS: &[(&str, &str)] = &[("segment.bytes", "1048576")];
 

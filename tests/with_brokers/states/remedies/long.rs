@@ -6,7 +6,7 @@ use kafka_protocol::messages::fetch_response::EpochEndOffset;
 
 use super::case::{Case, filled};
 use crate::security::acls::{
-    self, ALL, ALLOW, CLUSTER, GROUP, LITERAL, PREFIXED, TOPIC, guarded_pair, rule,
+    ALL, ALLOW, CLUSTER, GROUP, LITERAL, PREFIXED, TOPIC, guarded_pair, rule, {self},
 };
 use crate::support::daemon::{another_mirror, config};
 use crate::support::ends::ends;

@@ -14,8 +14,8 @@ use picky_krb::constants::key_usages as usage;
 use picky_krb::constants::types::{AP_REQ_MSG_TYPE, AS_REQ_MSG_TYPE, TGS_REQ_MSG_TYPE};
 use picky_krb::crypto::CipherSuite;
 use picky_krb::data_types::{
-    self, Authenticator, AuthenticatorInner, Checksum, EncryptedData, EncryptionKey, KerberosTime,
-    PaData, PaEncTsEnc, PrincipalName, Realm,
+    Authenticator, AuthenticatorInner, Checksum, EncryptedData, EncryptionKey, KerberosTime,
+    PaData, PaEncTsEnc, PrincipalName, Realm, {self},
 };
 use picky_krb::gss_api::{ApplicationTag0, KrbMessage, WrapToken};
 use picky_krb::messages::{

@@ -13,7 +13,9 @@ use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::deployment::Outcome;
 use crate::journey::runbook::restart;
 use crate::kafka::{APPLICATIONS, Configs};
-use crate::network::{self, Cut};
+use crate::network::{
+    Cut, {self},
+};
 
 impl Life<'_> {
     /// The cluster of the new topics dies. Its replacement may die too before it returns.

@@ -10,8 +10,7 @@ use tokio::time::sleep;
 use tracing::info;
 use truemirror_domain::access::acls::{AclRule, Operation, Permission};
 use truemirror_domain::topics::write_fence::denial;
-use truemirror_domain::types::TopicId;
-use truemirror_domain::types::TopicPartition;
+use truemirror_domain::types::{TopicId, TopicPartition};
 
 use super::Operator;
 use super::remedies::KEYS;
