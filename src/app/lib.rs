@@ -379,7 +379,8 @@ struct Context<'a> {
 impl Context<'_> {
     /// A new handle on the destination for a part that belongs to no mirror.
     fn destination(&self) -> Result<Cluster, AppError> {
-        let (config, secured) = (self.config, self.to_destination);
+        let config = self.config;
+        let secured = self.to_destination;
         let servers = &config.destination.bootstrap_servers;
         cluster(config, "", Side::Destination, servers, secured)
     }
@@ -398,10 +399,8 @@ fn secured(
 
 /// Sets the expiry metric of our own certificate.
 fn expiry_observer(metrics: &Metrics, whose: &str) -> CertificateCallback {
-    let (gauges, whose) = (
-        metrics.certificate_expiry_timestamp_seconds.clone(),
-        whose.to_owned(),
-    );
+    let gauges = metrics.certificate_expiry_timestamp_seconds.clone();
+    let whose = whose.to_owned();
     Arc::new(move |facts| gauges.with_label_values(&[&whose]).set(facts.not_after))
 }
 
@@ -452,7 +451,8 @@ fn cluster(
 
 /// The service behind the listener.
 fn service(view: &View, status: http::StatusSource) -> MirrorService {
-    let (sources, views) = (Arc::new(view.clone()), view.mirrors.clone());
+    let sources = Arc::new(view.clone());
+    let views = view.mirrors.clone();
     let forecasters = Arc::clone(&sources);
     let forecasts = Forecasts::new(move |mirror| {
         let forecaster = forecasters.of(mirror)?.forecaster;
@@ -539,7 +539,8 @@ fn start_member(
     work: watch::Receiver<Wanted>,
     parts: &mut JoinSet<Result<(), AppError>>,
 ) -> Result<GroupHandle, AppError> {
-    let (config, cluster) = (context.config, context.destination()?);
+    let config = context.config;
+    let cluster = context.destination()?;
     let options = GroupOptions {
         session_timeout: config.group.session_timeout,
         state_topic: StateTopicName(config.state.topic.as_str().into()),
@@ -547,7 +548,8 @@ fn start_member(
         ..GroupOptions::new(&config.group.id, identity)
     };
     let (member, group) = GroupMember::new(cluster.clone(), options, work);
-    let (state, mirrors) = (&config.state, config.mirrors.iter());
+    let state = &config.state;
+    let mirrors = config.mirrors.iter();
     let mirrors = mirrors.map(|mirror| mirror.name.as_str());
     group.set_offer(Offer::new(&state.topic, state.partitions, mirrors));
     let stop = context.stop.clone();
@@ -567,7 +569,8 @@ fn start_coordinators(
     created_after: Vec<CancellationToken>,
     parts: &mut JoinSet<Result<(), AppError>>,
 ) -> Result<(Handle, Cluster), AppError> {
-    let (config, cluster) = (context.config, context.destination()?);
+    let config = context.config;
+    let cluster = context.destination()?;
     let (coordinators, handle) = Coordinators::new(CoordinatorParts {
         cluster: cluster.clone(),
         topic: state_topic(config),

@@ -443,7 +443,8 @@ impl Mirrors {
             read_only: Arc::clone(&read_only),
             takeover: takeover.clone(),
         };
-        let (interval, requests) = (mirror.groups.interval, (last_rounds, for_switches));
+        let interval = mirror.groups.interval;
+        let requests = (last_rounds, for_switches);
         let mut sync_jobs = vec![groups::run(
             context.clone(),
             copied_groups.clone(),

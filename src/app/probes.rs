@@ -50,7 +50,8 @@ impl Probes {
     }
 
     async fn report_paths(&self) {
-        let (group, begun) = (&self.view.group, Instant::now());
+        let group = &self.view.group;
+        let begun = Instant::now();
         group
             .membership()
             .wait_for(|now| !now.members.is_empty())
@@ -58,11 +59,9 @@ impl Probes {
             .ok();
         let mut watch = PathWatch::new(group.paths().borrow().clone());
         loop {
-            let (next, mirrors, before) = (
-                Instant::now() + INTERVAL,
-                self.view.mirrors(),
-                watch.paths().clone(),
-            );
+            let next = Instant::now() + INTERVAL;
+            let mirrors = self.view.mirrors();
+            let before = watch.paths().clone();
             watch.probed(self.probe_all(&mirrors).await);
             let duties = mirrors
                 .iter()
@@ -108,13 +107,11 @@ impl Probes {
 
     /// True for each path that has failed.
     async fn probe_all(&self, mirrors: &[MirrorView]) -> BTreeMap<Target, bool> {
-        let (others, request) = (
-            self.view.others(),
-            DescribeClusterMirrorsRequest {
-                only_switch: true,
-                ..Default::default()
-            },
-        );
+        let others = self.view.others();
+        let request = DescribeClusterMirrorsRequest {
+            only_switch: true,
+            ..Default::default()
+        };
         let Some(first) = mirrors.first().filter(|_| !others.is_empty()) else {
             return BTreeMap::new();
         };
@@ -142,10 +139,8 @@ impl Probes {
         } in mirrors
         {
             let is_broker = |target: &Target| matches!(target, Target::SourceBroker(name, _) if *name == configured.name);
-            let (source, contact) = (
-                Target::Source(Arc::clone(&configured.name)),
-                source_contact.view(),
-            );
+            let source = Target::Source(Arc::clone(&configured.name));
+            let contact = source_contact.view();
             let is_silent = failed
                 .iter()
                 .all(|(target, has_failed)| *has_failed || !is_broker(target));
@@ -180,14 +175,16 @@ impl Probes {
                 .await
                 .ok();
             sleep(HEARSAY_INTERVAL).await;
-            let (mirrors, others) = (self.view.mirrors(), self.view.others());
+            let mirrors = self.view.mirrors();
+            let others = self.view.others();
             for MirrorView {
                 configured,
                 source_contact,
                 ..
             } in mirrors.iter()
             {
-                let (name, contact) = (&configured.name, source_contact.view());
+                let name = &configured.name;
+                let contact = source_contact.view();
                 let is_stopping = || {
                     self.view
                         .states
@@ -204,10 +201,8 @@ impl Probes {
                 if !is_in_doubt || not_before.get(name) > Some(&Instant::now()) {
                     continue;
                 }
-                let (request, mut asked) = (
-                    Depth::Contact.request(Some(name), INTERVAL / 2),
-                    futures::stream::FuturesUnordered::new(),
-                );
+                let request = Depth::Contact.request(Some(name), INTERVAL / 2);
+                let mut asked = futures::stream::FuturesUnordered::new();
                 for other in &others {
                     asked.push(self.view.ask(&other.advertised, &request));
                 }

@@ -32,8 +32,10 @@ pub(super) struct StateWatch {
 impl StateWatch {
     /// Runs until it is dropped.
     pub(super) async fn run(self) {
-        let (topic, mut had_cause) = (&self.topic, false);
-        let (mut ready_at, mut checked_at) = (Instant::now(), Instant::now());
+        let topic = &self.topic;
+        let mut had_cause = false;
+        let mut ready_at = Instant::now();
+        let mut checked_at = Instant::now();
         loop {
             sleep(CHECK_PAUSE).await;
             if self.states.is_ready() {

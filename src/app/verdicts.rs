@@ -62,9 +62,11 @@ impl View {
     /// A cluster counts as silent only if no process reaches it.
     #[truemirror_host::boxed]
     pub(crate) async fn report(&self, request: DescribeReadinessRequest) -> Report {
-        let (mirrors, mut inspections) = (self.mirrors(), Vec::new());
+        let mirrors = self.mirrors();
+        let mut inspections = Vec::new();
         for mirror in mirrors.iter() {
-            let (name, wanted) = (&mirror.configured.name, &request.mirror_names);
+            let name = &mirror.configured.name;
+            let wanted = &request.mirror_names;
             if wanted.is_empty()
                 || wanted.contains(name)
                 || self
@@ -106,12 +108,11 @@ impl View {
         } else {
             patience(request)
         };
-        let (name, mut others) = (&*mirror.configured.name, self.others());
+        let name = &*mirror.configured.name;
+        let mut others = self.others();
         others.retain(|_| !request.is_forwarded && !request.is_urgent);
-        let (contact, whole) = (
-            Depth::Contact.request(Some(name), limit / 2),
-            Depth::of(request).request(Some(name), limit),
-        );
+        let contact = Depth::Contact.request(Some(name), limit / 2);
+        let whole = Depth::of(request).request(Some(name), limit);
         let elsewhere = async {
             // A healthy process is done by then, and asks nobody.
             tokio::time::sleep(SHORT_PATIENCE).await;
@@ -169,7 +170,8 @@ impl View {
         let mut logged = BTreeSet::new();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let (mirrors, mut verdicts) = (self.mirrors(), Vec::new());
+            let mirrors = self.mirrors();
+            let mut verdicts = Vec::new();
             for mirror in mirrors.iter() {
                 if self.states.coordinates(&mirror.configured.name)
                     && self.states.model().is_loaded()
@@ -247,10 +249,8 @@ async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
         destination,
         ..
     } = context;
-    let (mut first_ends, mut acknowledged) = (
-        states.model().notes(Note::FirstEnds, mirror),
-        states.model().notes(Note::Acknowledged, mirror),
-    );
+    let mut first_ends = states.model().notes(Note::FirstEnds, mirror);
+    let mut acknowledged = states.model().notes(Note::Acknowledged, mirror);
     let is_held = |name: &Arc<str>| {
         states
             .model()

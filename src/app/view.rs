@@ -233,7 +233,8 @@ impl View {
 
     /// Sets the gauges that change with time.
     pub(super) fn refresh(&self, metrics: &Metrics) -> http::MetricsRefresh {
-        let (metrics, view) = (metrics.clone(), self.clone());
+        let metrics = metrics.clone();
+        let view = self.clone();
         let started = Instant::now();
         Arc::new(move || {
             let age = started.elapsed();
@@ -284,7 +285,8 @@ impl View {
     pub(super) fn peers(&self, secured: Secured) -> http::PeersSource {
         // Not the connections of the coordinator: a missed deadline closes a connection, with the
         // state changes on it.
-        let (view, peers) = (self.clone(), Arc::new(Peers::new(secured)));
+        let view = self.clone();
+        let peers = Arc::new(Peers::new(secured));
         Arc::new(move || {
             let requests = view
                 .others()
@@ -306,7 +308,8 @@ impl View {
             .iter()
             .map(Address::to_string)
             .collect();
-        let (view, group_id) = (self.clone(), config.group.id.clone());
+        let view = self.clone();
+        let group_id = config.group.id.clone();
         Arc::new(move || {
             let mirrors = &view.mirrors();
             let now = Arc::clone(&view.group.membership().borrow());
@@ -329,7 +332,8 @@ impl View {
                     .iter()
                     .map(|mirror| {
                         let mut shown = MirrorStatus::clone(&mirror.status.borrow());
-                        let (model, name) = (view.states.model(), &mirror.configured.name);
+                        let model = view.states.model();
+                        let name = &mirror.configured.name;
                         shown.elsewhere = elsewhere(model, name, &shown.partitions);
                         delay_stops(&mut shown, &model.last_rounds(name));
                         shown.pair = view.states.pairing(name).map(|pairing| pairing.status());
@@ -497,10 +501,8 @@ fn delay_stops(mirror: &mut MirrorStatus, rounds: &LastRounds) {
         .map(|one| (&one.topic, one.partition, &mut one.state, &mut one.reason));
     for (topic, partition, state, reason) in own.chain(others) {
         if rounds.delays(topic, partition, *state) {
-            (*state, *reason) = (
-                PartitionState::Stopping,
-                Some(rounds.reason(topic).to_owned()),
-            );
+            *state = PartitionState::Stopping;
+            *reason = Some(rounds.reason(topic).to_owned());
         }
     }
 }
@@ -518,7 +520,8 @@ fn elsewhere(
         .map(|(key, value)| (key.partition, value))
         .filter(|(key, _)| !own.contains(&(&*key.topic, key.partition)))
         .map(|(key, value)| {
-            let (topic, state) = (topics.get(&key.topic), value.shown_state());
+            let topic = topics.get(&key.topic);
+            let state = value.shown_state();
             RecordedPartition {
                 state: topic.map_or(state, |topic| topic.shown(state)),
                 reason: value.error_message.as_deref().map(str::to_owned),

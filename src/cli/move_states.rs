@@ -28,7 +28,8 @@ const POLL_PAUSE: Duration = Duration::from_millis(500);
 
 /// Returns the text for the operator.
 pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
-    let (destination, from) = (&config.destination, config.state.topic.as_str());
+    let destination = &config.destination;
+    let from = config.state.topic.as_str();
     let limit = destination.connection.request_timeout;
     let secured = Secured::for_command(&destination.security, "destination", limit);
     let cluster = Cluster::new(ClusterOptions::configured(
@@ -91,10 +92,8 @@ pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
 
 /// A process that was killed stays a member until its session ends.
 async fn wait_for_empty_group(cluster: &Cluster, config: &Config) -> Result<()> {
-    let (group, deadline) = (
-        &config.group.id,
-        Instant::now() + config.group.session_timeout + 4 * POLL_PAUSE,
-    );
+    let group = &config.group.id;
+    let deadline = Instant::now() + config.group.session_timeout + 4 * POLL_PAUSE;
     for broker in cluster.leaders().brokers.keys() {
         let connection = cluster.broker(*broker, Lane::Groups).await?;
         loop {
@@ -138,7 +137,8 @@ async fn copy(
     to: &str,
     limit: Duration,
 ) -> Result<i64> {
-    let (new, known) = (TopicPartition::new(to, old.partition), cluster.leaders());
+    let new = TopicPartition::new(to, old.partition);
+    let known = cluster.leaders();
     let config = AppendConfig::new(producer_id("move-states", &new, 0));
     let mut appender = LogAppender::new(
         cluster.clone(),

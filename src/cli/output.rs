@@ -45,7 +45,8 @@ pub(crate) fn grouped<'r, T, K: Ord>(
     rows: impl IntoIterator<Item = &'r T>,
     key: impl Fn(&'r T) -> K,
 ) -> Vec<(&'r T, Vec<&'r T>)> {
-    let (mut places, mut groups) = (BTreeMap::new(), Vec::<(_, Vec<_>)>::new());
+    let mut places = BTreeMap::new();
+    let mut groups = Vec::<(_, Vec<_>)>::new();
     for row in rows {
         let place = *places.entry(key(row)).or_insert(groups.len());
         match groups.get_mut(place) {

@@ -107,8 +107,11 @@ impl FromStr for Include {
             Some("") => Err("a field is empty, * matches everything".to_owned()),
             Some(field) => Ok(Some(field)),
         };
-        let (resource_type, resource_name) = (next()?, next()?);
-        let (operation, permission, principal) = (next()?, next()?, next()?);
+        let resource_type = next()?;
+        let resource_name = next()?;
+        let operation = next()?;
+        let permission = next()?;
+        let principal = next()?;
         Ok(Self {
             text: text.to_owned(),
             resource_type: named(

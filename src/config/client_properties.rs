@@ -134,7 +134,8 @@ fn refuse_unsupported(settings: &mut Settings<'_>, security: &Security) -> Vec<S
 /// The keys for the log. A line that does not look like a setting is only counted, because it can
 /// be a part of a secret.
 fn listing(keys: &[String], properties: &Properties) -> String {
-    let (mut shown, mut hidden) = (Vec::new(), 0_usize);
+    let mut shown = Vec::new();
+    let mut hidden = 0_usize;
     for key in keys.iter().filter(|key| !key.starts_with(OPTION)) {
         let has_value = properties
             .get(key)
@@ -240,7 +241,8 @@ fn read_trust(settings: &mut Settings<'_>, starts: &[&str], stem: &str) -> Optio
     // With "probe" librdkafka looks for the authorities of the system.
     let file = take("location", Some("location")).filter(|file| file.text.as_str() != "probe");
     let pem = take("certificates", Some("pem"));
-    let (password, kind) = (take("password", None), take("type", None));
+    let password = take("password", None);
+    let kind = take("type", None);
     check_store_type(settings, kind);
     file_or_pem(settings, file, password, pem)
 }
@@ -377,7 +379,8 @@ fn read_jaas(settings: &mut Settings<'_>, modules: &[&str]) {
             settings.add_options(&setting, jaas.options.into_keys());
         }
         Ok(jaas) => {
-            let (found, allowed) = (jaas.module, modules.join(" or "));
+            let found = jaas.module;
+            let allowed = modules.join(" or ");
             let message = format!("found {found}, allowed with this mechanism: {allowed}");
             settings.refuse(&setting, &message);
         }
@@ -397,10 +400,12 @@ fn read_login(settings: &mut Settings<'_>) -> Option<Login> {
             "set it, or the option {name} in sasl.jaas.config. truemirror reads no JAAS file of its own: for such a login set \
              username and password_file beside properties_file"
         );
-        let (key, option) = (format!("sasl.{name}"), format!("{OPTION}{name}"));
+        let key = format!("sasl.{name}");
+        let option = format!("{OPTION}{name}");
         settings.require(&[key.as_str(), option.as_str()], &remedy)
     };
-    let (username, password) = (require("username"), require("password"));
+    let username = require("username");
+    let password = require("password");
     Some(Login {
         username: username?.text.as_str().to_owned(),
         password: secret(password?),
@@ -409,7 +414,8 @@ fn read_login(settings: &mut Settings<'_>) -> Option<Login> {
 
 fn read_oauth(settings: &mut Settings<'_>, mut is_aws: bool) -> Option<Oauth> {
     read_jaas(settings, &["OAuthBearerLoginModule", "IAMLoginModule"]);
-    let (mut is_supported, mut is_google) = (true, false);
+    let mut is_supported = true;
+    let mut is_google = false;
     for name in [
         "sasl.login.callback.handler.class",
         "sasl.client.callback.handler.class",
@@ -498,10 +504,8 @@ fn read_oauth_client(settings: &mut Settings<'_>) -> Option<OauthClient> {
         settings.refuse(url, message);
         return None;
     }
-    let (id, client_secret) = (
-        settings.require(ID, REMEDY),
-        settings.require(SECRET, REMEDY),
-    );
+    let id = settings.require(ID, REMEDY);
+    let client_secret = settings.require(SECRET, REMEDY);
     let scope = settings.take(&["sasl.oauthbearer.scope", "jaas:scope", "jaas:oauth.scope"]);
     let audience = settings.take(&["jaas:oauth.audience"]);
     let ca_file = read_trust(settings, &[OPTION, "jaas:oauth."], "https.ca");
@@ -802,7 +806,8 @@ mod tests {
             let text = format!("security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\n{text}");
             let properties = Properties::parse(text.as_bytes()).unwrap();
             let found = read(Path::new("f"), &properties, "", None).unwrap().sasl;
-            let (token, extensions) = (TokenOrigin::Cloud(wanted), Vec::new());
+            let token = TokenOrigin::Cloud(wanted);
+            let extensions = Vec::new();
             assert_eq!(found, Some(Sasl::OauthBearer(Oauth { token, extensions })));
         }
     }

@@ -97,7 +97,8 @@ impl<'p> Settings<'p> {
     /// truemirror is all three clients at once.
     fn select_cluster(&mut self) {
         const CLIENTS: [&str; 3] = ["consumer.", "producer.", "admin."];
-        let (properties, prefix) = (self.properties, self.prefix);
+        let properties = self.properties;
+        let prefix = self.prefix;
         if !properties.iter().any(|(key, _)| key.starts_with(prefix)) {
             let message = format!(
                 "no key begins with {prefix:?}, allowed as properties_prefix: an alias of the key clusters, with a dot"

@@ -147,7 +147,8 @@ mod tests {
             "fill.method = 'control-records'",
             "policy.on_divergence = 'recreate'",
         ] {
-            let (old, new) = (config(""), config(keys));
+            let old = config("");
+            let new = config(keys);
             assert!(seen.insert(new.fingerprint()), "{keys}");
             assert!(are_known_to_differ(old.fingerprint(), new.fingerprint()));
             assert_eq!(old.changes_to(&new).changed, ["m"], "{keys}");

@@ -108,7 +108,8 @@ impl FullConfig {
 
     /// Takes the `[[mirror]]` tables of `new`, and keeps all other tables.
     pub fn take_mirrors(&mut self, new: Self) {
-        (self.released.mirrors, self.added) = (new.released.mirrors, new.added);
+        self.released.mirrors = new.released.mirrors;
+        self.added = new.added;
     }
 }
 

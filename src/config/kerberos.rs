@@ -43,10 +43,8 @@ pub(crate) fn from_table(section: &Section<'_>, is_chosen: bool) -> Option<Sasl>
         is_chosen,
         "has no effect without sasl_mechanism = \"GSSAPI\"",
         || {
-            let (principal, file) = (
-                section.optional_text("kerberos_principal"),
-                section.optional_text("kerberos_keytab_file"),
-            );
+            let principal = section.optional_text("kerberos_principal");
+            let file = section.optional_text("kerberos_keytab_file");
             let service = section.text("kerberos_service_name", SERVICE).text;
             let kdcs = section
                 .texts("kerberos_kdcs", &[])

@@ -5,7 +5,8 @@
 /// belongs to its entry in braces, in brackets and behind a backslash, because entries can be
 /// regular expressions.
 pub fn split_list(text: &str) -> impl Iterator<Item = &str> {
-    let (mut closer, mut is_escaped) = (None, false);
+    let mut closer = None;
+    let mut is_escaped = false;
     let entries = text.split(move |c: char| {
         if std::mem::take(&mut is_escaped) {
             return false;

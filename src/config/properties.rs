@@ -71,7 +71,8 @@ impl Properties {
         // Java ends a line at a backslash with a space behind it. Nobody sees that space, so here
         // the line continues.
         let mut lines = lines.map(|line| line.trim_matches(BLANKS)).zip(1_usize..);
-        let (mut entries, mut numbers) = (IndexMap::new(), IndexMap::new());
+        let mut entries = IndexMap::new();
+        let mut numbers = IndexMap::new();
         while let Some((mut part, number)) = lines.next() {
             if part.is_empty() || part.starts_with(['#', '!']) {
                 continue;

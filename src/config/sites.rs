@@ -84,7 +84,8 @@ pub(crate) fn reverse(root: &mut DeTable<'_>) -> Option<()> {
     {
         fill.remove("method");
     }
-    let (mut old, mut new) = (std::mem::take(table(mirror, &["source"])?), DeTable::new());
+    let mut old = std::mem::take(table(mirror, &["source"])?);
+    let mut new = DeTable::new();
     let destination = table(root, &["destination"])?;
     destination.remove("takeover");
     for key in ["name", "bootstrap_servers", "security"] {

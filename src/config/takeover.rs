@@ -50,10 +50,8 @@ pub(super) fn read_takeover(section: &Section<'_>) -> Option<Takeover> {
         .collect();
     section.require("broker_id", "900");
     let broker_id = section.integer("broker_id", 0, 0..=i32::MAX, BROKER_ID);
-    let (advertised, host) = (
-        read_advertised(section),
-        std::env::var(HOST).ok().filter(|host| !host.is_empty()),
-    );
+    let advertised = read_advertised(section);
+    let host = std::env::var(HOST).ok().filter(|host| !host.is_empty());
     let bind = section.required_text("bind", BIND).map(|text| {
         let bind = text.text.parse::<SocketAddr>().ok();
         let bind = bind.filter(|bind| bind.port() > 0 && (!bind.ip().is_unspecified() || advertised.is_some() || host.is_some()));

@@ -84,7 +84,8 @@ fn read_prefix(section: &Section<'_>) -> String {
     let Some(found) = section.optional_text("prefix") else {
         return String::new();
     };
-    let (text, example) = (&found.text, format!("{}t", found.text));
+    let text = &found.text;
+    let example = format!("{}t", found.text);
     if !is_topic_name(&example)
         || !may_be_mirrored(&example, false)
         || text.starts_with('_')

@@ -18,7 +18,8 @@ impl ReadModel {
     /// `destination`.
     #[doc(hidden)]
     pub fn show_late_starts(&self, source: &Cluster, destination: &Cluster) {
-        let (model, leaders) = (self.clone(), [source, destination].map(Cluster::watch));
+        let model = self.clone();
+        let leaders = [source, destination].map(Cluster::watch);
         source.view().set_first_offsets(Box::new(move |name| {
             model.first_offset(
                 name,

@@ -54,7 +54,8 @@ impl Earlier<'_> {
         ids: (TopicId, TopicId),
         known: Shared,
     ) -> Shared {
-        let (topic, index) = (&partition.topic, partition.partition);
+        let topic = &partition.topic;
+        let index = partition.partition;
         let mut found = self.find(topic, ids, index..index.saturating_add(1));
         let reverse = known
             .fact
@@ -210,7 +211,8 @@ mod tests {
 
         /// Records a stopped round of partition 0 of the topic `t`.
         fn stop(&mut self, mirror: &str, ids: (TopicId, TopicId), round: i32, copied_end: i64) {
-            let (mirror, topic) = (mirror.into(), "t".into());
+            let mirror = mirror.into();
+            let topic = "t".into();
             self.write(|draft| {
                 draft.remember_mirror(&mirror, &"cluster".into(), false, 0);
                 let value = TopicValue {
@@ -257,7 +259,8 @@ mod tests {
 
     #[test]
     fn a_stopped_copy_of_an_earlier_source_topic_shares_no_record() {
-        let (at_a, mut at_b) = (States::new(), States::new());
+        let at_a = States::new();
+        let mut at_b = States::new();
         at_b.stop("forth", (A, B), 1, 100);
         let shared = found(&at_a, &at_b, TopicId([3; 16]));
         assert_eq!(shared[0], (0, Some(Author::Another)));
@@ -266,7 +269,8 @@ mod tests {
     #[test]
     fn the_history_outlives_its_mirrors_and_is_about_two_topic_ids() {
         use Author::{Another, Itself, Reverse};
-        let (mut at_a, mut at_b) = (States::new(), States::new());
+        let mut at_a = States::new();
+        let mut at_b = States::new();
         at_b.stop("forth", (A, B), 1, 100);
         assert_eq!(found(&at_a, &at_b, A), [(100, Some(Itself)), (0, None)]);
         // The source had lost its tail, so the way back ended lower. Partition 1 was added later.

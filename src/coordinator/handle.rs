@@ -309,7 +309,8 @@ impl Handle {
         recreating: bool,
     ) -> Result<bool, Unavailable> {
         self.decide(&mirror, move |draft, mirror| {
-            let (source, destination) = (source_topic_id, destination_topic_id);
+            let source = source_topic_id;
+            let destination = destination_topic_id;
             draft.mark_topic(mirror, &topic, source, destination, recreating)
         })
         .await

@@ -377,7 +377,8 @@ impl Coordinators {
         actors: &mut JoinSet<i32>,
         stop: &CancellationToken,
     ) {
-        let (own, gaps) = (&now.state, now.gaps);
+        let own = &now.state;
+        let gaps = now.gaps;
         let mut shards = BTreeMap::clone(&self.shards.borrow());
         shards.retain(|index, _| own.contains(index));
         let stays = |index| shards.get(index).is_some_and(|shard| shard.gaps == gaps);
@@ -446,7 +447,8 @@ impl Coordinators {
     /// Waits until the state topic exists with the right settings, and returns its id.
     async fn prepare(&self, ids: &TopicIds) -> TopicId {
         let topic = &self.parts.topic;
-        let (mut failures, mut polls) = (0_u32, 0_u32);
+        let mut failures = 0_u32;
+        let mut polls = 0_u32;
         let mut logged: Option<String> = None;
         let id = loop {
             let parts = &self.parts;
@@ -557,7 +559,8 @@ mod tests {
             wall_clock_ms: || 0,
             metrics: Metrics::new("0").unwrap(),
         });
-        let (mut running, mut actors) = (BTreeMap::new(), JoinSet::new());
+        let mut running = BTreeMap::new();
+        let mut actors = JoinSet::new();
         let stop = CancellationToken::new();
         let mut reconcile = |gaps| {
             let now = Membership {

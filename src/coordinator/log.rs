@@ -159,7 +159,8 @@ impl StateLog {
             })?;
         }
         let mut log = Log::new(&self.cluster, &self.partition, self.topic_id);
-        (log.options.lane, log.options.fetch_bytes) = (Lane::State, LOAD_BYTES);
+        log.options.lane = Lane::State;
+        log.options.fetch_bytes = LOAD_BYTES;
         // Skip aborted records of other programs.
         let mut reader = log.read(self.position..end, true);
         while let Some(batch) = reader.next().await.map_err(|source| LogError::Read {
@@ -226,7 +227,9 @@ impl StateLog {
     ) -> Result<(), LogError> {
         let mut waiting = records.into_iter().peekable();
         while waiting.peek().is_some() {
-            let (mut batch, mut encoded, mut size_bytes) = (Vec::new(), Vec::new(), 0_usize);
+            let mut batch = Vec::new();
+            let mut encoded = Vec::new();
+            let mut size_bytes = 0_usize;
             while let Some(record) = waiting.next_if(|_| size_bytes < BATCH_BYTES) {
                 let (key, value) = note_record::encode(&record)?;
                 size_bytes = size_bytes

@@ -703,7 +703,8 @@ mod tests {
         };
         let model = ReadModel::default();
         model.begin(1);
-        let (mut before, mut during) = (Deletion::default(), Deletion::default());
+        let mut before = Deletion::default();
+        let mut during = Deletion::default();
         assert!(!during.look(&model, &mirror), "nothing is read yet");
         model.take(0, vec![(0, record(Some(false)))], 1, true);
         assert!(!before.look(&model, &mirror));

@@ -297,10 +297,8 @@ impl Pairing {
             // The view of a cluster that was built anew is that of the old cluster.
             _ if self.source.is_replaced() => Link::Unreadable,
             Some(there) if there.is_loaded() => {
-                let (id, pair) = (
-                    self.destination.cluster_id(),
-                    there.mirror(&self.names.pair),
-                );
+                let id = self.destination.cluster_id();
+                let pair = there.mirror(&self.names.pair);
                 Link::of(&self.names.mirror, id.as_deref(), pair.as_ref())
             }
             None if self.is_absent.load(Ordering::Relaxed) => Link::NeverRan,

@@ -149,8 +149,10 @@ impl Handle {
     where
         F: Future<Output = Vec<Result<T, Unavailable>>> + Send,
     {
-        let (total, count) = (items.len(), self.model.partitions());
-        let (mut order, mut local) = (Vec::new(), Vec::new());
+        let total = items.len();
+        let count = self.model.partitions();
+        let mut order = Vec::new();
+        let mut local = Vec::new();
         let mut remote: BTreeMap<Address, (Positions, Vec<A>)> = BTreeMap::new();
         for (at, item) in items.into_iter().enumerate() {
             let MirrorPartition { mirror, partition } = key(&item);

@@ -91,7 +91,8 @@ impl Sharing {
             .map(|mirror| mirror.destination.watch())
             .collect();
         leaders.push(self.cluster.watch());
-        let (mut version, mut paths) = (self.model.watch(), self.group.paths());
+        let mut version = self.model.watch();
+        let mut paths = self.group.paths();
         loop {
             let begun = Instant::now();
             let work = self.gather(mirrors, last_leaders);

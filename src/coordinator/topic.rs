@@ -222,7 +222,9 @@ mod tests {
 
     #[test]
     fn only_an_explicit_response_means_that_the_topic_is_gone() {
-        let (past, current, later) = (TopicId([1; 16]), TopicId([2; 16]), TopicId([3; 16]));
+        let past = TopicId([1; 16]);
+        let current = TopicId([2; 16]);
+        let later = TopicId([3; 16]);
         let zero = TopicId::default();
         let mut ids = TopicIds::default();
         assert!(ids.found(past) && ids.found(current) && !ids.found(current));

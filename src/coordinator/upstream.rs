@@ -36,7 +36,8 @@ struct SourceStateTopic {
 
 impl Upstream {
     pub fn set(&self, name: &str, model: &ReadModel) {
-        let (name, model) = (name.into(), model.clone());
+        let name = name.into();
+        let model = model.clone();
         self.0.get_or_init(|| SourceStateTopic { name, model });
     }
 

@@ -305,7 +305,8 @@ pub fn cost(stretch: Stretch, way: Way) -> Cost {
 /// at the speed so far.
 pub fn progress(what: &str, first: i64, reached: i64, end: i64, spent: Duration) -> String {
     let done = count(reached.saturating_sub(first));
-    let (left, last) = (count(end.saturating_sub(reached)), end.saturating_sub(1));
+    let left = count(end.saturating_sub(reached));
+    let last = end.saturating_sub(1);
     let text = format!("{what}, {first} to {last}: {left} left");
     // The first few offsets tell no speed: a record in front of the first hole passes at once, and
     // the rest would seem to take years.

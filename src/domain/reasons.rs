@@ -142,7 +142,8 @@ impl<'r> Reason<'r> {
         while let Some((name, rest)) = text.strip_prefix('[').and_then(|all| all.split_once("] "))
             && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'-'))
         {
-            (names, text) = (Some((names.map_or(name, |(first, _)| first), name)), rest);
+            names = Some((names.map_or(name, |(first, _)| first), name));
+            text = rest;
         }
         Self { names, text }
     }

@@ -57,7 +57,8 @@ impl Lister {
 
     /// The topics that the mirror has or would begin with, with their numbers of partitions.
     pub(crate) fn selected(&self, source: &Metadata) -> BTreeMap<Arc<str>, i32> {
-        let (model, mirror) = (self.context.states.model(), &self.context.mirror);
+        let model = self.context.states.model();
+        let mirror = &self.context.mirror;
         let prepared = Arc::clone(&self.context.topics.borrow());
         let plan = self
             .context

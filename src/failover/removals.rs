@@ -46,7 +46,8 @@ impl Previews {
     #[truemirror_host::boxed]
     pub async fn answer(&self, query: &RemovalQuery) -> MirrorRemovals {
         let may_remove = self.settings.on_divergence != OnDivergence::Fail;
-        let (model, mirror) = (self.context.states.model(), &self.context.mirror);
+        let model = self.context.states.model();
+        let mirror = &self.context.mirror;
         let is_mirrored = |name: &&Arc<str>| {
             let known = model.topic(mirror, name).unwrap_or_default();
             may_remove && (query.starts || known.desired == DesiredState::Mirroring)
@@ -171,7 +172,8 @@ impl Previews {
         if at_destination.partitions.len() > at_source.partitions.len() {
             return Ok(None);
         }
-        let (model, mirror) = (self.context.states.model(), &self.context.mirror);
+        let model = self.context.states.model();
+        let mirror = &self.context.mirror;
         let earlier = Earlier {
             mirror,
             here: model,
@@ -229,7 +231,8 @@ fn described(context: &MirrorContext, topic_name: Arc<str>, removal: Removal) ->
         records: number(cut.records),
     });
     let obstacles = removal.obstacles.iter();
-    let (source, destination) = (&context.source, &context.destination);
+    let source = &context.source;
+    let destination = &context.destination;
     TopicRemoval {
         topic_name,
         reason: removal.reason.into(),

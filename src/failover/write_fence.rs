@@ -113,7 +113,8 @@ impl WriteFence {
     /// Checks that truemirror can fence these topics, and can still read them afterwards. Changes
     /// nothing.
     pub(crate) async fn check(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
-        let (denials, tools) = (self.denials(), self.context.source.tools());
+        let denials = self.denials();
+        let tools = self.context.source.tools();
         if tools.has_iam() {
             return Err(WriteFenceError(
                 "ACLs have no effect on clients of the source that log in with IAM: deny kafka-cluster:WriteData in their policy, and \
@@ -278,7 +279,8 @@ impl WriteFence {
 
     async fn round(&self, warned: &mut Warned) -> Result<(), WriteFenceError> {
         let _turn = self.turn.lock().await;
-        let (mirror, fences) = (&self.context.mirror, self.current().await?);
+        let mirror = &self.context.mirror;
+        let fences = self.current().await?;
         let standing = fences.topics(FenceState::Standing);
         let ids = fences.ids(FenceState::Standing);
         if !ids.is_subset(&warned.standing) {
@@ -321,7 +323,8 @@ impl WriteFence {
                 "somebody has removed the write fence of {} at the source, so a forgotten producer can write there again. {KEEP_FENCE}",
                 in_words(&topics)
             );
-            let (states, mirror) = (&self.context.states, &self.context.mirror);
+            let states = &self.context.states;
+            let mirror = &self.context.mirror;
             // Without a pair, the removal is the last step of a migration.
             if states.pairing(mirror).is_some() {
                 states
@@ -362,7 +365,8 @@ impl WriteFence {
 
     /// The fences in the read model, which can lag.
     fn in_model(&self) -> Fences {
-        let (model, mirror) = (self.context.states.model(), &self.context.mirror);
+        let model = self.context.states.model();
+        let mirror = &self.context.mirror;
         self.fences(model.mirror(mirror), model.topics(mirror))
     }
 
@@ -412,7 +416,8 @@ impl WriteFence {
             .iter()
             .map(|topic| (Arc::clone(topic), change.clone()))
             .collect();
-        let (states, mirror) = (&self.context.states, &self.context.mirror);
+        let states = &self.context.states;
+        let mirror = &self.context.mirror;
         Ok(states.record_fences(mirror, changes).await?)
     }
 }
@@ -431,7 +436,8 @@ struct FenceCheck<'f>(&'f WriteFence, Warned);
 impl Periodic for FenceCheck<'_> {
     async fn round(&mut self) -> Pause {
         let Self(fence, warned) = self;
-        let (states, mirror) = (&fence.context.states, &fence.context.mirror);
+        let states = &fence.context.states;
+        let mirror = &fence.context.mirror;
         if !states.model().is_loaded() || fence.in_model().0.is_empty() {
             return Pause::UntilChange(PAUSE, None);
         }

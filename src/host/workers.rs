@@ -73,7 +73,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_full_pool_delays_only_its_own_jobs() {
-        let (mut ends, mut jobs) = (Vec::new(), Vec::new());
+        let mut ends = Vec::new();
+        let mut jobs = Vec::new();
         for _ in 0..count() {
             let (end, ended) = sync_channel::<()>(1);
             let mut job = run(Pool::Backlog, move || ended.recv().is_err()).boxed();

@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn a_departed_member_is_listed_until_it_returns_is_replaced_or_expires() {
-        let (mut departed, begin) = (DepartedMembers::default(), Instant::now());
+        let mut departed = DepartedMembers::default();
+        let begin = Instant::now();
         for (hours, members, missed) in [
             (0, "abc", ""),
             (0, "", ""),

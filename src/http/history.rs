@@ -115,7 +115,8 @@ impl History {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let (history, status) = (Arc::clone(&self), Arc::clone(&status));
+            let history = Arc::clone(&self);
+            let status = Arc::clone(&status);
             let added = tokio::task::spawn_blocking(move || {
                 history.add(&status(), Instant::now());
             });

@@ -255,9 +255,11 @@ async fn serve_connection(
 ) {
     let permit = Arc::new(permit);
     let service = service_fn(move |request: Request<Incoming>| {
-        let (endpoint, permit) = (Arc::clone(&endpoint), Arc::clone(&permit));
+        let endpoint = Arc::clone(&endpoint);
+        let permit = Arc::clone(&permit);
         async move {
-            let (method, path) = (request.method(), request.uri().path());
+            let method = request.method();
+            let path = request.uri().path();
             permit.set_idle(false);
             let response = endpoint.handle(method, path, request.headers()).await;
             permit.set_idle(true);

@@ -66,7 +66,8 @@ fn content(bytes: Option<&Bytes>) -> String {
             format!("0x{hex}{more}")
         }
     };
-    let (length, crc) = (bytes.len(), crc32c::crc32c(bytes));
+    let length = bytes.len();
+    let crc = crc32c::crc32c(bytes);
     format!("{shown} ({length} bytes, CRC {crc:08x})")
 }
 

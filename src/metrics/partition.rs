@@ -145,11 +145,9 @@ impl Metrics {
     /// The series of a partition. The first call creates them.
     pub fn partition(&self, mirror: &str, partition: &TopicPartition) -> PartitionMetrics {
         let key = (mirror.to_owned(), partition.clone());
-        let (mirror, index, topic) = (
-            escaped(mirror),
-            partition.partition,
-            escaped(&partition.topic),
-        );
+        let mirror = escaped(mirror);
+        let index = partition.partition;
+        let topic = escaped(&partition.topic);
         let numbers = Arc::new(PartitionNumbers {
             labels: format!(r#"{{mirror="{mirror}",partition="{index}",topic="{topic}"}}"#),
             ..PartitionNumbers::default()

@@ -206,7 +206,8 @@ mod tests {
 
     #[test]
     fn the_steps_of_a_step_come_before_its_successors() {
-        let (mut effects, mut order) = (Effects::default(), Vec::new());
+        let mut effects = Effects::default();
+        let mut order = Vec::new();
         effects.step(1, Step::Copy);
         effects.step(4, Step::Copy);
         while let Some((key, _)) = effects.next_step() {
@@ -230,7 +231,8 @@ mod tests {
 
     #[test]
     fn a_request_that_goes_alone_wakes_the_task_only_with_its_response() {
-        let (mut effects, wakes) = (Effects::default(), Arc::<Wakes>::default());
+        let mut effects = Effects::default();
+        let wakes = Arc::<Wakes>::default();
         let waker = Waker::from(Arc::clone(&wakes));
         let mut cx = Context::from_waker(&waker);
         for round in 0..3 {

@@ -94,7 +94,8 @@ pub(super) fn tick(partition: &Partition, now: Instant, effects: &mut Effects) {
 
 /// True if no control record or empty record may go out now. The next tick asks again.
 pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
-    let (key, stage) = (partition.key(), partition.fill_stage());
+    let key = partition.key();
+    let stage = partition.fill_stage();
     if partition.state().prefix().is_some() {
         // The source's start may have risen, and the wider gap is recorded first.
         return stage == FillStage::Prefix && partition.recorded().may_lack_gap();
@@ -125,7 +126,8 @@ pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effec
     }
     // The trim of the records in front of the gap shows that the destination will let us remove the
     // empty records.
-    let (state, recorded) = (partition.state(), PartitionState::Mirroring);
+    let state = partition.state();
+    let recorded = PartitionState::Mirroring;
     let is_trimmed = state.wanted_start(partition.logs(), recorded).is_none();
     match state.trim() {
         Trim::Refused { .. } => return false,
@@ -180,7 +182,8 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
         (_, Some(broker)) => {
             partition.gap_mut().set_own_end(OwnEnd::Reading);
             let range = partition.recorded().value().adopted_below.max(0)..end;
-            let (key, (cluster, timeout)) = (partition.key(), cx.destination());
+            let key = partition.key();
+            let (cluster, timeout) = cx.destination();
             effects.send(async move {
                 let found = own_end(&cluster, &name, topic_id, broker, range, timeout).await;
                 Response::OwnEnd(key, end, found)

@@ -117,7 +117,8 @@ struct Mirror {
 
 impl Mirror {
     fn new(parts: MirrorParts, added: AddedMirrorKeys, upstream: Upstream) -> Self {
-        let (cx, mut effects) = (Context::new(parts, added, upstream), Effects::default());
+        let cx = Context::new(parts, added, upstream);
+        let mut effects = Effects::default();
         for timer in [
             Timer::Tick,
             Timer::Report,
@@ -129,7 +130,8 @@ impl Mirror {
         ] {
             effects.wake_at(cx.started_at, timer);
         }
-        let (fetchers, appenders) = (Fetchers::new(&cx), Appenders::new(&cx));
+        let fetchers = Fetchers::new(&cx);
+        let appenders = Appenders::new(&cx);
         Self {
             effects,
             partitions: Partitions::default(),
@@ -156,8 +158,9 @@ impl Mirror {
     }
 
     async fn run(&mut self) {
-        let (stop, mut ended_at, mut topics_at) =
-            (self.cx.parts.stop.clone(), None, Instant::now());
+        let stop = self.cx.parts.stop.clone();
+        let mut ended_at = None;
+        let mut topics_at = Instant::now();
         // Both stay registered from one response to the next.
         let mut stopped = pin!(stop.cancelled());
         let mut timer = pin!(sleep_until(topics_at));
@@ -419,7 +422,8 @@ impl Mirror {
             Response::Fetched(end) => {
                 if let Some(records) = self.fetchers.ended(*end, partitions, cx, effects) {
                     self.take_steps();
-                    let (partitions, memory) = (&mut self.partitions, &mut self.memory);
+                    let partitions = &mut self.partitions;
+                    let memory = &mut self.memory;
                     self.fetchers
                         .queue(records, partitions, memory, &self.cx, &mut self.effects);
                 }

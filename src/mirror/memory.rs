@@ -49,7 +49,8 @@ impl Held {
 
     /// For bytes that were made of `origin`'s bytes. They keep its rank.
     pub(crate) fn in_place_of(mut self, origin: &Self) -> Self {
-        (self.serial, self.is_backlog) = (origin.serial, origin.is_backlog);
+        self.serial = origin.serial;
+        self.is_backlog = origin.is_backlog;
         self
     }
 }
@@ -201,7 +202,8 @@ mod tests {
     fn a_reservation_shrinks_the_shares_and_waits_for_them() {
         let mut memory = Memory::new(Arc::new(100.into()));
         memory.set_brokers([BrokerId(1)]);
-        let (held, reserved) = (memory.hold(BrokerId(1), 90), memory.reserve(25));
+        let held = memory.hold(BrokerId(1), 90);
+        let reserved = memory.reserve(25);
         assert!(!memory.is_within_limit());
         drop(held);
         assert!(memory.is_within_limit());

@@ -71,7 +71,8 @@ impl Ownership {
     pub(crate) fn append_right(&self) -> AppendRight {
         let lease = self.group.lease();
         // Keep this order: the membership shows a gap before the lease returns.
-        let (has_lease, contact) = (lease.may_decide(), lease.last_contact());
+        let has_lease = lease.may_decide();
+        let contact = lease.last_contact();
         let is_in_grace = contact != self.frozen_after
             && contact
                 .is_some_and(|at| boot_time().saturating_sub(at) < lease.limit() + LEASE_GRACE);

@@ -265,7 +265,8 @@ pub(crate) fn bounds_read(
         let source_start = partition.logs().source_start;
         compare_starts(partition, start, source_start, cx, effects);
     } else if let Some(broker) = partition.source().broker() {
-        let ((cluster, timeout), (tag, name)) = (cx.source(), partition.target());
+        let (cluster, timeout) = cx.source();
+        let (tag, name) = partition.target();
         effects.send_for(tag, async move {
             let log = read_log(&cluster, broker, name, timeout).await;
             PartitionResponse::Starts {
@@ -319,7 +320,8 @@ pub(crate) fn find_missed_deletions(
         .flat_map(|topic| partitions.keys_of_topic(topic))
         .collect();
     partitions.each(&keys, |partition| {
-        let (name, recorded) = (partition.name(), partition.recorded());
+        let name = partition.name();
+        let recorded = partition.recorded();
         let labels = [&*cx.name, &name.topic, &name.partition.to_string()];
         let gauge = cx.parts.metrics.uncertain.with_label_values(&labels);
         gauge.set(i64::from(recorded.value().doubts.uncertain_from.is_some()));

@@ -46,7 +46,8 @@ impl StateReader {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let (model, begun) = (cx.parts.states.model(), Instant::now());
+        let model = cx.parts.states.model();
+        let begun = Instant::now();
         if !model.is_loaded()
             || cx.producer_expiration.is_none()
             || self.deletion.look(model, &cx.name)

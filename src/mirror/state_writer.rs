@@ -49,7 +49,8 @@ impl StateWriter {
         // Read before the ownership is checked, so that the coordinator refuses the writes if the
         // partitions move after the check.
         let generation = cx.parts.group.membership().borrow().generation;
-        let (mut sent, mut writes) = (Vec::new(), Vec::new());
+        let mut sent = Vec::new();
+        let mut writes = Vec::new();
         self.due.retain(|key| {
             let partition = partitions.get_mut(*key);
             let Some(partition) = partition.filter(|one| !one.recorded().is_writing()) else {
@@ -66,7 +67,8 @@ impl StateWriter {
         if writes.is_empty() {
             return;
         }
-        let (states, mirror) = (cx.parts.states.clone(), Arc::clone(&cx.name));
+        let states = cx.parts.states.clone();
+        let mirror = Arc::clone(&cx.name);
         effects.send(async move {
             let responses = states.write_as(Some(generation), &mirror, writes).await;
             let responses = sent.into_iter().zip(responses);
@@ -130,11 +132,9 @@ impl StateWriter {
 }
 
 fn read(partition: &Partition, pause: Option<Duration>, cx: &Context, effects: &mut Effects) {
-    let (states, key, name) = (
-        cx.parts.states.clone(),
-        partition.key(),
-        partition.state_key(cx),
-    );
+    let states = cx.parts.states.clone();
+    let key = partition.key();
+    let name = partition.state_key(cx);
     effects.send(async move {
         if let Some(pause) = pause {
             sleep(pause).await;

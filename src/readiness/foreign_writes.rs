@@ -52,7 +52,8 @@ impl Direction<'_> {
     }
 
     async fn foreign_write(&self, partition: TopicPartition, offset: i64) -> Option<Finding> {
-        let (source, destination) = (self.source.name, self.destination.name);
+        let source = self.source.name;
+        let destination = self.destination.name;
         let topic_id = self.destination.listing.as_ref()?.id_of(&partition.topic)?;
         let log = Log::new(self.destination.cluster, &partition, topic_id);
         timeout(self.patience, log.is_of_client(offset))

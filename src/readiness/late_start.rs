@@ -28,7 +28,8 @@ impl Direction<'_> {
         } else {
             self.destination
         };
-        let (filter, mut reads) = (&self.inspector.mirror.groups.filter, Vec::new());
+        let filter = &self.inspector.mirror.groups.filter;
+        let mut reads = Vec::new();
         for broker in seen.listing.as_ref()?.brokers.keys() {
             reads.push(timeout(self.patience, async move {
                 let connection = seen.cluster.broker(*broker, Lane::Groups).await.ok()?;
@@ -41,7 +42,8 @@ impl Direction<'_> {
                 .ok()
             }));
         }
-        let (mut groups, mut topics) = (BTreeSet::new(), BTreeSet::new());
+        let mut groups = BTreeSet::new();
+        let mut topics = BTreeSet::new();
         for found in join_all(reads).await {
             let Ok(Some(found)) = found else {
                 let text = format!(
@@ -71,10 +73,8 @@ impl Direction<'_> {
             }
         }
         groups.first()?;
-        let (groups, topics) = (
-            abridged(&Vec::from_iter(groups), 20),
-            Vec::from_iter(topics),
-        );
+        let groups = abridged(&Vec::from_iter(groups), 20);
+        let topics = Vec::from_iter(topics);
         let text = format!(
             "the copy of {} began late, so these groups can skip records at {}: {groups}",
             in_words(&topics),

@@ -111,7 +111,8 @@ impl Inspector {
     /// most `patience`.
     #[truemirror_host::boxed]
     pub async fn inspect(&self, depth: Depth, patience: Duration) -> Vec<Verdict> {
-        let ([source, destination], [from, to]) = (&self.clusters, &self.names);
+        let [source, destination] = &self.clusters;
+        let [from, to] = &self.names;
         let (source, destination) = tokio::join!(
             Seen::read(
                 source,
@@ -126,7 +127,8 @@ impl Inspector {
         let pairing = self.pairing.as_deref();
         let reversed = pairing.map(Pairing::reversed);
 
-        let (mut plan, mut plan_of_pair) = (None, None);
+        let mut plan = None;
+        let mut plan_of_pair = None;
         if let (Some(pairing), Some(reversed)) = (pairing, &reversed) {
             let listings = pairing.list(source.listing.as_deref(), destination.listing.as_deref());
             let listings = timeout(patience, listings).await;

@@ -106,7 +106,8 @@ impl Direction<'_> {
                 format!("{ACCEPT} = \"{id}\""),
             )
         }));
-        let (source, destination) = (self.source.name, self.destination.name);
+        let source = self.source.name;
+        let destination = self.destination.name;
         for (seen, remedy) in [
             (
                 self.source,
@@ -149,7 +150,8 @@ impl Direction<'_> {
             .pairing
             .filter(|_| self.is_local && self.source.listing.is_some())
         {
-            let (link, policy) = (pairing.link(), self.inspector.mirror.policy.on_divergence);
+            let link = pairing.link();
+            let policy = self.inspector.mirror.policy.on_divergence;
             // Without the other state topic, the clients can have moved to the source unnoticed.
             let severity = if link == Link::Unreadable && !self.leads() {
                 Obstacle

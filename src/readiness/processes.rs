@@ -74,7 +74,9 @@ impl Direction<'_> {
     }
 
     pub(crate) fn of_processes(&self) -> Vec<Finding> {
-        let (mirror, source, destination) = (self.mirror, self.source.name, self.destination.name);
+        let mirror = self.mirror;
+        let source = self.source.name;
+        let destination = self.destination.name;
         if self.processes().is_some_and(|all| all.is_empty())
             && (self.leads() || self.pairing.is_some())
         {
@@ -121,7 +123,8 @@ impl Direction<'_> {
                     Target::Listener(other) if offers.contains_key(other) => {
                         let blocks =
                             blocked_listeners(&offers, mirror).any(|path| path == (id, other));
-                        (severity, remedy) = (if blocks { Obstacle } else { Task }, OPEN_PORT);
+                        severity = if blocks { Obstacle } else { Task };
+                        remedy = OPEN_PORT;
                         format!("the listener of {}", named(&members, other))
                     }
                     _ => continue,

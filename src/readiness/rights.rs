@@ -75,10 +75,8 @@ impl Direction<'_> {
                 Vec::new()
             };
         };
-        let (at_source, at_destination) = (
-            fences(self.other_states, Some(self.states)),
-            fences(Some(self.states), self.other_states),
-        );
+        let at_source = fences(self.other_states, Some(self.states));
+        let at_destination = fences(Some(self.states), self.other_states);
         let here = Rights::new(acls.difference(&at_source));
         // A switch first copies the selected ACLs.
         let copied = acls
@@ -88,10 +86,8 @@ impl Direction<'_> {
             .acls
             .as_ref()
             .map(|all| Rights::new(all.difference(&at_destination).chain(copied)));
-        let (own, mut clients) = (
-            self.source.cluster.tools().own_principal(),
-            here.clients(there.as_ref(), topics),
-        );
+        let own = self.source.cluster.tools().own_principal();
+        let mut clients = here.clients(there.as_ref(), topics);
         // Brokers can map the name of truemirror. Only truemirror is granted the state topic by
         // name.
         let mirrors: BTreeSet<_> = acls
@@ -228,11 +224,9 @@ impl Direction<'_> {
             .with_names(Some(first.principal.to_string()), None)
             .grant(&[operation], &resource);
         let names: Vec<_> = clients.keys().map(|name| in_prose(name)).collect();
-        let (source, destination, count) = (
-            self.source.name,
-            self.destination.name,
-            clients.values().map(|one| one.missing.len()).sum::<usize>(),
-        );
+        let source = self.source.name;
+        let destination = self.destination.name;
+        let count = clients.values().map(|one| one.missing.len()).sum::<usize>();
         let text = format!(
             "{} cannot work at {destination}, which lacks or denies {count} of the rights at {source}",
             abridged(&names, 5)

@@ -18,11 +18,11 @@ use crate::direction::{Direction, in_words, sum};
 
 impl Direction<'_> {
     pub(crate) async fn of_tasks(&self) -> Vec<Finding> {
-        let (states, mirror, source) = (self.states, self.mirror, self.source.name);
-        let (records, acknowledged) = (
-            states.topics(mirror),
-            states.notes(Note::Acknowledged, mirror),
-        );
+        let states = self.states;
+        let mirror = self.mirror;
+        let source = self.source.name;
+        let records = states.topics(mirror);
+        let acknowledged = states.notes(Note::Acknowledged, mirror);
         let mut findings = Vec::new();
         // The words are those of the first topic.
         let mut add = |code, found: BTreeMap<Arc<str>, String>, remedy: &str| {
@@ -114,7 +114,8 @@ impl Direction<'_> {
             .ends(&rescued, OffsetKind::HighWatermark, self.patience)
             .await
         {
-            let (destination, count) = (self.destination.name, sum(&ends));
+            let destination = self.destination.name;
+            let count = sum(&ends);
             let text = format!(
                 "rescue topic {name} at {destination} has {count} record{} that {source} never got",
                 if count == 1 { "" } else { "s" }

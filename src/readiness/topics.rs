@@ -41,11 +41,10 @@ impl Direction<'_> {
     /// Also returns the topics that would move with a switch.
     pub(crate) async fn of_topics(&self) -> (Vec<Finding>, BTreeSet<Arc<str>>) {
         let selector = &self.inspector.selector;
-        let (mut used, mut causes) = (
-            self.active.clone(),
-            BTreeMap::<Cause, (String, Vec<Arc<str>>)>::new(),
-        );
-        let (ended, mut only_here) = (self.ended(), Vec::new());
+        let mut used = self.active.clone();
+        let mut causes = BTreeMap::<Cause, (String, Vec<Arc<str>>)>::new();
+        let ended = self.ended();
+        let mut only_here = Vec::new();
         let mut add = |name: &Arc<str>, (cause, detail)| {
             causes
                 .entry(cause)
@@ -112,10 +111,8 @@ impl Direction<'_> {
             }
             _ => {}
         }
-        let (partitions, mut records) = (
-            self.states.partitions_of(self.mirror),
-            self.states.topics(self.mirror),
-        );
+        let partitions = self.states.partitions_of(self.mirror);
+        let mut records = self.states.topics(self.mirror);
         records.retain(|name, record| {
             record.desired != DesiredState::Stopped && !self.conflicts.contains(name)
         });
@@ -174,10 +171,8 @@ impl Direction<'_> {
 
     /// The names whose old records are in the way.
     fn ended(&self) -> BTreeSet<Arc<str>> {
-        let (marked, mut records) = (
-            self.states.notes(Note::Ended, self.mirror),
-            self.states.topics(self.mirror),
-        );
+        let marked = self.states.notes(Note::Ended, self.mirror);
+        let mut records = self.states.topics(self.mirror);
         records.retain(|name, record| {
             let [source, destination] = [self.source, self.destination]
                 .map(|seen| seen.listing.as_ref().map(|all| all.id_of(name)));
@@ -272,8 +267,9 @@ impl Direction<'_> {
     }
 
     fn finding(&self, cause: &Cause, detail: &str, topics: &[Arc<str>]) -> Finding {
-        let (source, destination, words) =
-            (self.source.name, self.destination.name, in_words(topics));
+        let source = self.source.name;
+        let destination = self.destination.name;
+        let words = in_words(topics);
         // The tool takes a regular expression.
         let pattern = quoted(&in_command(topics).replace('.', "[.]").replace(',', "|"));
         let delete_at = |cluster: &Cluster| {

@@ -52,9 +52,12 @@ impl Subject<'_> {
     }
 
     async fn all_records(&self) -> Result<(u64, bool), Unknown> {
-        let (mut records, mut bytes, mut is_exact) = (0_u64, 0_usize, true);
+        let mut records = 0_u64;
+        let mut bytes = 0_usize;
+        let mut is_exact = true;
         for (index, ends) in self.ends(Side::Destination).await? {
-            let (mut next, end) = (ends.log_start, ends.high_watermark);
+            let mut next = ends.log_start;
+            let end = ends.high_watermark;
             let mut reader = self.reader(Side::Destination, index, next..end);
             while bytes < COUNTED_BYTES && next < end {
                 let Some(batch) = reader.next().await.map_err(Unknown::of)? else {

@@ -46,7 +46,8 @@ impl Subject<'_> {
         let settings = self.settings;
         let key = MirrorPartition::new(&settings.mirror, self.name, index);
         let state = self.state(index).cloned().unwrap_or_default();
-        let (policy, timeout) = (settings.on_divergence, settings.request_timeout);
+        let policy = settings.on_divergence;
+        let timeout = settings.request_timeout;
         let of = |message: &dyn std::fmt::Display| format!("partition {index}: {message}");
         match self
             .both()

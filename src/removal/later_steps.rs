@@ -92,10 +92,8 @@ impl Subject<'_> {
         if !found.is_empty() {
             return Ok(found);
         }
-        let (source, destination) = (
-            self.configs(Side::Source).await?,
-            self.configs(Side::Destination).await?,
-        );
+        let source = self.configs(Side::Source).await?;
+        let destination = self.configs(Side::Destination).await?;
         match extent {
             Extent::Topic => {
                 let limit = self.settings.prefix_limit;
@@ -149,7 +147,8 @@ impl Subject<'_> {
             self.count(Side::Destination),
             self.settings.replication_factor,
         );
-        let (controller, timeout) = (self.controller().await?, self.settings.request_timeout);
+        let controller = self.controller().await?;
+        let timeout = self.settings.request_timeout;
         match create_rescue_topic(&controller, self.name, &name, shape, true, timeout).await {
             Ok(_) => {
                 self.lacks(Side::Destination, &name, prefix(), &[WRITE, READ], PURPOSE)
@@ -172,7 +171,8 @@ impl Subject<'_> {
         source: &Configs,
         destination: &Configs,
     ) -> Result<Option<Obstacle>, Unknown> {
-        let (controller, timeout) = (self.controller().await?, self.settings.request_timeout);
+        let controller = self.controller().await?;
+        let timeout = self.settings.request_timeout;
         if !may_create(&controller, self.name, timeout).await? {
             return Ok(Some(Obstacle::Right {
                 side: Side::Destination,

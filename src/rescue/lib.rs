@@ -232,11 +232,15 @@ impl Rescue {
         let from = from.max(ends.destination_start);
         let [there, here] =
             [Side::Source, Side::Destination].map(|at| self.parts.log(at, partition));
-        let (mut batch, mut bytes, mut found) = (Vec::new(), 0_usize, 0_u64);
-        let (mut writer, mut originals) = (None, None::<Originals>);
+        let mut batch = Vec::new();
+        let mut bytes = 0_usize;
+        let mut found = 0_u64;
+        let mut writer = None;
+        let mut originals = None::<Originals>;
         // Consumers have seen no record of an open transaction. Its records are saved, because
         // nobody can commit them later.
-        let (stable, end) = (ends.destination_stable, ends.destination_end);
+        let stable = ends.destination_stable;
+        let end = ends.destination_end;
         for (range, read_committed) in [(from..stable, true), (from.max(stable)..end, false)] {
             let both = range.start.max(ends.source_start)..range.end.min(ends.source_end);
             let copy = here.read(range, read_committed).sparing();
@@ -310,7 +314,8 @@ impl Rescue {
     async fn create(&self, writing: &Cluster) -> Result<TopicId, RescueError> {
         let name = &self.parts.rescue_topic;
         let connection = writing.controller().await?;
-        let (parts, timeout) = (&self.parts, self.parts.request_timeout);
+        let parts = &self.parts;
+        let timeout = self.parts.request_timeout;
         let shape = (parts.partitions, parts.replication_factor);
         let created =
             create_rescue_topic(&connection, &parts.topic, name, shape, false, timeout).await;

@@ -32,7 +32,8 @@ impl RescueParts {
 
     /// Requests the ends from both leaders.
     pub(super) async fn ends(&self, partition: &TopicPartition) -> Result<Ends, RescueError> {
-        let (source, destination) = (&self.source, &self.destination);
+        let source = &self.source;
+        let destination = &self.destination;
         let limit = self.request_timeout;
         let there = LogEnds::new(source, Lane::Compare, limit, [LogStart, LastStable]);
         let kinds = [LogStart, LastStable, HighWatermark];

@@ -170,7 +170,8 @@ mod tests {
     #[test]
     fn one_address_leaves_half_of_the_connections_to_others() {
         let connection_limit = ConnectionLimit::new(5);
-        let (one, other) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let one = IpAddr::from([10, 0, 0, 1]);
+        let other = IpAddr::from([10, 0, 0, 2]);
         let mut taken: Vec<ConnectionPermit> = (0..3)
             .map(|_| connection_limit.take(one).unwrap())
             .collect();

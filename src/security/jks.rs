@@ -47,7 +47,9 @@ impl<'b> Reader<'b> {
     }
 
     fn entry(&mut self, version: u32) -> Option<Entry<'b>> {
-        let (kind, _alias, _date) = (self.number()?, self.text()?, self.bytes(8)?);
+        let kind = self.number()?;
+        let _alias = self.text()?;
+        let _date = self.bytes(8)?;
         let (key, count) = match kind {
             1 => (Some(self.data()?), self.number()?),
             2 => (None, 1),

@@ -288,7 +288,8 @@ mod tests {
 
     #[test]
     fn a_damaged_store_is_refused() {
-        let (jks, pkcs12) = (store("ec-256.jks"), store("ec-384.p12"));
+        let jks = store("ec-256.jks");
+        let pkcs12 = store("ec-384.p12");
         for whole in [&jks, &pkcs12] {
             for length in 8..whole.len() {
                 let said = identity(&whole[..length], SECRET, None).unwrap_err();

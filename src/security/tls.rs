@@ -419,7 +419,8 @@ mod tests {
     fn a_store_and_its_password_are_read_again_after_a_change() {
         let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/stores");
         let dir = tempfile::tempdir().unwrap();
-        let (store, file) = (dir.path().join("store"), dir.path().join("properties"));
+        let store = dir.path().join("store");
+        let file = dir.path().join("properties");
         let install = |name: &str, password: &str| {
             std::fs::copy(stores.join(name), &store).unwrap();
             let text = format!(

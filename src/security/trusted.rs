@@ -223,10 +223,8 @@ mod tests {
         let named = self_signed("other", &["kafka-1", "127.0.0.1"]);
         let unnamed = self_signed("kafka-1", &[]);
         let stranger = self_signed("kafka-1", &["kafka-1"]);
-        let (strict, lax) = (
-            trusted(&[&named, &unnamed], false),
-            trusted(&[&named, &unnamed], true),
-        );
+        let strict = trusted(&[&named, &unnamed], false);
+        let lax = trusted(&[&named, &unnamed], true);
         for (trusted, certificate, host, now, taken) in [
             (&strict, &named, "kafka-1", WITHIN, true),
             (&strict, &named, "127.0.0.1", WITHIN, true),

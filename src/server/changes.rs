@@ -284,7 +284,8 @@ impl MirrorService {
         // would leave it stopped unnoticed.
         let selected = topics.clone();
         let is_missed = move |name: &str| !selected.contains(name) && patterns.matches(name);
-        let (mut results, mut to_change) = (Vec::new(), Vec::new());
+        let mut results = Vec::new();
+        let mut to_change = Vec::new();
         for topic in topics {
             match self.may_start(&mirror, &topic) {
                 Ok(()) => to_change.push(topic),

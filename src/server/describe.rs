@@ -65,7 +65,8 @@ impl MirrorService {
 
     fn describe_one(&self, name: Arc<str>, shown: Option<&MirrorStatus>) -> DescribedMirror {
         let model = self.states.model();
-        let (rounds, desired) = (model.last_rounds(&name), model.topics(&name));
+        let rounds = model.last_rounds(&name);
+        let desired = model.topics(&name);
         let mut partitions: BTreeMap<TopicPartition, DescribedMirrorPartition> = model
             .partitions_of(&name)
             .into_iter()
@@ -223,10 +224,8 @@ fn recorded(
     let mut shown = topic.map_or(state, |topic| topic.shown(state));
     let mut waits = (shown != state).then(|| Arc::from(LIFTING));
     if rounds.delays(&key.partition.topic, key.partition.partition, shown) {
-        (shown, waits) = (
-            PartitionState::Stopping,
-            Some(rounds.reason(&key.partition.topic).into()),
-        );
+        shown = PartitionState::Stopping;
+        waits = Some(rounds.reason(&key.partition.topic).into());
     }
     DescribedMirrorPartition {
         partition_index: key.partition.partition,

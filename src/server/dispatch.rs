@@ -88,7 +88,9 @@ pub(super) fn body<R: Request>(
     header: &RequestHeader,
     r: &mut Reader,
 ) -> Result<R, ConnectionError> {
-    let (api, api_key, version) = (R::NAME, R::API_KEY, header.version);
+    let api = R::NAME;
+    let api_key = R::API_KEY;
+    let version = header.version;
     if !R::VERSIONS.contains(&version) {
         return Err(ConnectionError::UnsupportedVersion {
             api,
@@ -183,7 +185,8 @@ impl<S: Service> Dispatch<S> {
         } else {
             "peer"
         };
-        let (api, user) = (R::NAME, self.access.name());
+        let api = R::NAME;
+        let user = self.access.name();
         warn!(peer = %self.peer, user, api, "call refused, the user lacks the role {role}");
         let message = format!("{api} needs the role {role}, which user {user:?} does not have");
         R::Response::refused(
@@ -200,7 +203,9 @@ impl<S: Service> Dispatch<S> {
     where
         R::Response: MirrorResponse,
     {
-        let (limit, peer, metrics) = (self.answer_timeout, self.peer, self.metrics.clone());
+        let limit = self.answer_timeout;
+        let peer = self.peer;
+        let metrics = self.metrics.clone();
         let access = self.access.clone();
         let refuse = |code, message: String| R::Response::refused(code, Some(message.into()));
         let answering = async move {

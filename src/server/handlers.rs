@@ -306,7 +306,8 @@ impl Service for MirrorService {
         &self,
         request: WriteMirrorStatesRequest,
     ) -> WriteMirrorStatesResponse {
-        let (mirror, generation) = (request.mirror_name, generation_of(&request.incarnation));
+        let mirror = request.mirror_name;
+        let generation = generation_of(&request.incarnation);
         let mut writes = Vec::new();
         for topic in &request.topics {
             for partition in &topic.partitions {

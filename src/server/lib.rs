@@ -122,7 +122,8 @@ pub async fn serve_port<S: Service>(
     }
     let options = Arc::new(options);
     let security = Arc::new(security);
-    let (mut reloading, mut next_reload) = (None, Instant::now() + USERS_RELOAD_INTERVAL);
+    let mut reloading = None;
+    let mut next_reload = Instant::now() + USERS_RELOAD_INTERVAL;
     let error_log = Arc::new(ErrorLog::new(metrics.clone()));
     let places = ConnectionLimit::new(options.connections);
     let mut connections = JoinSet::new();
@@ -207,7 +208,8 @@ async fn accept_connection<S: Service>(
     stream: Box<dyn Stream>,
     security: &ListenerSecurity,
 ) {
-    let (peer, metrics) = (connection.peer, connection.dispatch.metrics.clone());
+    let peer = connection.peer;
+    let metrics = connection.dispatch.metrics.clone();
     let login = |secure| {
         let users = Arc::clone(security.users.as_ref()?);
         Some(Login::new(users, metrics.clone(), peer, secure))

@@ -37,10 +37,12 @@ impl MirrorService {
         seen_offset: Option<i64>,
         dry_run: bool,
     ) -> Result<Vec<Outcome>, Failure> {
-        let (states, mirror) = (&self.states, &pairing.names.mirror);
+        let states = &self.states;
+        let mirror = &pairing.names.mirror;
         let own = states.start_within_turn(mirror, topics.clone(), seen_offset, dry_run);
         let own = own.await.map_err(unavailable)?;
-        let (mut outcomes, mut others) = (Vec::new(), Vec::new());
+        let mut outcomes = Vec::new();
+        let mut others = Vec::new();
         for (topic, own) in topics.into_iter().zip(own) {
             match own {
                 Ok(true) => outcomes.push((topic, Ok(()))),

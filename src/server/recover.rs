@@ -163,7 +163,8 @@ impl MirrorService {
         mirror: &Arc<str>,
         mut failed: Vec<(MirrorPartition, PartitionValue)>,
     ) -> Vec<(Arc<str>, Failure)> {
-        let (states, mut failures) = (&self.states, Vec::new());
+        let states = &self.states;
+        let mut failures = Vec::new();
         for may_repeat in [true, true, false] {
             let writes = failed
                 .iter()

@@ -35,7 +35,8 @@ impl MirrorService {
         &self,
         request: StopMirrorTopicsRequest,
     ) -> Result<Vec<MirrorTopicResult>, Failure> {
-        let (mirror, model) = (&request.mirror_name, self.states.model());
+        let mirror = &request.mirror_name;
+        let model = self.states.model();
         let patterns = matcher(&request.patterns)?;
         self.known(mirror)?;
         if let Some(reason) = self.states.late_appender().filter(|_| !request.dry_run) {

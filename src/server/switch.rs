@@ -28,11 +28,13 @@ impl MirrorService {
         &self,
         request: StopMirrorTopicsRequest,
     ) -> Result<SwitchResult, Failure> {
-        let (mirror, dry_run) = (request.mirror_name, request.dry_run);
+        let mirror = request.mirror_name;
+        let dry_run = request.dry_run;
         let mut options = request.switch.into_options();
         options.names.sort();
         options.names.dedup();
-        let (names, patterns) = (options.names.clone(), matcher(&options.patterns)?);
+        let names = options.names.clone();
+        let patterns = matcher(&options.patterns)?;
         self.known(&mirror)?;
         if options.timeout.is_zero() || !request.topics.is_empty() || !request.patterns.is_empty() {
             let message = "a switch needs a time limit, and has its topics in its own field";
@@ -160,7 +162,8 @@ async fn check_turn(
     }
 
     read_pair(pairing).await?;
-    let (mut here, mut due) = (Vec::new(), Vec::new());
+    let mut here = Vec::new();
+    let mut due = Vec::new();
     for (name, topic) in not_copied() {
         match topic.next_direction() {
             Direction::Conflict => {

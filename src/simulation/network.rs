@@ -51,10 +51,8 @@ pub(crate) fn change(change: impl FnOnce(&mut BTreeMap<(u16, u16), Cut>)) {
 
 fn connect(port: u16, mut server: DuplexStream) -> DuplexStream {
     let Some(host) = host() else { return server };
-    let ((ours, mut client), mut cuts) = (
-        duplex(1 << 20),
-        NETWORK.with_borrow(|network| network.cuts.subscribe()),
-    );
+    let (ours, mut client) = duplex(1 << 20);
+    let mut cuts = NETWORK.with_borrow(|network| network.cuts.subscribe());
     #[expect(
         clippy::disallowed_methods,
         reason = "the task ends with its connection"

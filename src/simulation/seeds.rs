@@ -43,7 +43,8 @@ pub(crate) fn assert_all_pass(
     seeds: impl Iterator<Item = u64> + Send,
     simulate: impl Fn(u64) -> Result<(), String> + Sync,
 ) {
-    let (seeds, errors) = (Mutex::new(seeds), Mutex::new(Vec::new()));
+    let seeds = Mutex::new(seeds);
+    let errors = Mutex::new(Vec::new());
     let next = || seeds.lock().unwrap().next();
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().unwrap().get() {

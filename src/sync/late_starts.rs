@@ -51,10 +51,8 @@ async fn round(context: &MirrorContext, start: Start) -> Option<()> {
     let listed = Topics::Named(names.clone());
     let (there, here) =
         tokio::try_join!(source.refresh(listed.clone()), destination.refresh(listed)).ok()?;
-    let (copied, mut writes) = (
-        topic_ends(destination, &here, &names, OffsetKind::HighWatermark).await,
-        Vec::new(),
-    );
+    let copied = topic_ends(destination, &here, &names, OffsetKind::HighWatermark).await;
+    let mut writes = Vec::new();
     for (topic, mut offsets) in first_offsets(source, &there, &names, start).await {
         let (Some(ends), Some(prepared)) = (copied.get(&topic), open.get(&topic)) else {
             continue;

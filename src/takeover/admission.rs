@@ -61,7 +61,8 @@ impl Admission {
         if !listener.has_tls && listener.mechanism.is_none() {
             return Ok(Self::default());
         }
-        let (config, listener) = (config.clone(), listener.clone());
+        let config = config.clone();
+        let listener = listener.clone();
         timeout(
             LIMIT,
             spawn_blocking(move || Self::read(&config, &listener)),

@@ -235,7 +235,8 @@ impl Broker {
     /// Changes our state, and waits until the controller has done it.
     pub(super) async fn change(&self, state: BrokerState) -> Result<(), TakeoverError> {
         let mut heartbeats = self.heartbeats.clone();
-        let (begun, is_fenced) = (Instant::now(), state.is_fenced());
+        let begun = Instant::now();
+        let is_fenced = state.is_fenced();
         self.wanted.send_replace(state);
         let is_done = |status: &Option<HeartbeatStatus>| {
             status.is_some_and(|status| {

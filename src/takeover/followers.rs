@@ -127,7 +127,8 @@ async fn accept(mut listener: Listener, admission: Arc<Admission>, logs: Arc<Log
                 let Ok(permit) = connection_limit.take(peer.ip()) else {
                     continue;
                 };
-                let (admission, logs) = (Arc::clone(&admission), Arc::clone(&logs));
+                let admission = Arc::clone(&admission);
+                let logs = Arc::clone(&logs);
                 connections.spawn(async move {
                     let end = serve(stream, &admission, &logs).await;
                     debug!(%peer, ?end, "connection for followers ends");
@@ -279,7 +280,8 @@ mod tests {
     #[tokio::test]
     async fn consumers_get_no_response_and_followers_none_of_a_leader() {
         let (_sent, heartbeats) = watch::channel(None);
-        let (logs, mut tasks) = (Arc::new(Logs::new(heartbeats)), JoinSet::new());
+        let logs = Arc::new(Logs::new(heartbeats));
+        let mut tasks = JoinSet::new();
         logs.open(KEY, CutLog::new(7, None, LeaderEpoch(1)));
         let mut stream = connect(&logs, &mut tasks).await;
         let code = fetch(&mut stream, 9).await.error_code;
@@ -294,8 +296,10 @@ mod tests {
     #[tokio::test]
     async fn a_follower_learns_the_start_of_a_jump_only_after_its_fetch() {
         const START: i64 = 300_000_000_000;
-        let (logs, mut tasks) = (Arc::new(Logs::new(alive())), JoinSet::new());
-        let (permit, reached) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicI64::new(0)));
+        let logs = Arc::new(Logs::new(alive()));
+        let mut tasks = JoinSet::new();
+        let permit = Arc::new(AtomicBool::new(true));
+        let reached = Arc::new(AtomicI64::new(0));
         let jump = load(Content::Jump { start: START }, &permit, &reached);
         logs.load(jump, &[ONE], LeaderEpoch(1));
         let mut stream = connect(&logs, &mut tasks).await;
@@ -319,7 +323,8 @@ mod tests {
 
     #[tokio::test]
     async fn no_jump_begins_without_the_permit() {
-        let (logs, mut tasks) = (Arc::new(Logs::new(alive())), JoinSet::new());
+        let logs = Arc::new(Logs::new(alive()));
+        let mut tasks = JoinSet::new();
         let jump = load(Content::Jump { start: 9 }, &Arc::default(), &Arc::default());
         logs.load(jump, &[ONE], LeaderEpoch(1));
         let mut stream = connect(&logs, &mut tasks).await;
@@ -330,8 +335,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_follower_gets_chunks_with_our_epoch_until_the_permit_is_withdrawn() {
-        let (logs, mut tasks) = (Arc::new(Logs::new(alive())), JoinSet::new());
-        let (permit, memory) = (Arc::new(AtomicBool::new(true)), Arc::new(Semaphore::new(2)));
+        let logs = Arc::new(Logs::new(alive()));
+        let mut tasks = JoinSet::new();
+        let permit = Arc::new(AtomicBool::new(true));
+        let memory = Arc::new(Semaphore::new(2));
         let (sender, chunks) = mpsc::channel(2);
         for base in [100, 5_000] {
             sender.try_send(Chunk::of(&[(base, 3)], &memory)).unwrap();

@@ -231,7 +231,8 @@ impl Group<'_> {
             return Ok(());
         };
         'parts: for part in &mut self.parts {
-            let (key, shown) = (part.key(), part.shown(metadata));
+            let key = part.key();
+            let shown = part.shown(metadata);
             let (Task::Cut(planned), Some(shown), None) = (&mut part.task, shown, &part.outcome)
             else {
                 continue;
@@ -243,7 +244,8 @@ impl Group<'_> {
                 continue;
             }
             for broker in shown.replicas.iter().filter(|id| **id != self.us) {
-                let (replica, tiering) = ((*broker, shown.leader_epoch), planned.unchecked);
+                let replica = (*broker, shown.leader_epoch);
+                let tiering = planned.unchecked;
                 match check_replica(self.cluster, replica, &planned.cut, tiering, self.timeout)
                     .await
                 {
@@ -264,7 +266,8 @@ impl Group<'_> {
     /// Ends the tasks that cannot go on. A broker that is not in sync ends all: only our fencing
     /// gives its partitions back.
     fn check_steps(&mut self, steps: &[Step]) -> Result<(), TakeoverError> {
-        let (works, mut removed) = (self.works(), Vec::new());
+        let works = self.works();
+        let mut removed = Vec::new();
         for (part, step) in self.parts.iter().zip(steps) {
             let error =
                 |reason: String| TakeoverError::Passing(format!("{}: {reason}", part.partition));
@@ -284,7 +287,8 @@ impl Group<'_> {
     async fn take(&mut self, steps: Vec<Step>, metadata: &Metadata) -> Result<(), TakeoverError> {
         self.check_steps(&steps)?;
         let mut assigned = Vec::new();
-        let (mut preferred, mut unclean) = (Vec::new(), Vec::new());
+        let mut preferred = Vec::new();
+        let mut unclean = Vec::new();
         let fence = steps.contains(&Step::Fence);
         // An unfenced broker joins no further partition.
         let unfence = steps.contains(&Step::Unfence)
@@ -361,7 +365,8 @@ impl Group<'_> {
         &mut self,
         changes: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,
     ) -> Result<(), TakeoverError> {
-        let (mut removed, mut refusals) = (Vec::new(), Vec::new());
+        let mut removed = Vec::new();
+        let mut refusals = Vec::new();
         for (tp, refusal) in self.replicas.assign(changes).await? {
             match self.part(&tp).and_then(Part::cancelled) {
                 Some(real) if refusal.code == ErrorCode::NO_REASSIGNMENT_IN_PROGRESS => {

@@ -315,7 +315,8 @@ impl Takeover {
         let tierings = uploads::tierings(&self.cluster, &names, self.timeout).await?;
         let mut topics = BTreeMap::new();
         for cut in cuts {
-            let (partition, topic) = (&cut.partition, &cut.partition.topic);
+            let partition = &cut.partition;
+            let topic = &cut.partition.topic;
             let tiering = tierings.of(topic)?;
             topics.insert(Arc::clone(topic), tiering);
             let Some(leader) = self.cluster.leader(partition) else {
@@ -431,7 +432,8 @@ impl Takeover {
     }
 
     async fn lead_loads(&self, all: Vec<Fit>, lead: Lead<'_>) -> Outcomes {
-        let (mut parts, mut feeds) = (Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut feeds = Vec::new();
         for fit in all {
             let part = Part::load(&fit.load, fit.followed);
             if let Some(chunks) = lead.logs.load(fit.load, &fit.replicas, fit.followed) {

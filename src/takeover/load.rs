@@ -78,7 +78,8 @@ impl Chunk {
     pub(super) fn stamped(self, epoch: LeaderEpoch) -> Option<(Range<i64>, Bytes)> {
         let mut bytes = self.bytes;
         let first = i64::from_be_bytes(field(&bytes, 0)?);
-        let (mut position, mut end) = (0, first);
+        let mut position = 0;
+        let mut end = first;
         while position < bytes.len() {
             let rest = bytes.get_mut(position..)?;
             let length = usize::try_from(i32::from_be_bytes(field(rest, LENGTH_AT)?)).ok()?;
@@ -108,7 +109,8 @@ impl Chunk {
     pub(super) fn of(batches: &[(i64, i32)], memory: &Arc<tokio::sync::Semaphore>) -> Self {
         use bytes::BufMut;
 
-        let (mut bytes, mut end_offset) = (BytesMut::new(), 0);
+        let mut bytes = BytesMut::new();
+        let mut end_offset = 0;
         for (base, offsets) in batches {
             let mut covered = vec![0; 40];
             covered[2..6].copy_from_slice(&(*offsets - 1).to_be_bytes());

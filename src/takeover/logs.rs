@@ -111,7 +111,8 @@ impl Asked {
     ) -> bool {
         let response = log.answer(follower, self.requested, *room > 0);
         let is_news = !matches!(response, Served::NotLeader | Served::NothingNew);
-        let (index, high_watermark) = (self.key.1, log.high_watermark());
+        let index = self.key.1;
+        let high_watermark = log.high_watermark();
         match response {
             Served::NotLeader => self.refuse(),
             Served::OutOfRange => self.data = refused(index, ErrorCode::OFFSET_OUT_OF_RANGE),
@@ -324,7 +325,8 @@ impl Logs {
     /// Updates the responses. Returns true if one of them must not wait.
     fn answer(&self, follower: BrokerId, all: &mut [Asked], mut room: usize) -> bool {
         let is_alive = is_alive(&self.heartbeats);
-        let (mut logs, mut has_news) = (self.logs(), false);
+        let mut logs = self.logs();
+        let mut has_news = false;
         for asked in all {
             match logs.get_mut(&asked.key).filter(|_| is_alive) {
                 Some(Log::Cut(log)) => has_news |= asked.answer_cut(follower, log),

@@ -157,7 +157,8 @@ impl Part {
         metadata: &Metadata,
         elapsed: Duration,
     ) -> Option<Result<(), TakeoverError>> {
-        let (partition, shown) = (&self.partition, self.shown(metadata));
+        let partition = &self.partition;
+        let shown = self.shown(metadata);
         if !self.is_load() {
             let mut real = shown
                 .map(|shown| shown.replicas.clone())

@@ -83,7 +83,8 @@ impl Strays<'_> {
     pub(super) async fn check_id(&self) -> Result<(), TakeoverError> {
         let us = self.us;
         let metadata = self.replicas.metadata(Topics::All).await?;
-        let (mut strays, mut blocking) = (Vec::new(), None);
+        let mut strays = Vec::new();
+        let mut blocking = None;
         for (partition, replicas) in held(us, &metadata) {
             match is_stray(us, replicas, false) {
                 true => strays.push(partition),
@@ -110,7 +111,8 @@ impl Strays<'_> {
         let us = self.us;
         let holder = self.replicas.holder(us, self.address).await?;
         let metadata = self.replicas.metadata(Topics::All).await?;
-        let (mut leftovers, mut strays) = (Leftovers::default(), Vec::new());
+        let mut leftovers = Leftovers::default();
+        let mut strays = Vec::new();
         for (name, topic) in &metadata.topics {
             let others = topic.partitions.values().map(|other| &other.replicas);
             let others = others.filter(|replicas| !replicas.contains(&us));
@@ -174,7 +176,8 @@ impl Strays<'_> {
         let Some(found) = topic.and_then(|topic| topic.partitions.get(&partition.partition)) else {
             return Ok(Step::Done);
         };
-        let (replicas, isr) = (found.replicas.as_slice(), found.isr.as_slice());
+        let replicas = found.replicas.as_slice();
+        let isr = found.isr.as_slice();
         if isr.is_empty()
             && let Some(step) = self.replicas.step_without_isr(self.us, partition).await?
         {
@@ -225,7 +228,8 @@ impl Strays<'_> {
             return Ok(());
         };
         let brokers = self.replicas.real_brokers(self.address).await?;
-        let (mut assigned, mut empty) = (Vec::new(), Vec::new());
+        let mut assigned = Vec::new();
+        let mut empty = Vec::new();
         for (number, (partition, old)) in strays.into_iter().enumerate() {
             let planned = moves.entry(partition.clone()).or_insert_with(|| {
                 let replicas = without_us(us, old, &brokers, number);

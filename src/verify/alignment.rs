@@ -147,7 +147,8 @@ impl Request {
             destination_log_end_offset: self.destination_log_end_offset,
             destination_last_stable_offset,
         };
-        let (source_end, end) = (ends.source_log_end_offset, ends.destination_log_end_offset);
+        let source_end = ends.source_log_end_offset;
+        let end = ends.destination_log_end_offset;
         if end <= source_end || !self.is_ahead_by_stop(&ends).await? {
             let agreed = self.compare_ends(ends, leader_epoch).await?;
             Box::pin(self.ensure_topic_is_unused()).await?;
@@ -180,7 +181,8 @@ impl Request {
 
     /// True if the destination has nothing but control records of a stop behind the source's end.
     async fn is_ahead_by_stop(&self, ends: &Ends) -> Result<bool, AlignError> {
-        let (source_end, end) = (ends.source_log_end_offset, ends.destination_log_end_offset);
+        let source_end = ends.source_log_end_offset;
+        let end = ends.destination_log_end_offset;
         let is_recorded = self.shared.is_of_stop(source_end)
             && self.shared.is_of_stop(end.saturating_sub(1))
             && !self.shared.from_destination;
@@ -234,7 +236,8 @@ impl Request {
         if stopped.is_empty() {
             return Ok(None);
         }
-        let (copy, options) = (&self.sides.destination, self.sides.options);
+        let copy = &self.sides.destination;
+        let options = self.sides.options;
         let at = |index| TopicPartition::new(&copy.partition.topic, index);
         let names: Vec<_> = stopped.iter().map(|(index, _)| at(*index)).collect();
         let mut found = read_ends(&copy.cluster, &names, &options).await;
@@ -262,10 +265,8 @@ impl Request {
         ends: Ends,
         leader_epoch: LeaderEpoch,
     ) -> Result<Agreed, AlignError> {
-        let (start, end) = (
-            ends.destination_log_start_offset,
-            ends.destination_log_end_offset,
-        );
+        let start = ends.destination_log_start_offset;
+        let end = ends.destination_log_end_offset;
         let mut agreed = Agreed {
             source_epoch: LeaderEpoch::NONE,
             source_log_start_offset: ends.source_log_start_offset,
@@ -359,10 +360,8 @@ impl Request {
     /// Judges the destination's records below the source's log start, which the mirror would
     /// remove. No equal record vouches for them.
     async fn uncompared(&self, ends: &Ends) -> Result<Option<AlignFailure>, AlignError> {
-        let (source_start, start) = (
-            ends.source_log_start_offset,
-            ends.destination_log_start_offset,
-        );
+        let source_start = ends.source_log_start_offset;
+        let start = ends.destination_log_start_offset;
         let end = ends.destination_log_end_offset;
         if start >= end.min(source_start) || self.is_adopted() {
             return Ok(None);
@@ -450,7 +449,8 @@ impl Request {
     }
 
     async fn source_last_stable_offset(&self) -> Result<i64, AlignError> {
-        let (log, kinds) = (&self.sides.source, [OffsetKind::LastStable]);
+        let log = &self.sides.source;
+        let kinds = [OffsetKind::LastStable];
         let ends = LogEnds::new(
             &log.cluster,
             Lane::Compare,

@@ -38,7 +38,8 @@ pub async fn read_bounds(
     partitions: &[TopicPartition],
     timeout: Duration,
 ) -> impl Fn(&TopicPartition) -> Result<Bounds, EndsError> + use<> {
-    let (leaders, limit) = (source.leaders(), timeout.min(TIMEOUT));
+    let leaders = source.leaders();
+    let limit = timeout.min(TIMEOUT);
     let ends = |cluster, kind| LogEnds::new(cluster, Lane::Compare, limit, [LogStart, kind]);
     // The destination comes first: its log start follows the source's, so it is then never the
     // higher one by chance.

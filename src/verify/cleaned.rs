@@ -32,7 +32,8 @@ impl Beginning<'_> {
     /// `None` if the range can stay. Otherwise the offset from which the destination can have
     /// records that the source lacks for good.
     pub(super) async fn damage(&self) -> Result<Option<i64>, Unread> {
-        let (sides, range) = (self.sides, &self.range);
+        let sides = self.sides;
+        let range = &self.range;
         let copy = || sides.destination.read(range.clone(), self.committed);
         let copies = self.replicas.iter().map(|id| copy().of_replica(*id));
         let mut logs = ZipReader::new(sides.source.read(range.clone(), true), copies);

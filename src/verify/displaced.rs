@@ -25,7 +25,8 @@ impl Request {
         else {
             return Ok(failure);
         };
-        let (mut offset, written_from) = (found, self.shared.adopted_below.unwrap_or(i64::MAX));
+        let mut offset = found;
+        let written_from = self.shared.adopted_below.unwrap_or(i64::MAX);
         // An owner sends no further batch before it has seen the offset of the first batch in
         // flight.
         for _ in 0..=MAX_IN_FLIGHT {

@@ -38,7 +38,8 @@ pub async fn read_ends(
     let deadline = Instant::now() + options.patience;
     let kinds = [LogStart, HighWatermark, LastStable];
     let ends = LogEnds::new(cluster, Lane::Control, options.request_timeout, kinds);
-    let (mut all, mut open) = (HashMap::new(), partitions.to_vec());
+    let mut all = HashMap::new();
+    let mut open = partitions.to_vec();
     for round in 0.. {
         for (name, found) in ends.of_all(&std::mem::take(&mut open)).await {
             match &found {

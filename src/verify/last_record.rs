@@ -50,7 +50,8 @@ pub async fn is_at_source(
 /// The last record that is no part of an aborted transaction. A transaction without its end in the
 /// range counts as aborted.
 async fn last_record(mut reader: VisibleReader) -> Result<Option<Record>, ReadError> {
-    let (mut last, mut undecided) = (None, None);
+    let mut last = None;
+    let mut undecided = None;
     while let Some(mut batch) = reader.next().await? {
         // A filler of a bulk fill can stand for a marker or an aborted record of the source.
         let record = batch

@@ -442,10 +442,8 @@ mod tests {
             // The copy lacks others.
             ((0, 10), (3, 10), (5, 8), (5, 8), None),
         ] {
-            let (source, destination) = (
-                range(source.0, source.1),
-                range(destination.0, destination.1),
-            );
+            let source = range(source.0, source.1);
+            let destination = range(destination.0, destination.1);
             let plan = plan(source, destination, None);
             let found = plan.only(range(sample.0, sample.1), source.start);
             assert_eq!(found.range, range(compared.0, compared.1), "{sample:?}");

@@ -151,10 +151,8 @@ impl<'s> Pass<'s> {
             (None, Some(_)) => "a control record, which no consumer gets",
             (None, None) => "nothing",
         };
-        let (rest, committed) = (
-            self.position..self.range.end,
-            self.committed || side == Side::Source,
-        );
+        let rest = self.position..self.range.end;
+        let committed = self.committed || side == Side::Source;
         let next = self.sides.first_records(side, rest, committed).await?;
         Ok(
             match next.as_ref().and_then(|batch| batch.records.first()) {

@@ -182,7 +182,8 @@ impl Sides {
 
     /// `None` if this side does not compact the topic.
     pub(super) async fn compaction(&self, side: Side) -> Result<Option<Guarantees>, String> {
-        let (topics, mut found) = ([Arc::clone(&self.partition().topic)], BTreeMap::new());
+        let topics = [Arc::clone(&self.partition().topic)];
+        let mut found = BTreeMap::new();
         match add_compacted(&self.log(side).cluster, &topics, &self.options, &mut found).await {
             Ok(()) => Ok(found.into_values().next()),
             Err(error) => Err(format!(

@@ -249,7 +249,8 @@ async fn whole_log_with_hole(
     mut logs: Uncompared<'_>,
     mut error: NoSurplus,
 ) -> Result<Surplus, NoSurplus> {
-    let (start, end) = (logs.destination.log_start, logs.destination.high_watermark);
+    let start = logs.destination.log_start;
+    let end = logs.destination.high_watermark;
     while let Some(in_hole) = error
         .hole_from
         .filter(|at| *at < logs.destination.high_watermark)
@@ -354,7 +355,8 @@ async fn transactions_start(sides: &Sides, log: &Range<i64>, mut from: i64) -> R
     }
     let start = from.saturating_sub(COMPARED_OFFSETS).max(log.start);
     let mut reader = sides.destination.read(start..log.end, false);
-    let (mut open, mut ended) = (BTreeMap::new(), Vec::new());
+    let mut open = BTreeMap::new();
+    let mut ended = Vec::new();
     while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
         if batch.aborts.is_some() {
             ended.extend(
@@ -379,7 +381,8 @@ async fn transactions_start(sides: &Sides, log: &Range<i64>, mut from: i64) -> R
 /// A cut needs the leader epoch of the batch in front of it, and the cleaner may have left a hole
 /// there.
 async fn batch_end_below(sides: &Sides, log_start: i64, from: i64) -> Result<i64, Unread> {
-    let (mut end, mut width) = (from, 1_i64);
+    let mut end = from;
+    let mut width = 1_i64;
     while end > log_start {
         let start = end.saturating_sub(width).max(log_start);
         let mut reader = sides.destination.read(start..end, false);
@@ -390,7 +393,8 @@ async fn batch_end_below(sides: &Sides, log_start: i64, from: i64) -> Result<i64
         if let Some(last) = last {
             return Ok(last.min(from));
         }
-        (end, width) = (start, width.saturating_mul(2));
+        end = start;
+        width = width.saturating_mul(2);
     }
     Ok(end)
 }

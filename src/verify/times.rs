@@ -46,8 +46,9 @@ impl Probes {
 
     /// Adds the result of the look-ups to the report of an equal partition.
     pub(super) async fn compare(&self, sides: &Sides, report: &mut PartitionReport) {
-        let (partition, timeout, mut note) =
-            (sides.partition(), sides.options.request_timeout, None);
+        let partition = sides.partition();
+        let timeout = sides.options.request_timeout;
+        let mut note = None;
         for &Timed { offset, timestamp } in &self.records {
             // The source comes second: its retention can remove the record meanwhile, and the copy
             // follows.

@@ -135,7 +135,8 @@ impl<'a> Uncompared<'a> {
         }
         // A binary search for the end of the epoch. The first probe is at the last offset, which
         // settles the usual case.
-        let (mut kept, mut lost) = (ends.log_start, end);
+        let mut kept = ends.log_start;
+        let mut lost = end;
         let mut start = end.saturating_sub(1);
         while kept < lost {
             let reader = self.sides.log(side).read(start..lost, false);

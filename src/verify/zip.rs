@@ -104,7 +104,8 @@ impl Zip {
     /// Gives a log all of its batches at once.
     pub(crate) fn fill(&mut self, log: usize, batches: Vec<VisibleBatch>) {
         if let Some(log) = self.logs.get_mut(log) {
-            (log.later, log.is_complete) = (batches.into(), true);
+            log.later = batches.into();
+            log.is_complete = true;
         }
     }
 
@@ -115,9 +116,11 @@ impl Zip {
         let logs = self.logs.iter_mut().enumerate();
         for (index, log) in logs.filter(|(_, log)| log.next() == Some(next)) {
             if let (offset, true) = next {
-                (log.reached, self.offset) = (log.reached + 1, offset);
+                log.reached = log.reached + 1;
+                self.offset = offset;
             } else if let Some(batch) = log.later.pop_front() {
-                (log.batch, log.reached) = (Some(batch), 0);
+                log.batch = Some(batch);
+                log.reached = 0;
                 return Step::Batch(index);
             } else {
                 return Step::Starved;
@@ -190,7 +193,8 @@ impl ZipReader {
     /// Reads the next batch of all logs that are used up, at the same time.
     #[truemirror_host::boxed]
     async fn read(&mut self) -> Result<(), Unread> {
-        let (mut reads, mut side) = (Vec::new(), Side::Source);
+        let mut reads = Vec::new();
+        let mut side = Side::Source;
         for (log, reader) in self.zip.logs.iter_mut().zip(&mut self.readers) {
             if log.record().is_none() && log.later.is_empty() && !log.is_complete {
                 reads.push(async move {

@@ -330,7 +330,8 @@ impl Reader {
         min_bytes: usize,
         mut element: impl FnMut(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Option<Vec<T>>, DecodeError> {
-        let (at, field) = (self.position(), self.field);
+        let at = self.position();
+        let field = self.field;
         let Some(count) = self.length(compact, true)? else {
             return Ok(None);
         };
@@ -699,7 +700,8 @@ mod tests {
     fn a_string_too_long_for_its_length_field_is_an_error_not_a_broken_frame() {
         let mut writer = Writer::new();
         writer.put_nullable_string(false, Some(&"x".repeat(40_000)));
-        let (what, length) = ("string", 40_000);
+        let what = "string";
+        let length = 40_000;
         assert_eq!(writer.finish(), Err(EncodeError::TooLong { what, length }));
     }
 }

@@ -165,7 +165,8 @@ pub fn decode<M: Message>(bytes: Bytes) -> Result<M, DecodeError> {
     let mut r = Reader::new(bytes);
     r.at("version");
     let version = r.i16()?;
-    let (min, max) = (*M::VERSIONS.start(), *M::VERSIONS.end());
+    let min = *M::VERSIONS.start();
+    let max = *M::VERSIONS.end();
     if version < min {
         return Err(DecodeError::Version { version, min, max });
     }

@@ -96,7 +96,8 @@ mod tests {
     #[test]
     fn a_prefix_is_covered_with_small_batches_of_nothing() {
         let mut empties = Empties::default();
-        let (mut next, mut batches) = (0, 0);
+        let mut next = 0;
+        let mut batches = 0;
         while next < 250_003 {
             let batch = empties.batch(next, 250_003, 1 << 20, 77).unwrap();
             assert!(

@@ -140,7 +140,8 @@ pub fn encode_raw_batch(
     };
     let last_offset_delta = delta_of(last_offset)?;
 
-    let (mut plain, mut body) = (Vec::new(), Vec::new());
+    let mut plain = Vec::new();
+    let mut body = Vec::new();
     let mut previous = None;
     for record in records {
         if previous.is_some_and(|previous| record.offset <= previous) {

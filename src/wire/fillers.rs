@@ -136,7 +136,9 @@ fn encode(parts: &[Part], options: FillOptions, end_offset: i64, codec: Codec) -
         size_bytes: 0,
     };
     let mut room_bytes = RECORD_BYTES.min(options.batch_bytes / 2);
-    let (mut plain, mut fillers, mut batches) = (Vec::new(), 0_u64, 0_u32);
+    let mut plain = Vec::new();
+    let mut fillers = 0_u64;
+    let mut batches = 0_u32;
     let mut after_records = None;
     for part in parts {
         let next = options
@@ -184,7 +186,8 @@ fn encode(parts: &[Part], options: FillOptions, end_offset: i64, codec: Codec) -
         }
     }
     if let Some((then, bytes, count)) = after_records.filter(|_| codec != Codec::None) {
-        (header, fillers) = (then, count);
+        header = then;
+        fillers = count;
         plain.truncate(bytes);
     }
     if fillers == 0 && batches < 2 {
@@ -288,10 +291,8 @@ mod tests {
 
     #[test]
     fn records_keep_their_offsets_between_fillers() {
-        let (one, other) = (
-            batch(200..203, Codec::Gzip),
-            batch(9_000..9_001, Codec::None),
-        );
+        let one = batch(200..203, Codec::Gzip);
+        let other = batch(9_000..9_001, Codec::None);
         let parts = [
             hole(200),
             Part::Batch(one.clone()),

@@ -32,7 +32,8 @@ pub fn encode(record: &AnyRecord) -> Result<(Bytes, Option<Bytes>), EncodeError>
         AnyRecord::Commands(key, value) => return commands_record::encode(key, value.as_ref()),
         AnyRecord::Note(note, ends) => (note, ends),
     };
-    let (mirror, topic) = (Arc::clone(&note.mirror), Arc::clone(&note.topic));
+    let mirror = Arc::clone(&note.mirror);
+    let topic = Arc::clone(&note.topic);
     let (key, value) = state_record::encode(&StateRecord {
         key: StateKey::Group {
             mirror,

@@ -103,13 +103,11 @@ mod tests {
 
     #[test]
     fn members_of_two_versions_read_each_other() {
-        let (data, name) = (
-            MemberData {
-                port: 9,
-                ..MemberData::default()
-            },
-            || Arc::from("n"),
-        );
+        let data = MemberData {
+            port: 9,
+            ..MemberData::default()
+        };
+        let name = || Arc::from("n");
         let broken = [
             Target::Source(name()),
             Target::SourceBroker(name(), BrokerId(2)),

@@ -131,7 +131,8 @@ impl Job {
     /// The source's transactions, all partitions side by side. A broker takes one transactional
     /// producer in a request only.
     fn transactions(&self, partitions: &[i32]) -> Vec<Step> {
-        let (mut steps, producer) = (Vec::new(), producer_id(0));
+        let mut steps = Vec::new();
+        let producer = producer_id(0);
         for number in 0..self.count {
             let batch = self.batch(producer, number, 1, BatchHeader::TRANSACTIONAL);
             let batches = partitions
@@ -147,7 +148,8 @@ impl Job {
 
     /// The source's aborted transaction.
     fn aborted(&self) -> Vec<Step> {
-        let (mut steps, producer) = (Vec::new(), producer_id(0));
+        let mut steps = Vec::new();
+        let producer = producer_id(0);
         for first in (0..self.count).step_by(ABORTED_BATCH) {
             let records = ABORTED_BATCH.min(self.count - first);
             let batch = self.batch(producer, first, records, BatchHeader::TRANSACTIONAL);
@@ -179,7 +181,8 @@ impl Job {
     /// Batches of empty records up to offset `count` of partition 0.
     async fn append_empties(&self, connection: &Connection, topic_id: TopicId) {
         let end = i64::try_from(self.count).unwrap();
-        let (mut empties, mut offset) = (Empties::default(), 0);
+        let mut empties = Empties::default();
+        let mut offset = 0;
         let mut in_flight = FuturesUnordered::new();
         loop {
             while in_flight.len() < IN_FLIGHT && offset < end {

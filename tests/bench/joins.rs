@@ -55,7 +55,8 @@ fn main() -> Result<(), Box<dyn Error>> {
                 after = join_all(&batches);
                 best = best.min(cpu_time()?.saturating_sub(begin));
             }
-            let (count, bytes) = (u32::try_from(batches.len())?, u32::try_from(before)?);
+            let count = u32::try_from(batches.len())?;
+            let bytes = u32::try_from(before)?;
             println!(
                 "{:<8} {:>13} {:>16.1} {:>10.2} {:>21.2}",
                 format!("{codec:?}"),
@@ -76,7 +77,9 @@ fn batches(
     words: &[String],
     dice: &mut StdRng,
 ) -> Result<Vec<RawBatch>, Box<dyn Error>> {
-    let (mut batches, mut bytes, mut offset) = (Vec::new(), 0, 0);
+    let mut batches = Vec::new();
+    let mut bytes = 0;
+    let mut offset = 0;
     while bytes < TOTAL_BYTES {
         let base_offset = offset;
         let mut lines = Vec::new();
@@ -106,7 +109,8 @@ fn batches(
 
 /// Joins as many batches as it can, and returns the bytes of all.
 fn join_all(batches: &[RawBatch]) -> usize {
-    let (mut bytes, mut at) = (0, 0);
+    let mut bytes = 0;
+    let mut at = 0;
     while let Some(first) = batches.get(at) {
         match join(batches[at..].iter(), JOINED_BYTES) {
             Some((joined, count)) => {

@@ -55,7 +55,8 @@ fn report(faults: &[String]) {
 
 /// A page in two parts: the text outside of fenced blocks, and the blocks with their languages.
 fn parted(page: &str) -> (String, Vec<(String, String)>) {
-    let (mut text, mut blocks) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut blocks = Vec::new();
     let mut open: Option<(usize, String, String)> = None;
     for line in page.lines() {
         let inner = line.trim_start();
@@ -171,7 +172,8 @@ fn links_and_anchors_lead_somewhere() {
 /// The commands of one line of a shell, each as its words, without redirections and comments.
 fn commands(line: &str) -> Vec<Vec<String>> {
     let mut all = vec![Vec::new()];
-    let (mut word, mut quote) = (None::<String>, None);
+    let mut word = None::<String>;
+    let mut quote = None;
     let mut redirected = false;
     for c in line.chars().chain([' ']) {
         match (quote, c) {
@@ -232,7 +234,8 @@ fn unknown(program: &Command, words: &[String]) -> Option<String> {
 fn every_command_is_one_that_the_program_takes() {
     let mut program = CommandLine::command();
     program.build();
-    let (mut faults, mut seen) = (Vec::new(), 0);
+    let mut faults = Vec::new();
+    let mut seen = 0;
     for (name, page) in pages() {
         let (text, blocks) = parted(&page);
         for (_, block) in blocks.iter().filter(|(language, _)| language == "sh") {
@@ -347,7 +350,8 @@ fn every_configuration_is_one_that_the_program_takes() {
         )
         .unwrap();
     }
-    let (mut faults, mut seen) = (Vec::new(), 0);
+    let mut faults = Vec::new();
+    let mut seen = 0;
     for (name, page) in pages() {
         let (_, blocks) = parted(&page);
         for (_, block) in blocks.iter().filter(|(language, _)| language == "toml") {
@@ -371,7 +375,8 @@ fn every_configuration_is_one_that_the_program_takes() {
 /// The rows of the tables of a page, as their cells, each with the last heading before it.
 fn rows(page: &str) -> Vec<(String, Vec<String>)> {
     let (text, _) = parted(page);
-    let (mut heading, mut rows) = (String::new(), Vec::new());
+    let mut heading = String::new();
+    let mut rows = Vec::new();
     for line in text.lines() {
         if line.starts_with('#') {
             heading = line.trim_start_matches('#').trim().to_owned();
@@ -389,7 +394,8 @@ fn keys_of_the_example() -> BTreeMap<(String, String), String> {
     let header = Regex::new(r"^(?:# )?(\[[a-z_.\[\]]+\])(?: .*)?$").unwrap();
     let key = Regex::new(r"^(# )?([a-z_]+) = (.+?)(?: +(?:#|\(no default\)).*)?$").unwrap();
     let stated = Regex::new(r"\(default (.+?)\)").unwrap();
-    let (mut table, mut keys) = (String::new(), BTreeMap::new());
+    let mut table = String::new();
+    let mut keys = BTreeMap::new();
     for line in read("config/truemirror.example.toml").lines() {
         if let Some(found) = header.captures(line) {
             found[1].clone_into(&mut table);

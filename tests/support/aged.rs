@@ -108,7 +108,8 @@ fn replace_log(directory: &Path, log: OldLog, batch_records: usize) {
 
 /// A batch of the records with these numbers: without a codec and a producer id, in leader epoch 0.
 fn batch(log: OldLog, numbers: &[i64]) -> Vec<u8> {
-    let (first, last) = (numbers[0], numbers[numbers.len() - 1]);
+    let first = numbers[0];
+    let last = numbers[numbers.len() - 1];
     let base_offset = log.offset_of(first);
     // The checksum covers everything from the attributes on.
     let mut checked = vec![0_u8; 2];

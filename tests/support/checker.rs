@@ -196,7 +196,8 @@ async fn compare_topic(
                 continue;
             };
             // The second look, at the one record, for words instead of hashes.
-            let (left, right) = (from.clone(), (*side).clone());
+            let left = from.clone();
+            let right = (*side).clone();
             let partition = *partition;
             let (left, right) = blocking(move || {
                 (
@@ -249,7 +250,8 @@ fn first_difference(
     destination: &[Digest],
     options: &CheckOptions,
 ) -> Option<(i64, String)> {
-    let (mut left, mut right) = (source.iter().peekable(), destination.iter().peekable());
+    let mut left = source.iter().peekable();
+    let mut right = destination.iter().peekable();
     loop {
         match (left.peek(), right.peek()) {
             (None, None) => return None,

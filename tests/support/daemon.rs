@@ -51,7 +51,8 @@ pub const SHORT_SESSION: &str = "session_timeout = \"6s\"";
 
 /// A `[[mirror]]` table; one more is put behind [`config`].
 pub fn another_mirror(name: &str, source: &str, topics: &[&str]) -> String {
-    let (source, topics) = (list(source.split(',')), list(topics.iter().copied()));
+    let source = list(source.split(','));
+    let topics = list(topics.iter().copied());
     format!(
         r#"
 [[mirror]]
@@ -279,7 +280,8 @@ impl Daemon {
     /// GET of a path with more headers, each with its line end: the answer's head and body.
     pub async fn get_as(&mut self, headers: &str, path: &str) -> Result<(String, String), String> {
         let address = self.http_addr().await;
-        let (headers, path) = (headers.to_owned(), path.to_owned());
+        let headers = headers.to_owned();
+        let path = path.to_owned();
         let answer = move || get(address, &headers, &path).map_err(|error| error.to_string());
         tokio::task::spawn_blocking(answer).await.unwrap()
     }

@@ -970,7 +970,8 @@ impl KafkaCluster {
         let properties = self.directory.join(format!("node-{id}.properties"));
         let text = self.server_properties(id, &self.nodes()[&id]);
         std::fs::write(&properties, text).unwrap();
-        let (id, file) = (self.cluster_id(), properties.to_str().unwrap());
+        let id = self.cluster_id();
+        let file = properties.to_str().unwrap();
         let args = ["format", "-t", id, "-c", file, "--release-version", release];
         self.tool("kafka.tools.StorageTool", &args).await;
     }

@@ -59,7 +59,8 @@ impl Host {
             Stdio::null(),
             &[],
         );
-        let (pid, net) = (holder.id(), format!("10.77.{number}"));
+        let pid = holder.id();
+        let net = format!("10.77.{number}");
         let of = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/net")).unwrap();
         poll_until("the namespace exists", async || {
             (of(&pid.to_string()) != of("self"))

@@ -54,7 +54,8 @@ pub async fn planned(config: &str) -> Vec<Value> {
 /// Runs an operator's command and returns its standard output. The command must succeed.
 pub async fn done(daemon: &mut Daemon, arguments: &[&str]) -> String {
     let output = operate(daemon, arguments).await;
-    let (out, err) = (text(&output.stdout), text(&output.stderr));
+    let out = text(&output.stdout);
+    let err = text(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{arguments:?}: {out}\n{err}");
     out
 }

@@ -270,7 +270,8 @@ impl Producer {
         partition: i32,
         records: &[TestRecord],
     ) -> Vec<Result<i64, String>> {
-        let (topic, records) = (topic.to_owned(), records.to_vec());
+        let topic = topic.to_owned();
+        let records = records.to_vec();
         self.blocking(move |producer| {
             let outcomes = Arc::new(Outcomes::default());
             for (at, record) in records.iter().enumerate() {
@@ -424,8 +425,10 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let delivered = Arc::new(AtomicU64::new(0));
         let failed = Arc::new(AtomicU64::new(0));
-        let (stopped, counters) = (Arc::clone(&stop), [&delivered, &failed].map(Arc::clone));
-        let (bootstrap, options) = (bootstrap.to_owned(), options.clone());
+        let stopped = Arc::clone(&stop);
+        let counters = [&delivered, &failed].map(Arc::clone);
+        let bootstrap = bootstrap.to_owned();
+        let options = options.clone();
         let partitions = partitions.to_vec();
         let thread = std::thread::Builder::new()
             .name("load".into())

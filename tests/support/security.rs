@@ -278,7 +278,8 @@ impl TokenEndpoint {
 
 async fn answer(stream: TcpStream, lifetime_seconds: u64, counts: &Counts) -> std::io::Result<()> {
     let mut stream = BufReader::new(stream);
-    let (mut length, mut known) = (0, false);
+    let mut length = 0;
+    let mut known = false;
     let credentials = BASE64_STANDARD.encode(format!("mirror:{PASSWORD}"));
     let mut line = String::new();
     while stream.read_line(&mut line).await? > 2 {

@@ -55,12 +55,14 @@ pub async fn paste(script: &str, kafka: &KafkaCluster, files: &[(String, String)
 /// The same for clusters without an administrator's login: the commands go to their plain
 /// listeners, where every client is a super user.
 pub async fn paste_as_super_user(script: &str, clusters: &[&KafkaCluster]) {
-    let (mut script, mut files) = (script.to_owned(), Vec::new());
+    let mut script = script.to_owned();
+    let mut files = Vec::new();
     for cluster in clusters {
         // A printed command names the first server.
         let option =
             |all: String| format!("--bootstrap-server {} ", all.split(',').next().unwrap());
-        let (printed, plain) = (cluster.bootstrap(), cluster.direct_bootstrap());
+        let printed = cluster.bootstrap();
+        let plain = cluster.direct_bootstrap();
         script = script.replace(&option(printed), &option(plain));
         files.push((admin_file(cluster), String::new()));
     }

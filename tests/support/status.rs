@@ -137,7 +137,8 @@ impl Progress {
                 let labels = [("topic", self.topic.as_str()), ("partition", &number)];
                 let found = series(&text, "truemirror_records_mirrored_total", &labels);
                 if found.first().is_some_and(|found| found > value) {
-                    (*value, *looks) = (found[0], 0);
+                    *value = found[0];
+                    *looks = 0;
                 } else if counts {
                     *looks += 1;
                 }

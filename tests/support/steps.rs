@@ -92,7 +92,8 @@ pub async fn trim_partition(cluster: &KafkaCluster, topic: &str, index: i32, off
 
 /// Waits until both sides end at the same offsets, and compares every record.
 pub async fn arrives(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str]) {
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     wait_for_same_end(&from, &to, topics).await;
     assert_equal(&from, &to, topics, &CheckOptions::default()).await;
 }
@@ -190,7 +191,8 @@ pub async fn grow(cluster: &KafkaCluster, topic: &str, count: i32) {
 
 /// Waits until every partition has grown, and says how long that took.
 pub async fn all_flow(cluster: &KafkaCluster, topic: &str) -> Duration {
-    let (since, before) = (Instant::now(), all_ends(cluster, topic).await);
+    let since = Instant::now();
+    let before = all_ends(cluster, topic).await;
     poll_until("records flow in every partition", async || {
         let now = all_ends(cluster, topic).await;
         let still: Vec<_> = before.iter().filter(|(p, end)| now[p] <= **end).collect();

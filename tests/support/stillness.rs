@@ -24,7 +24,8 @@ impl Stillness {
     pub fn watch(bootstrap: &str, topic: &str, partitions: i32) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
-        let (bootstrap, topic) = (bootstrap.to_owned(), topic.to_owned());
+        let bootstrap = bootstrap.to_owned();
+        let topic = topic.to_owned();
         let thread = std::thread::Builder::new()
             .name("stillness".into())
             .spawn(move || follow(&bootstrap, &topic, partitions, &stopped))

@@ -146,7 +146,8 @@ async fn every_single_difference_is_found() {
             "only at the destination",
         ),
     ];
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let from_producer = Producer::new(&from, &ProducerOptions::default()).await;
     let to_producer = Producer::new(&to, &ProducerOptions::default()).await;
     for (name, at_destination, expected) in cases {
@@ -434,7 +435,8 @@ mod long {
 
         for mode in [Mode::Mute, Mode::Refuse] {
             proxy.set_mode_of_all(mode);
-            let (other, topic) = (producer.clone(), topic.clone());
+            let other = producer.clone();
+            let topic = topic.clone();
             let one = one.clone();
             let write = async move { other.produce(&topic, 0, &one).await };
             tokio::pin!(write);
@@ -449,7 +451,8 @@ mod long {
         cluster.wait_ready().await;
         producer.produce(&topic, 0, &one).await;
 
-        let (pid, directory) = (cluster.pid(1).unwrap(), cluster.directory().to_owned());
+        let pid = cluster.pid(1).unwrap();
+        let directory = cluster.directory().to_owned();
         drop(cluster);
         assert!(!is_alive(pid), "{pid}");
         assert!(!directory.exists());

@@ -41,14 +41,17 @@ const QUOTAS: Kind = Kind {
 
 /// Checks that truemirror can read the ACLs of the source and change those of the destination.
 pub(super) async fn acls(pair: &Pair<'_>, report: &mut CheckReport) {
-    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
+    let mirror = pair.mirror;
+    let source = pair.source;
+    let destination = pair.destination;
     if mirror.acls.is_empty() {
         return;
     }
     let there = source.acls().await.map(|rules| {
         let rules = rules?;
         let acl_resource = rules.iter().filter(|rule| mirror.acls.matches(rule));
-        let (acl_resource, all) = (acl_resource.count(), rules.len());
+        let acl_resource = acl_resource.count();
+        let all = rules.len();
         Some(format!(
             "{acl_resource} of {all} ACLs match mirror.acls.include"
         ))
@@ -61,7 +64,9 @@ pub(super) async fn acls(pair: &Pair<'_>, report: &mut CheckReport) {
 
 /// Checks that truemirror can read the quotas of both clusters and change those of the destination.
 pub(super) async fn quotas(pair: &Pair<'_>, report: &mut CheckReport) {
-    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
+    let mirror = pair.mirror;
+    let source = pair.source;
+    let destination = pair.destination;
     if !mirror.quotas.sync {
         return;
     }
@@ -83,7 +88,9 @@ impl Kind {
         found: Result<Option<String>, SurveyError>,
         report: &mut CheckReport,
     ) {
-        let (check, label, side) = (self.check, &mirror.name, connected.cluster.side());
+        let check = self.check;
+        let label = &mirror.name;
+        let side = connected.cluster.side();
         let found = match found {
             Ok(Some(found)) => format!("{side}: {found}"),
             Ok(None) => {

@@ -99,7 +99,9 @@ pub(super) async fn connect(
     label: &str,
     report: &mut CheckReport,
 ) -> Option<Connected> {
-    let (side, servers, secured) = (endpoint.side, endpoint.servers, endpoint.secured());
+    let side = endpoint.side;
+    let servers = endpoint.servers;
+    let secured = endpoint.secured();
     let probes = servers
         .iter()
         .map(|server| probe(server, &secured, endpoint.connection));

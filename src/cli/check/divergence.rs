@@ -17,12 +17,14 @@ use crate::survey::topics::MirrorTopics;
 const WHAT: &str = "on_divergence";
 
 pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
-    let (policy, destination) = (&pair.mirror.policy, pair.destination);
+    let policy = &pair.mirror.policy;
+    let destination = pair.destination;
     // The rows of the destination say why no broker responds.
     let Ok(connection) = destination.controller().await else {
         return;
     };
-    let (label, tools) = (pair.mirror.name.as_str(), &destination.tools);
+    let label = pair.mirror.name.as_str();
+    let tools = &destination.tools;
     if policy.on_divergence == OnDivergence::Recreate {
         let existing = planned
             .keys()

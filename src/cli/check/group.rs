@@ -139,7 +139,8 @@ pub(super) fn session(
         let value = configs.get(key)?.value.as_deref()?;
         value.parse().ok().map(Duration::from_millis)
     };
-    let (min, max) = (limit(MIN), limit(MAX));
+    let min = limit(MIN);
+    let max = limit(MAX);
     let below = min.is_some_and(|min| wanted < min);
     let above = max.is_some_and(|max| wanted > max);
     let shown = |limit: Option<Duration>| {

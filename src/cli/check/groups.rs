@@ -28,7 +28,9 @@ const CHECKED_GROUPS: usize = 50;
 
 /// Checks the groups of the source that the mirror's filter matches.
 pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
-    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
+    let mirror = pair.mirror;
+    let source = pair.source;
+    let destination = pair.destination;
     let label = mirror.name.as_str();
     if !mirror.groups.sync {
         return report.ok(CHECK, label, "not synced: mirror.groups.sync = false");
@@ -69,7 +71,9 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
 /// Checks the rights for the configs of groups. They are optional: records and offsets are copied
 /// without them.
 async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupCallError> {
-    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
+    let mirror = pair.mirror;
+    let source = pair.source;
+    let destination = pair.destination;
     let label = mirror.name.as_str();
     let wanted = |group: &str| mirror.groups.filter.matches(group);
     let found = find_group_configs(&source.cluster, wanted, std::iter::empty(), source.timeout);
@@ -102,7 +106,8 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
     if groups.is_empty() {
         return Ok(());
     }
-    let (cluster, timeout) = (&destination.cluster, destination.timeout);
+    let cluster = &destination.cluster;
+    let timeout = destination.timeout;
     let Some(here) = read_group_configs(cluster, &groups, timeout).await? else {
         let found = format!(
             "the destination is older than Kafka 4.0: {} lose their configs",
@@ -129,7 +134,8 @@ async fn configs(pair: &Pair<'_>, report: &mut CheckReport) -> Result<(), GroupC
 
 /// Brokers silently leave out groups without Describe.
 async fn check_visible(pair: &Pair<'_>, groups: &[Arc<str>], report: &mut CheckReport) {
-    let (label, source) = (pair.mirror.name.as_str(), pair.source);
+    let label = pair.mirror.name.as_str();
+    let source = pair.source;
     if !groups.is_empty() {
         let found = format!("{} groups match: {}", groups.len(), some(groups));
         return report.ok(CHECK, label, found);

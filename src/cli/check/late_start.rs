@@ -16,11 +16,10 @@ use crate::survey::topics::configs;
 
 /// Comes before all other reads of the source's logs, because it lets them begin at these offsets.
 pub(super) async fn check(pair: &Pair<'_>, start: Start, report: &mut CheckReport) {
-    let (source, label) = (pair.source, pair.mirror.name.as_str());
-    let (there, here) = (
-        Arc::clone(&source.metadata),
-        Arc::clone(&pair.destination.metadata),
-    );
+    let source = pair.source;
+    let label = pair.mirror.name.as_str();
+    let there = Arc::clone(&source.metadata);
+    let here = Arc::clone(&pair.destination.metadata);
     let selected = pair
         .selected()
         .into_iter()

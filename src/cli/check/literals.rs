@@ -14,7 +14,9 @@ const CHECK: &str = "configuration";
 
 /// Adds a row for each such text.
 pub(super) fn check(config: &Config, report: &mut CheckReport) {
-    let (destination, listener, group) = (&config.destination, &config.listener, &config.group);
+    let destination = &config.destination;
+    let listener = &config.listener;
+    let group = &config.group;
     let mut rows = Rows {
         side: "all",
         report,
@@ -179,7 +181,8 @@ impl Rows<'_> {
     }
 
     fn commas(&mut self, mirror: &Mirror) {
-        let (topics, groups) = (&mirror.topics, &mirror.groups.filter);
+        let topics = &mirror.topics;
+        let groups = &mirror.groups.filter;
         for (key, patterns) in [
             ("topics.include", &topics.filter.include),
             ("topics.exclude", &topics.filter.exclude),

@@ -127,8 +127,10 @@ async fn check_clusters<'c>(
     // If two mirrors begin with the same topic, the first name gets it.
     let mut mirrors: Vec<_> = config.mirrors.iter().enumerate().collect();
     mirrors.sort_by(|(_, one), (_, other)| one.name.cmp(&other.name));
-    let (mut taken, mut rows) = (BTreeMap::new(), BTreeMap::new());
-    let (mut reached, mut partitions) = (Vec::new(), Vec::new());
+    let mut taken = BTreeMap::new();
+    let mut rows = BTreeMap::new();
+    let mut reached = Vec::new();
+    let mut partitions = Vec::new();
     for (place, mirror) in mirrors {
         let mut report = CheckReport::default();
         let there = destination
@@ -234,7 +236,8 @@ async fn check_mirror(
 /// Topics that already exist at the destination: `run` may refuse or delete them.
 fn existing_topics(rows: Vec<plan::Row>, report: &mut CheckReport) {
     for row in rows {
-        let (what, mirror) = (row.what, &row.mirror);
+        let what = row.what;
+        let mirror = &row.mirror;
         let found = format!("{}: {}", row.name, row.remark);
         match row.action {
             Action::Recreate => report.warn(

@@ -22,7 +22,8 @@ const SUPER_USERS: &str = "add it to super.users on all destination brokers and 
 /// Checks the authorizer, the right to change ACLs, our principal, and readers that the ACL would
 /// lock out.
 pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
-    let (mirror, destination) = (pair.mirror, pair.destination);
+    let mirror = pair.mirror;
+    let destination = pair.destination;
     if mirror.read_only != ReadOnlyPolicy::Acl {
         return;
     }
@@ -55,7 +56,8 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
 
 /// False if a broker proves that our principal is not a super user.
 async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
-    let (mirror, destination) = (pair.mirror, pair.destination);
+    let mirror = pair.mirror;
+    let destination = pair.destination;
     let group = probe_group(rand::random());
     for (broker, connection) in &destination.brokers {
         match no_super_user(connection, &group, destination.timeout).await {

@@ -24,7 +24,8 @@ pub(super) async fn check(
     pairing: Option<Arc<Pairing>>,
     report: &mut CheckReport,
 ) {
-    let (mirror, is_one_file) = (pair.mirror, config.other_site.is_some());
+    let mirror = pair.mirror;
+    let is_one_file = config.other_site.is_some();
     let is_new = pair.states.mirror(&mirror.name.as_str().into()).is_none();
     if let Some(pairing) = &pairing {
         match pairing.names.fault(pairing.link()) {

@@ -84,7 +84,8 @@ mod tests {
 
     #[test]
     fn a_cause_of_many_topics_stands_once() {
-        let (mut report, topics) = (CheckReport::default(), ["a", "b", "c"]);
+        let mut report = CheckReport::default();
+        let topics = ["a", "b", "c"];
         for name in topics {
             report.ok("topics", "m", name);
             report.fail("topics", "m", format!("{name}: refused"), "repair");

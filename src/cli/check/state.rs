@@ -191,7 +191,8 @@ mod tests {
     #[test]
     fn the_marker_right_depends_on_the_version_and_unknown_rights_do_not_count() {
         const DESCRIBED: i32 = 1 << 8;
-        let (new, old) = ([ALTER, CLUSTER_ACTION], [CLUSTER_ACTION]);
+        let new = [ALTER, CLUSTER_ACTION];
+        let old = [CLUSTER_ACTION];
         for (enough, allowed, message) in [
             (&new[..], DESCRIBED | 1 << 7, None),
             (&new, DESCRIBED | 1 << 9, None),

@@ -22,7 +22,8 @@ use crate::survey::{Connected, Pair, SurveyError};
 
 /// Checks every topic that the mirror selects.
 pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut CheckReport) {
-    let (mirror, destination) = (pair.mirror, pair.destination);
+    let mirror = pair.mirror;
+    let destination = pair.destination;
     let label = mirror.name.as_str();
     let matched = matching(pair, report);
     let names: Vec<Arc<str>> = matched.keys().cloned().collect();
@@ -55,7 +56,9 @@ fn planned_topics<'t>(
     report: &mut CheckReport,
 ) {
     const CREATION: &str = "topic creation";
-    let (mut compacted, mut creatable, mut refused) = (Vec::new(), 0_usize, 0_usize);
+    let mut compacted = Vec::new();
+    let mut creatable = 0_usize;
+    let mut refused = 0_usize;
     // A silent cluster has the same reason for all topics, which share a row.
     let mut unknown: BTreeMap<&SurveyError, Vec<&Arc<str>>> = BTreeMap::new();
     for (name, topic) in topics {
@@ -134,8 +137,11 @@ fn pattern_remedy(tools: &Tools, pattern: &str) -> String {
 
 /// The topics to mirror. Adds a row for each pattern without a match.
 fn matching(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, TopicMetadata> {
-    let (mirror, source, tools) = (pair.mirror, &pair.source.metadata, &pair.source.tools);
-    let (label, filter) = (mirror.name.as_str(), &mirror.topics.filter);
+    let mirror = pair.mirror;
+    let source = &pair.source.metadata;
+    let tools = &pair.source.tools;
+    let label = mirror.name.as_str();
+    let filter = &mirror.topics.filter;
     // Before the first run, only one cluster of a pair has the topics.
     let names = source.topics.keys().chain(
         pair.destination
@@ -258,7 +264,9 @@ async fn permissions(
     planned: &MirrorTopics,
     report: &mut CheckReport,
 ) {
-    let (mirror, source, destination) = (pair.mirror, pair.source, pair.destination);
+    let mirror = pair.mirror;
+    let source = pair.source;
+    let destination = pair.destination;
     let label = mirror.name.as_str();
     let all: Vec<Arc<str>> = matched.keys().cloned().collect();
     check_rights(source, "source permissions", label, &all, ORIGINAL, report).await;

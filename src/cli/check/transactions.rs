@@ -35,7 +35,9 @@ pub(super) async fn check(
             OffsetKind::LastStable,
         )
     };
-    let (first, begun, mut grown) = (ends().await, Instant::now(), Vec::new());
+    let first = ends().await;
+    let begun = Instant::now();
+    let mut grown = Vec::new();
     for watch in WATCHES {
         sleep(watch).await;
         grown.clear();
@@ -54,7 +56,8 @@ pub(super) async fn check(
         }
         grown.first()?;
     }
-    let (time, hole_time) = (begun.elapsed(), hole_time(pair).await?);
+    let time = begun.elapsed();
+    let hole_time = hole_time(pair).await?;
     grown.sort_by_key(|(_, offsets)| Reverse(offsets.end.saturating_sub(offsets.start)));
     for (name, offsets) in grown.into_iter().take(READ) {
         // A transaction has at least a record and a marker.
@@ -81,7 +84,8 @@ pub(super) async fn check(
 /// Two requests to the leader. Each waits for a round trip of its followers, which the slowest
 /// broker stands for.
 async fn hole_time(pair: &Pair<'_>) -> Option<Duration> {
-    let (brokers, mut slowest) = (&pair.destination.brokers, Duration::ZERO);
+    let brokers = &pair.destination.brokers;
+    let mut slowest = Duration::ZERO;
     for (_, broker) in brokers {
         let mut fastest = Duration::MAX;
         for _ in 0..PINGS {

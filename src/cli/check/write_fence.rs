@@ -22,7 +22,8 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
     if fenced.is_empty() {
         return;
     }
-    let (mirror, destination) = (&pair.mirror.name, pair.destination);
+    let mirror = &pair.mirror.name;
+    let destination = pair.destination;
     let found = format!(
         "the write fence of a switch hides at the destination whether truemirror has Write on {}",
         some(&fenced)

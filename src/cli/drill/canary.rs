@@ -137,7 +137,8 @@ impl Canary {
 
     async fn id(&self, cluster: &Cluster) -> Result<TopicId, StepError> {
         with_retries(|| async {
-            let (side, topic) = (cluster.side(), &self.name);
+            let side = cluster.side();
+            let topic = &self.name;
             let id = topic_id(cluster, topic).await?;
             id.ok_or_else(|| StepError(format!("the {side} does not show topic {topic}")))
         })
@@ -150,7 +151,8 @@ impl Canary {
         let partition = self.partition();
         let owner = format!("{OWNER} {}", cluster.side());
         let config = AppendConfig::new(producer_id(&owner, &partition, 0));
-        let (limit, clock) = (self.request_timeout, self.wall_clock_ms);
+        let limit = self.request_timeout;
+        let clock = self.wall_clock_ms;
         let appender = LogAppender::new(cluster.clone(), partition, id, config, limit, clock);
         Ok(Writer(appender))
     }
@@ -162,7 +164,8 @@ impl Canary {
             let end = found.get(&self.partition()).map(|log| *log.end());
             end.ok_or_else(|| {
                 cluster.request_refresh();
-                let (side, topic) = (cluster.side(), &self.name);
+                let side = cluster.side();
+                let topic = &self.name;
                 StepError(format!("the {side} does not say where topic {topic} ends"))
             })
         })
@@ -196,7 +199,8 @@ impl Canary {
             let response = fetch_offsets(&connection, &groups, self.request_timeout).await?;
             let offsets = response.into_iter().find_map(|(_, offsets)| offsets.ok());
             let found = offsets.and_then(|offsets| Some(offsets.get(&self.partition())?.offset));
-            let (side, group) = (cluster.side(), &self.name);
+            let side = cluster.side();
+            let group = &self.name;
             found.ok_or_else(|| StepError(format!("group {group} has no offset at the {side}")))
         })
         .await

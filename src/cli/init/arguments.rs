@@ -95,7 +95,8 @@ struct Line {
 
 impl Line {
     fn split(self) -> (InitArgs, InitFlags) {
-        let (source, destination) = (Servers::join(self.source), Servers::join(self.destination));
+        let source = Servers::join(self.source);
+        let destination = Servers::join(self.destination);
         let args = InitArgs {
             config: self.config,
             source: source.addresses,
@@ -221,7 +222,8 @@ mod tests {
         ];
         let matches = CommandLine::command().try_get_matches_from(line).unwrap();
         let args = InitArgs::from_arg_matches(matches.subcommand_matches("init").unwrap());
-        let (args, flags) = (args.unwrap(), InitFlags::from_matches(&matches));
+        let args = args.unwrap();
+        let flags = InitFlags::from_matches(&matches);
         let found: Vec<String> = args.source.iter().map(Address::to_string).collect();
         assert_eq!(found, ["a:1", "b:2", "c:3", "d:4"]);
         assert_eq!(flags.source_schemes, ["SSL"]);

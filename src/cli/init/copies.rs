@@ -105,7 +105,8 @@ pub(super) async fn report(
 
 /// The lines for topics that both clusters have, from the rows of a plan.
 fn verdicts(topics: &[&str], rows: &[Row]) -> Vec<String> {
-    let (mut continued, mut others) = (Vec::new(), Vec::new());
+    let mut continued = Vec::new();
+    let mut others = Vec::new();
     // A cluster that did not answer has the only row.
     let silent = rows
         .iter()

@@ -146,7 +146,8 @@ pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, 
     choose_names(&mut request, flags, prompt)?;
     // Before the first connection, because a key that is not taken can be the reason why it fails.
     if let Some(from) = flags.from.as_ref().filter(|_| !request.notes.is_empty()) {
-        let (from, notes) = (from.display(), request.notes.join("\n  "));
+        let from = from.display();
+        let notes = request.notes.join("\n  ");
         print(&format!(
             "not taken from {from}, or different:\n  {notes}\n"
         ))?;

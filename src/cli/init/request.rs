@@ -117,7 +117,8 @@ pub(super) fn request(args: &InitArgs, flags: &InitFlags) -> Result<Request, Ini
         .map(|flow| &flow.source)
         .chain([&import.target])
         .any(|one| one.has_protocol);
-    let (login_file, mut unread) = (logins.as_ref().map_or(path, |(file, _)| file), Vec::new());
+    let login_file = logins.as_ref().map_or(path, |(file, _)| file);
+    let mut unread = Vec::new();
     let mut end =
         |side, cluster: Cluster| {
             let mut given = given(side, args, flags);
@@ -230,7 +231,8 @@ fn add_login(
     else {
         return Vec::new();
     };
-    let (mut keys, mut unread) = (login.keys.clone(), Vec::new());
+    let mut keys = login.keys.clone();
+    let mut unread = Vec::new();
     let is_given = |key: &str| {
         given
             .keys

@@ -50,7 +50,8 @@ impl Keys {
             }
         }
         if let Some(protocol) = &keys.given {
-            (keys.tls, keys.login) = (protocol.ends_with("SSL"), protocol.starts_with("SASL_"));
+            keys.tls = protocol.ends_with("SSL");
+            keys.login = protocol.starts_with("SASL_");
         }
         keys
     }
@@ -389,7 +390,8 @@ mod tests {
             mechanism: Mechanism::ScramSha512,
             offered: offered.to_owned(),
         };
-        let (plain, over_tls) = (keys(&[]), keys(&[("protocol", "SSL")]));
+        let plain = keys(&[]);
+        let over_tls = keys(&[("protocol", "SSL")]);
         let refused = TlsError::Refused {
             alert: String::new(),
             why: "",

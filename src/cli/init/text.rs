@@ -133,7 +133,8 @@ pub(super) fn configuration(destination: &Detected, mirrors: &[Draft]) -> String
 
 /// The tables of one mirror.
 fn mirror(draft: &Draft) -> String {
-    let (source, settings) = (&draft.source, &draft.settings);
+    let source = &draft.source;
+    let settings = &draft.settings;
     let cluster_id = source.metadata.cluster_id.as_deref().map(|id| {
         format!(
             "cluster_id = {}   # truemirror refuses another cluster at these addresses\n",
@@ -461,7 +462,8 @@ mod tests {
         let drafts = [draft("eu", settings), draft("asia", Settings::default())];
         let text = configuration(&found("us", "us", &[]), &drafts);
         let config = Config::parse("test", &text).unwrap_or_else(|e| panic!("{e}\n{text}"));
-        let (eu, asia) = (&config.mirrors[0], &config.mirrors[1]);
+        let eu = &config.mirrors[0];
+        let asia = &config.mirrors[1];
         assert_eq!(eu.metadata_refresh_interval.as_secs(), 5);
         assert_eq!(
             (eu.topics.replication_factor, eu.groups.interval.as_secs()),

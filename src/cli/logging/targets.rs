@@ -86,7 +86,8 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let (key, module) = (self.key, event.metadata().target());
+        let key = self.key;
+        let module = event.metadata().target();
         let mut line = String::new();
         self.format
             .format_event(context, Writer::new(&mut line), event)?;

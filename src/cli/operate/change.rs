@@ -137,7 +137,8 @@ impl TopicCommand<'_> {
         dry_run: bool,
     ) -> Result<Outcome, OperateError> {
         let server = Server::connect(self.server).await?;
-        let (mirror_name, state_validation_offset) = (Arc::from(self.mirror), -1);
+        let mirror_name = Arc::from(self.mirror);
+        let state_validation_offset = -1;
         let patterns: Vec<_> = self.selection.patterns.texts().map(Arc::from).collect();
         let topic = |topic_name| MirrorTopicName { topic_name };
         let topics: Vec<_> = names.iter().cloned().map(topic).collect();
@@ -193,7 +194,8 @@ impl TopicCommand<'_> {
         if resolved.left_out.is_empty() {
             return Err(self.no_topic());
         }
-        let (mirror, effect) = (self.mirror, self.change.effect(true));
+        let mirror = self.mirror;
+        let effect = self.change.effect(true);
         let found = counted(resolved.left_out.len(), "topic");
         let line =
             format!("mirror {mirror}: nothing to do: {found} found, none of them {effect}\n");
@@ -204,7 +206,8 @@ impl TopicCommand<'_> {
     pub(super) fn print(&self, outcome: &Outcome) -> Result<bool, OperateError> {
         let good = outcome.accepted_count(self.mirror)?;
         let refused = outcome.topics.len().saturating_sub(good);
-        let (mirror, effect) = (self.mirror, self.change.effect(self.dry_run));
+        let mirror = self.mirror;
+        let effect = self.change.effect(self.dry_run);
         let acknowledged = match self.dry_run {
             true => "would be acknowledged",
             false => "acknowledged",

@@ -321,7 +321,8 @@ impl Losses<'_> {
             mirroring.filter_map(|one| {
                 let reason = one.error_message.as_deref().map(Reason::read);
                 let message = reason.filter(|one| one.is(Code::RecordsMissing))?.text;
-                let (topic, index) = (&row.topic.topic_name, one.partition_index);
+                let topic = &row.topic.topic_name;
+                let index = one.partition_index;
                 Some(format!("{topic}, partition {index}: {message}"))
             })
         })
@@ -487,7 +488,8 @@ mod tests {
 
     #[test]
     fn every_figure_is_shown_and_stopped_topics_are_not() {
-        let (mirror, forecast) = (mirror(), forecast());
+        let mirror = mirror();
+        let forecast = forecast();
         let losses = Losses {
             rows: rows(&mirror, Some(&forecast), |_| true),
             forecast: Some(&forecast),
@@ -536,9 +538,11 @@ mod tests {
 
     #[test]
     fn no_loss_needs_all_transactions_to_have_ended() {
-        let (mirror, mut forecast) = (mirror(), forecast());
+        let mirror = mirror();
+        let mut forecast = forecast();
         for partition in &mut forecast.partitions {
-            (partition.least_records, partition.most_records) = (0, 0);
+            partition.least_records = 0;
+            partition.most_records = 0;
         }
         let limits = LimitArgs {
             max_loss: Some(0),
@@ -555,7 +559,8 @@ mod tests {
 
     #[test]
     fn limits_hold_and_an_unknown_figure_is_above_each_of_them() {
-        let (mirror, forecast) = (mirror(), forecast());
+        let mirror = mirror();
+        let forecast = forecast();
         let limits = |max_loss, max_lag: Option<u64>| LimitArgs {
             max_loss,
             max_lag: max_lag.map(Duration::from_secs),

@@ -316,7 +316,8 @@ mod tests {
             mirror
         };
         let unknown = topic(-1, -1);
-        let (old, new) = (topic(3, 2), topic(4, 4));
+        let old = topic(3, 2);
+        let new = topic(4, 4);
         for responses in [
             vec![vec![old.clone()], vec![new.clone()], vec![unknown.clone()]],
             vec![vec![unknown], vec![new.clone()], vec![old]],

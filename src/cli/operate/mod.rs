@@ -305,7 +305,8 @@ pub async fn recover(args: &ChangeArgs, flags: RemovalFlags) -> Result<bool, Ope
 /// # Errors
 /// See [`OperateError`].
 pub async fn delete(args: &DeleteArgs) -> Result<bool, OperateError> {
-    let (mirror, dry_run) = (args.of.mirror.as_str(), args.of.dry_run);
+    let mirror = args.of.mirror.as_str();
+    let dry_run = args.of.dry_run;
     let request = DeleteClusterMirrorRequest {
         mirror_name: mirror.into(),
         state_validation_offset: -1,

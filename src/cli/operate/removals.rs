@@ -68,7 +68,8 @@ impl Previewer {
             if let Ok(other) = Server::connect(&args).await
                 && let Ok(mut response) = send_query(&other, query.clone()).await
             {
-                (server, found) = (other, response.removals.pop());
+                server = other;
+                found = response.removals.pop();
             }
         }
         Ok(found.filter(|found| found.may_remove).map(|found| Self {
@@ -149,7 +150,8 @@ pub(super) fn removal_text(removals: &MirrorRemovals, dry_run: bool) -> String {
         });
         lines.push(format!("  {}", topic.reason));
         lines.extend(topic.cuts.iter().map(|cut| {
-            let (from, last) = (cut.from_offset, cut.end_offset.saturating_sub(1));
+            let from = cut.from_offset;
+            let last = cut.end_offset.saturating_sub(1);
             format!(
                 "  partition {}: {} from offset {from} to {last}",
                 cut.partition_index,

@@ -138,7 +138,8 @@ impl<'f> Route<'f> {
 
     /// The best listener that responds. Else the error of the best listener.
     pub(super) async fn nearest(&self) -> Result<(ServerArgs, Report), OperateError> {
-        let (request, mut errors) = (Depth::Names.request(None, STEP), Vec::new());
+        let request = Depth::Names.request(None, STEP);
+        let mut errors = Vec::new();
         let mut asked: futures::stream::FuturesOrdered<_> = self
             .listeners
             .iter()
@@ -205,11 +206,9 @@ impl<'f> Route<'f> {
         like: &ServerArgs,
         choice: Choice,
     ) -> Result<(ServerArgs, Report), OperateError> {
-        let (mirror, site, processes) = (
-            &verdict.mirror,
-            &verdict.destination.name,
-            verdict.processes.as_deref(),
-        );
+        let mirror = &verdict.mirror;
+        let site = &verdict.destination.name;
+        let processes = verdict.processes.as_deref();
         let listeners = processes
             .into_iter()
             .flatten()
@@ -251,11 +250,9 @@ fn name_other_half(verdict: &Verdict, all: &[Verdict], verb: &str) -> Result<(),
     else {
         return Ok(());
     };
-    let (from, to, flags) = (
-        &verdict.source.name,
-        &verdict.destination.name,
-        back.flags_for_all(),
-    );
+    let from = &verdict.source.name;
+    let to = &verdict.destination.name;
+    let flags = back.flags_for_all();
     if is_only_destination_silent(verdict) {
         return Err(OperateError::Elsewhere(
             match verdict.source.active_topics > 0 && verdict.destination.active_topics == 0 {
@@ -315,10 +312,8 @@ impl RouteFlags {
         mirror: &mut String,
         choice: Choice,
     ) -> Result<(), OperateError> {
-        let (route, is_named) = (
-            Route::new(self, server)?,
-            !mirror.is_empty() && self.to.is_none(),
-        );
+        let route = Route::new(self, server)?;
+        let is_named = !mirror.is_empty() && self.to.is_none();
         let (mut found, mut verdicts) = match (route.nearest().await, &route.config) {
             (Ok((args, report)), _) => (Some((args, report.clone())), report.mirrors),
             (Err(_), Some(config)) if self.has_config || !is_named => (

@@ -166,7 +166,8 @@ fn held(rows: &[Row<'_>], verbose: bool) -> String {
     let mut out = String::new();
     let mut last = None;
     for row in rows {
-        let (topic, name) = (row.topic, &row.topic.topic_name);
+        let topic = row.topic;
+        let name = &row.topic.topic_name;
         let key = (&row.mirror.mirror_name, name);
         if last.replace(key) == Some(key) {
             continue;

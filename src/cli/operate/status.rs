@@ -251,7 +251,8 @@ fn both_active(verdict: &Verdict) -> String {
 }
 
 fn direction(verdict: &Verdict) -> String {
-    let (mirror, flags) = (&verdict.mirror, verdict.flags_for_all());
+    let mirror = &verdict.mirror;
+    let flags = verdict.flags_for_all();
     let [from, to] = [&verdict.source, &verdict.destination].map(|one| {
         format!(
             "{}{}",

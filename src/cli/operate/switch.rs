@@ -87,7 +87,8 @@ pub struct SwitchArgs {
 /// # Errors
 /// See [`OperateError`].
 pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
-    let (mirror, needs_consent) = (&args.mirror, !args.dry_run && !args.yes);
+    let mirror = &args.mirror;
+    let needs_consent = !args.dry_run && !args.yes;
     if needs_consent && !io::stdin().is_terminal() {
         return Err(OperateError::NoConsent);
     }
@@ -314,8 +315,10 @@ async fn follow(args: &SwitchArgs, id: i32, due: BTreeSet<Arc<str>>) -> Result<b
         addresses: vec![args.server.server.clone()],
         server: None,
     };
-    let (mut known, mut changed_at) = (SwitchValue::default(), Instant::now());
-    let (mut printed, mut is_lost) = (0, false);
+    let mut known = SwitchValue::default();
+    let mut changed_at = Instant::now();
+    let mut printed = 0;
+    let mut is_lost = false;
     let patience = args.server.timeout.saturating_add(PATIENCE);
     while changed_at.elapsed() < patience {
         let found = match reader.read().await {
@@ -373,7 +376,8 @@ fn steps(found: &SwitchValue, known: &SwitchValue, printed: &mut usize) -> Strin
     }
     let complete = SwitchStep::ALL.into_iter().take(found.step.index());
     for step in complete.skip(*printed) {
-        let (words, time) = (step.words(found.options.fence), found.time_of(step));
+        let words = step.words(found.options.fence);
+        let time = found.time_of(step);
         text.push_str(&format!("  {words:<32}{:>8.2} s\n", time.as_secs_f64()));
     }
     *printed = found.step.index().max(*printed);
@@ -463,7 +467,8 @@ mod tests {
 
     #[test]
     fn each_step_is_printed_once_also_if_the_switch_goes_back() {
-        let (mut printed, known) = (0, SwitchValue::default());
+        let mut printed = 0;
+        let known = SwitchValue::default();
         for (step, lines) in [
             (SwitchStep::Check, 0),
             (SwitchStep::Commits, 3),

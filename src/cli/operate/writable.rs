@@ -30,7 +30,8 @@ fn unwritable(mirror: &DescribedMirror, topics: &[Arc<str>]) -> Option<String> {
                 .error_message
                 .as_ref()
                 .map(|reason| format!(": {reason}"));
-            let (index, state) = (open.partition_index, &open.state_value);
+            let index = open.partition_index;
+            let state = &open.state_value;
             return Some(format!(
                 "{name}-{index} is {state}{}",
                 reason.unwrap_or_default()

@@ -73,11 +73,13 @@ pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
             .ok()
             .zip(pair.destination.metadata.cluster_id.as_ref()),
     };
-    let (destination, table) = (&pair.destination.cluster, &pair.config.destination);
+    let destination = &pair.destination.cluster;
+    let table = &pair.config.destination;
     let takeover = table.takeover.as_ref();
     let takeover =
         takeover.map(|takeover| Takeover::new(destination.clone(), takeover, &table.connection));
-    let (mut rows, mut restarts) = (Vec::new(), Restarts::default());
+    let mut rows = Vec::new();
+    let mut restarts = Restarts::default();
     for name in existing {
         let [at_source, at_destination] =
             [pair.source, pair.destination].map(|side| side.metadata.topics.get(name));

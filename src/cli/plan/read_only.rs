@@ -38,7 +38,8 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
         }
         Err(error) => return note(Action::Unknown, &format!("the destination: {error}")),
     };
-    let (mirror, tools) = (pair.mirror.name.as_str(), &pair.destination.tools);
+    let mirror = pair.mirror.name.as_str();
+    let tools = &pair.destination.tools;
     let mut rows: Vec<Row> = ours
         .iter()
         .map(|(name, topic)| {

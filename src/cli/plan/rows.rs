@@ -123,7 +123,8 @@ impl Row {
         if new.is_none() {
             self.action = Action::Remove;
         }
-        (self.from, self.to) = (old.map(ToString::to_string), new.map(str::to_owned));
+        self.from = old.map(ToString::to_string);
+        self.to = new.map(str::to_owned);
         self
     }
 

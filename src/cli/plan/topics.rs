@@ -107,7 +107,8 @@ fn topic_rows(
             let held = held_configs(&source.effective, in_force);
             let missing = to_be_held(source, destination, known, config_exclude);
             let copied = |key: &str| is_copied(key, config_exclude) && !is_reserved(known, key);
-            let (of_source, here) = (shown(&source.own), shown(&destination.own));
+            let of_source = shown(&source.own);
+            let here = shown(&destination.own);
             let differ = differences(&of_source, &here, &held, copied);
             rows.extend(differ.into_iter().map(|(key, value)| {
                 let row = Row::new(mirror, "config", format!("{name} {key}"), Action::Set);
@@ -214,7 +215,8 @@ mod tests {
     fn shown(topic: &Topic) -> Vec<String> {
         let rows = topic_rows("m", "t", topic, &|key| key == "excluded.key").into_iter();
         rows.map(|row| {
-            let (from, to) = (row.from.unwrap_or_default(), row.to.unwrap_or_default());
+            let from = row.from.unwrap_or_default();
+            let to = row.to.unwrap_or_default();
             format!(
                 "{} {} {}: {from} -> {to} ({})",
                 row.action, row.what, row.name, row.remark

@@ -9,7 +9,8 @@ use crate::survey::Pair;
 
 /// A row for each of these topics.
 pub(crate) fn rows(pair: &Pair<'_>) -> Vec<Row> {
-    let (mirror, wanted) = (pair.mirror.name.as_str(), &pair.mirror.topics);
+    let mirror = pair.mirror.name.as_str();
+    let wanted = &pair.mirror.topics;
     let mut topics = pair.states.topics(&mirror.into());
     topics.retain(|name, topic| {
         topic.desired != DesiredState::Stopped && !wanted.filter.matches(name)

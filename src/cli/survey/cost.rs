@@ -217,7 +217,8 @@ impl Setup {
     /// The lines of configuration for the faster methods.
     fn advice(&self, faster: &[(Method, Duration)]) -> Option<String> {
         let one = |(method, time): &(Method, Duration)| {
-            let (time, name) = (rough_time(*time), method.name());
+            let time = rough_time(*time);
+            let name = method.name();
             let mut text = format!(
                 "with these lines it takes about {time}:\n[mirror.fill]\nmethod = \"{name}\""
             );
@@ -235,7 +236,8 @@ impl Setup {
 
     fn topic(&self, topic: &TopicStretches) -> TopicCost {
         let alone = std::slice::from_ref(topic);
-        let (work, faster) = (self.work(alone, self.fill.method), self.faster(alone));
+        let work = self.work(alone, self.fill.method);
+        let faster = self.faster(alone);
         let time = self.time(work);
         let kinds = [Kind::Prefix, Kind::Gap, Kind::Holes].into_iter();
         let stretches: Vec<String> = kinds.filter_map(|kind| self.words(topic, kind)).collect();
@@ -263,11 +265,13 @@ impl Setup {
             }
         }
         for (method, time) in &faster {
-            let (name, time) = (method.name(), rough_time(*time));
+            let name = method.name();
+            let time = rough_time(*time);
             facts.push(format!("method = \"{name}\" would take about {time}"));
         }
         let refusal = self.above_limit(topic).map(|part| {
-            let (partition, offsets) = (part.partition, part.stretch.missing);
+            let partition = part.partition;
+            let offsets = part.stretch.missing;
             facts.push(format!(
                 "partition {partition} has {offsets} of these offsets, mirror.fill.prefix_limit is {}",
                 self.fill.prefix_limit
@@ -354,7 +358,8 @@ impl Setup {
 }
 
 fn disk(work: Work, replicas: &str) -> String {
-    let (peak, kept) = (DecimalBytes(work.disk_bytes), DecimalBytes(work.kept_bytes));
+    let peak = DecimalBytes(work.disk_bytes);
+    let kept = DecimalBytes(work.kept_bytes);
     match (work.disk_bytes, work.kept_bytes) {
         (0, _) => "no disk space".to_owned(),
         (_, 0) => format!("for a while up to {peak} on {replicas}"),

@@ -99,7 +99,8 @@ pub(super) async fn connect(endpoint: Endpoint<'_>) -> Result<Connected, SurveyE
     };
     let ids = metadata.brokers.keys();
     let responses = join_all(ids.clone().map(|id| cluster.broker(*id, Lane::Control))).await;
-    let (mut brokers, mut silent) = (Vec::new(), Vec::new());
+    let mut brokers = Vec::new();
+    let mut silent = Vec::new();
     for (id, response) in ids.zip(responses) {
         match response {
             Ok(connection) => brokers.push((*id, connection)),

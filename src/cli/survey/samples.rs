@@ -183,7 +183,9 @@ async fn fetch(
         max_bytes: RESPONSE_BYTES,
         read_committed: true,
     };
-    let (cluster, lane, timeout) = (source.cluster.clone(), Lane::Compare, source.timeout);
+    let cluster = source.cluster.clone();
+    let lane = Lane::Compare;
+    let timeout = source.timeout;
     let request = Fetcher::without_session().fetch(cluster, broker, lane, wanted, limits, timeout);
     let Ok((_, Ok(mut outcome))) = tokio::time::timeout_at(deadline, Box::pin(request)).await
     else {
@@ -206,7 +208,8 @@ fn sample_of_response(slice: &Range<i64>, fetched: &Fetched) -> Sample {
 /// of records.
 fn sample_of(slice: &Range<i64>, batches: &[Seen<'_>], aborted: Aborted) -> Sample {
     let (actions, _) = plan(slice.start, batches.iter().copied(), aborted);
-    let (mut read, mut next) = (Sample::default(), slice.start);
+    let mut read = Sample::default();
+    let mut next = slice.start;
     for action in actions {
         if next >= slice.end {
             break;
@@ -270,10 +273,8 @@ mod tests {
 
     #[test]
     fn a_slice_is_judged_by_its_first_batches() {
-        let (open, marker) = (
-            BatchHeader::TRANSACTIONAL,
-            BatchHeader::TRANSACTIONAL | BatchHeader::CONTROL,
-        );
+        let open = BatchHeader::TRANSACTIONAL;
+        let marker = BatchHeader::TRANSACTIONAL | BatchHeader::CONTROL;
         // The batches, whether their transaction is aborted, and the missing offsets and holes in
         // 10,000 offsets.
         let cases: [(&[Batch], bool, (u64, u64)); 7] = [

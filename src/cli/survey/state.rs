@@ -24,7 +24,8 @@ pub(crate) async fn read(
     state: &config::State,
     destination: &Connected,
 ) -> Result<ReadModel, SurveyError> {
-    let (cluster, timeout) = (&destination.cluster, destination.timeout);
+    let cluster = &destination.cluster;
+    let timeout = destination.timeout;
     if let Some(model) = content(state, cluster, &destination.metadata, timeout).await {
         return Ok(model);
     }

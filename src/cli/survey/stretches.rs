@@ -179,8 +179,9 @@ pub(super) async fn read(
 
 /// See [`TopicStretches::behind_horizon`]. `None` if the source does not respond.
 async fn behind_horizon(source: &Connected, topic: &Uncopied) -> Option<i64> {
-    let ((index, range), cluster, timeout) =
-        (topic.ranges.first()?, &source.cluster, source.timeout);
+    let (index, range) = topic.ranges.first()?;
+    let cluster = &source.cluster;
+    let timeout = source.timeout;
     let name = TopicPartition::of(&topic.topic, *index);
     let lag_ms = compaction_lag(cluster, &name.topic, timeout).await.ok()?;
     let horizon = horizon(cluster, &name, wall_clock_ms(), lag_ms, timeout)

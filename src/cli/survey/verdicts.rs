@@ -40,7 +40,9 @@ async fn of_mirror(
         Endpoint::destination(config),
     ]
     .map(|end| Cluster::new(end.options()).ok());
-    let (source, destination, topic) = (source?, destination?, config.state.topic.as_str());
+    let source = source?;
+    let destination = destination?;
+    let topic = config.state.topic.as_str();
     let read = async |cluster: &Cluster| {
         let listing = timeout(patience, cluster.refresh(Topics::All))
             .await
@@ -59,10 +61,8 @@ async fn of_mirror(
         read(&destination)
     );
     let is_unread = matches!(here, Some((None, _)));
-    let (states, upstream) = (
-        here.and_then(|(states, _)| states).unwrap_or_default(),
-        Upstream::default(),
-    );
+    let states = here.and_then(|(states, _)| states).unwrap_or_default();
+    let upstream = Upstream::default();
     let pairing = Pairing::of(config, mirror, [&source, &destination], &states, &upstream);
     if let Some((states, listing)) = there {
         if let Some(states) = states.filter(ReadModel::is_loaded) {

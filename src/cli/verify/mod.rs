@@ -152,7 +152,8 @@ async fn verify_mirror(
     };
     let (here, there) = tokio::try_join!(states(config, destination), states(config, &source))?;
     let is_unread = here.is_none() || there.is_none();
-    let (here, cluster_id) = (here.unwrap_or_default(), destination.cluster_id());
+    let here = here.unwrap_or_default();
+    let cluster_id = destination.cluster_id();
     here.show_late_starts(&source, destination);
 
     let upstream = Upstream::default();

@@ -401,8 +401,9 @@ mod tests {
     proptest! {
         #[test]
         fn rounds_converge_and_leave_foreign_acls_alone(steps in prop::collection::vec(step(), 0..40)) {
-            let (mut source, mut destination, mut owned) =
-                (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+            let mut source = BTreeSet::new();
+            let mut destination = BTreeSet::new();
+            let mut owned = BTreeSet::new();
             // ACLs that an admin has created while there was no record of them.
             let mut admins: BTreeSet<AclRule> = BTreeSet::new();
             let mut filter = "abcdef".to_owned();

@@ -184,7 +184,9 @@ mod tests {
                 .iter()
                 .map(|change| {
                     let from = change.from.map(|from| from.0);
-                    let (entity, key, to) = (&change.entity, &change.key, change.to);
+                    let entity = &change.entity;
+                    let key = &change.key;
+                    let to = change.to;
                     let from = from.map_or_else(|| "None".into(), |from| format!("Some({from})"));
                     format!("{entity} {key} {from} {to}")
                 })

@@ -158,7 +158,8 @@ struct World {
 impl World {
     fn new(seed: u64, faults: Faults) -> Self {
         let mut rng = Rng(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
-        let (mut source, mut cuts) = (Vec::new(), Vec::new());
+        let mut source = Vec::new();
+        let mut cuts = Vec::new();
         for _ in 0..rng.below(14) + 3 {
             let record = !(faults.holes && rng.chance(35));
             let len = rng.below(if record { 6 } else { 4 }) + 1;
@@ -304,7 +305,8 @@ impl World {
     /// `UnifiedLog.append` for a client's batch, `ProducerAppendInfo.checkSequence` and the
     /// duplicate window included.
     fn produce(&mut self, span: Span, send: Send) -> Response {
-        let (first, count) = (send.base_sequence.0, span.count());
+        let first = send.base_sequence.0;
+        let count = span.count();
         let last = send.base_sequence.plus(count - 1).0;
         let epoch = send.producer_epoch.0;
         if self

@@ -346,7 +346,8 @@ fn quotas(
 ) -> BTreeMap<usize, usize> {
     let mut lowest: Vec<(usize, usize)> = already.iter().map(|(m, has)| (*has, *m)).collect();
     lowest.sort_unstable();
-    let (mut wet, mut below) = (0, 0_usize);
+    let mut wet = 0;
+    let mut below = 0_usize;
     for (has, _) in &lowest {
         if has * wet > below + count {
             break;
@@ -358,7 +359,8 @@ fn quotas(
     if wet == 0 {
         return quotas;
     }
-    let (level, extra) = ((below + count) / wet, (below + count) % wet);
+    let level = (below + count) / wet;
+    let extra = (below + count) % wet;
     // The two kinds start at opposite ends, so that the remaining slots of both do not go to the
     // same members.
     let turn = |member: usize| match kind {
@@ -755,7 +757,8 @@ mod tests {
             let found = both.iter().map(|tp| owners.get(tp).map_or("", |id| id));
             let found: Vec<&str> = found.collect();
             // Which of two is given up by one who has both is decided by rank.
-            let (mut found_sorted, mut wanted) = (found.clone(), now.to_vec());
+            let mut found_sorted = found.clone();
+            let mut wanted = now.to_vec();
             if first.1.len() == 2 {
                 found_sorted.sort_unstable();
                 wanted.sort_unstable();
@@ -804,7 +807,8 @@ mod tests {
     fn check_sizes(target: &Shares, all: usize) {
         let sizes: Vec<_> = target.values().map(Vec::len).collect();
         assert_eq!(sizes.iter().sum::<usize>(), all);
-        let (least, most) = (sizes.iter().min().unwrap(), sizes.iter().max().unwrap());
+        let least = sizes.iter().min().unwrap();
+        let most = sizes.iter().max().unwrap();
         assert!(most - least <= 1, "{sizes:?}");
     }
 }

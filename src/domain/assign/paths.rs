@@ -94,13 +94,11 @@ fn handicap<'g>(
             let callers = group
                 .values()
                 .filter(|other| other.broken().any(|target| *target == listener));
-            let (working, all) = (
-                callers
-                    .clone()
-                    .filter(|other| !other.mirrors.is_empty())
-                    .count(),
-                callers.count(),
-            );
+            let working = callers
+                .clone()
+                .filter(|other| !other.mirrors.is_empty())
+                .count();
+            let all = callers.count();
             (brokers, working, all, (all > 0).then_some(id))
         }
         // Without its coordinators a member can still copy, but it cannot stop.
@@ -150,7 +148,8 @@ impl PathWatch {
 
     /// Takes a probe of each path that exists now: true if it has failed.
     pub fn probed(&mut self, failed: BTreeMap<Target, bool>) {
-        let (broken, before) = (&mut self.paths.broken, std::mem::take(&mut self.streaks));
+        let broken = &mut self.paths.broken;
+        let before = std::mem::take(&mut self.streaks);
         broken.retain(|target| failed.contains_key(target));
         for (target, has_failed) in failed {
             match before.get(&target).map_or(1, |streak| streak + 1) {
@@ -180,14 +179,10 @@ impl PathWatch {
                     && theirs.state_topic == offer.state_topic
                     && theirs.takes(duty)
             });
-            let (own, best) = (
-                handicap(group, (id, offer), duty),
-                others.map(|other| handicap(group, other, duty)).min(),
-            );
-            let (times, is_withdrawn) = (
-                self.times.entry(duty.clone()).or_default(),
-                self.paths.withdrawn.contains(duty),
-            );
+            let own = handicap(group, (id, offer), duty);
+            let best = others.map(|other| handicap(group, other, duty)).min();
+            let times = self.times.entry(duty.clone()).or_default();
+            let is_withdrawn = self.paths.withdrawn.contains(duty);
             // Longer than members need to report the same fault. State partitions move first,
             // because that repairs the paths to them.
             let patience = Duration::from_secs(if *duty == Duty::States { 8 } else { 16 });
@@ -227,7 +222,8 @@ mod tests {
     /// offers.
     fn run(is_cut: impl Fn(u64, &str, &Target) -> bool) -> (Vec<String>, usize) {
         let mut watches = ["1", "2", "3"].map(|id| (Arc::<str>::from(id), PathWatch::default()));
-        let (mut group, mut moves) = (Offers::new(), 0);
+        let mut group = Offers::new();
+        let mut moves = 0;
         for second in 0..3_600 {
             let Some((id, watch)) = watches.get_mut(usize::try_from(second % 4).unwrap()) else {
                 continue;

@@ -172,7 +172,8 @@ impl OwnRound {
     pub fn acknowledged(&mut self, end: i64, source_epoch: LeaderEpoch) {
         let round = self.round.as_mut().filter(|_| !self.is_final);
         if let Some(round) = round.filter(|round| round.copied_end != end) {
-            (round.copied_end, round.source_epoch) = (end, source_epoch);
+            round.copied_end = end;
+            round.source_epoch = source_epoch;
         }
     }
 

@@ -37,7 +37,9 @@ impl Names {
 
     /// Why the mirrors do not take turns, and the remedy.
     pub fn fault(&self, link: Link) -> Option<(String, String)> {
-        let (mirror, pair, topic) = (&self.mirror, &self.pair, &self.state_topic);
+        let mirror = &self.mirror;
+        let pair = &self.pair;
+        let topic = &self.state_topic;
         Some(match link {
             Link::Mutual => return None,
             Link::Unreadable => (
@@ -153,7 +155,9 @@ impl Names {
     }
 
     pub fn status(&self, plan: &Plan) -> PairStatus {
-        let (mut at_source, mut at_destination, mut idle) = (Vec::new(), Vec::new(), Vec::new());
+        let mut at_source = Vec::new();
+        let mut at_destination = Vec::new();
+        let mut idle = Vec::new();
         let mut waiting: Vec<(Reason, Vec<Arc<str>>)> = Vec::new();
         for (name, topic) in &plan.topics {
             let name = Arc::clone(name);

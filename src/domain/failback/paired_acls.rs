@@ -59,7 +59,8 @@ impl PairedAcls {
             .chain(owned)
             .collect::<BTreeSet<_>>()
         {
-            let ([ours, theirs], is_owned) = (self.deciders(rule), owned.contains(rule));
+            let [ours, theirs] = self.deciders(rule);
+            let is_owned = owned.contains(rule);
             let is_recorded = is_owned || (is_meant(rule) && self.theirs.contains(rule));
             let sets: &mut [_] = match (
                 source.contains(rule) && is_meant(rule),

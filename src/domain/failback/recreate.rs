@@ -464,7 +464,9 @@ mod tests {
     fn a_new_coordinator_finishes_a_begun_recreation() {
         for crash_before in 0..6 {
             let mut partitions = all_of(&[in_state(PartitionState::Mirroring), failed(X, 7)]);
-            let (mut marked, mut there, mut deleted) = (None, Some(X), 0);
+            let mut marked = None;
+            let mut there = Some(X);
+            let mut deleted = 0;
             let mut seen = Vec::new();
             for step in 0..12 {
                 let act = next(&Inputs {
@@ -483,7 +485,8 @@ mod tests {
                     Next::Begin { topic_id, .. } => marked = Some(topic_id),
                     Next::Delete { topic_id } => {
                         assert_eq!(there, Some(topic_id));
-                        (there, deleted) = (None, deleted + 1);
+                        there = None;
+                        deleted = deleted + 1;
                     }
                     Next::Create => there = Some(Y),
                     Next::Take { topic_id } => {

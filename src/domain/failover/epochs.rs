@@ -200,7 +200,8 @@ mod tests {
                     let entries = if counts_entries { next.entries(1) } else { 1 };
                     assert_ne!(now.leader, Some(next.order[0]));
                     now.epoch.0 += i32::try_from(entries).unwrap();
-                    (now.leader, now.replicas) = (Some(next.order[0]), next.order);
+                    now.leader = Some(next.order[0]);
+                    now.replicas = next.order;
                     rounds += 1;
                 }
                 assert_eq!(now.leader, Some(BrokerId(leader)));

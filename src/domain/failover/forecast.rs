@@ -313,7 +313,9 @@ mod tests {
 
     #[test]
     fn a_sum_is_as_certain_as_its_parts() {
-        let (ten, some, unknown) = (Count::exactly(10), Count::up_to(5), Count::UNKNOWN);
+        let ten = Count::exactly(10);
+        let some = Count::up_to(5);
+        let unknown = Count::UNKNOWN;
         for (parts, message, within_15) in [
             (vec![], "0", true),
             (vec![ten, ten], "20", false),

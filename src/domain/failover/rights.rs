@@ -91,7 +91,8 @@ impl<'r> Rights<'r> {
                     && [operation, Operation::All].contains(&rule.operation)
             };
             for rule in self.0.values().flatten().filter(fits) {
-                let (principal, name) = (&rule.principal, &rule.resource_name);
+                let principal = &rule.principal;
+                let name = &rule.resource_name;
                 let has = |name: &str| self.allows(principal, (kind, name), operation);
                 let lacks = |name: &str| {
                     destination
@@ -174,7 +175,8 @@ mod tests {
             ("a read t1, a read g:x", "a read t1", "a read g:x"),
             ("a read other, a read g:x, b describe t1", "", ""),
         ] {
-            let (source, destination) = (rules(source), rules(destination));
+            let source = rules(source);
+            let destination = rules(destination);
             let clients = Rights::new(&source).clients(
                 Some(&Rights::new(&destination)),
                 &["t1".into(), "t2".into()].into(),

@@ -175,20 +175,24 @@ impl Progress {
             Event::Read { .. } if self.fence && !self.is_fenced => Task::Fence,
             Event::Read { asked_at, logs } => self.compare(asked_at, logs, now),
             Event::Allowed => {
-                (self.step, self.before) = (SwitchStep::Quiet, None);
+                self.step = SwitchStep::Quiet;
+                self.before = None;
                 if self.fence { Task::Fence } else { Task::Read }
             }
             Event::Fenced => {
-                (self.is_fenced, self.before) = (true, None);
+                self.is_fenced = true;
+                self.before = None;
                 Task::Read
             }
             Event::Added => {
                 self.step = self.step.min(SwitchStep::Quiet);
-                (self.is_fenced, self.before) = (false, None);
+                self.is_fenced = false;
+                self.before = None;
                 Task::Read
             }
             Event::Committed => {
-                (self.step, self.reason) = (SwitchStep::Compare, None);
+                self.step = SwitchStep::Compare;
+                self.reason = None;
                 Task::Read
             }
         };
@@ -232,7 +236,8 @@ impl Progress {
             before.get(name).is_none_or(|old| old.end != ends.end)
         };
         if let Some((names, _)) = first(&logs, has_moved) {
-            (self.step, self.before) = (SwitchStep::Quiet, Some((now, logs)));
+            self.step = SwitchStep::Quiet;
+            self.before = Some((now, logs));
             self.awaits_rounds_until = None;
             let remedy = match self.fence {
                 true => "the write fence does not stop super users",
@@ -262,7 +267,8 @@ impl Progress {
             .map(|(names, _)| format!("the owner of {names} has not recorded the end of the copy"));
         if unrecorded.is_some() && self.awaits_rounds(now) {
             // Groups can commit during the wait.
-            (self.step, self.reason) = (SwitchStep::Commits, unrecorded);
+            self.step = SwitchStep::Commits;
+            self.reason = unrecorded;
             return Task::ReadLater;
         }
         if self.step == SwitchStep::Compare {

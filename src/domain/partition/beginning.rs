@@ -80,7 +80,8 @@ impl<T: TimePoint> State<T> {
     /// The offset at which the destination's log should start by now, if it starts lower.
     /// `recorded` is the state in the state topic.
     pub fn wanted_start(&self, logs: &Logs, recorded: PartitionState) -> Option<i64> {
-        let (start, replicated) = (logs.destination_start?, logs.destination_high_watermark?);
+        let start = logs.destination_start?;
+        let replicated = logs.destination_high_watermark?;
         let wanted = match self {
             Self::Aligning {
                 prefix: Some(prefix),

@@ -217,7 +217,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
 
     /// Forgets the fill. The obstacle stays, because it explains the control records.
     pub fn end(&mut self) {
-        (self.is_wanted, self.run) = (false, None);
+        self.is_wanted = false;
+        self.run = None;
     }
 
     /// Says before the first record whether the partition may need a bulk fill.
@@ -309,8 +310,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         let is_late = run.stage == FillStage::None && goal.since + CHECK_LIMIT <= now;
         self.obstacle = match found {
             Ok(Checked::Horizon(horizon)) => {
-                (goal.horizon, run.rolling_time) =
-                    (Some(horizon), Some(horizon.saturating_add(ROLL_MS)));
+                goal.horizon = Some(horizon);
+                run.rolling_time = Some(horizon.saturating_add(ROLL_MS));
                 None
             }
             Ok(Checked::Obstacle(obstacle)) => Some(obstacle),
@@ -382,7 +383,9 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                 "checks how the destination can fill the holes"
             }
             (FillStage::Filling, Some(goal), Work::Copies) if run.is_confirmed => {
-                let (first, end, spent) = (goal.first_offset, goal.end_offset, now - goal.since);
+                let first = goal.first_offset;
+                let end = goal.end_offset;
+                let spent = now - goal.since;
                 return Some(progress(
                     "filling holes in bulk",
                     first,
@@ -718,7 +721,8 @@ mod tests {
 
     #[test]
     fn a_fill_goes_through_all_stages() {
-        let (mut bulk, first) = (wanted(), inputs(FillStage::None, 0));
+        let mut bulk = wanted();
+        let first = inputs(FillStage::None, 0);
 
         assert_eq!(step(&mut bulk, &first), (Check, Gate::Shut));
         assert_eq!(step(&mut bulk, &first), (Wait, Gate::Shut));

@@ -245,7 +245,8 @@ mod tests {
                 "idle, and a process is lost later",
                 |late, log| {
                     late.source_ends_at(10);
-                    (log.member_lost_at, log.now) = (Some(AT * 2), AT * 2);
+                    log.member_lost_at = Some(AT * 2);
+                    log.now = AT * 2;
                 },
                 false,
             ),

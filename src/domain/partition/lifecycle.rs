@@ -210,7 +210,8 @@ impl<T: TimePoint> Lifecycle<T> {
         if self.state.leaves() {
             // The partition came back before its last responses. It takes its next step like a new
             // partition.
-            (self.state, self.desired) = (State::Unknown, None);
+            self.state = State::Unknown;
+            self.desired = None;
         }
         if let Some(TopicGate::Failed { reason, permanent }) = now.topic.map(|topic| &topic.gate) {
             return self.fail_with_topic(reason, *permanent, now);
@@ -365,7 +366,8 @@ impl<T: TimePoint> Lifecycle<T> {
     /// True if a recover is newer than the failure of the topic. `sync` then checks the topic
     /// again, and FAILED would undo the recover.
     fn is_recovered(&self, now: &Now<'_, T>) -> bool {
-        let (partition, recorded) = (now.name.partition, now.recorded.value());
+        let partition = now.name.partition;
+        let recorded = now.recorded.value();
         !self.state.works()
             && now
                 .topic
@@ -742,10 +744,8 @@ mod tests {
     fn events_lead_to_states_and_effects() {
         use Effect::{Advance, Release, Restart, StandStill};
         use PartitionState::{Failed, LogTruncation, Mirroring, Paused, Pausing, Unknown};
-        let (leaving, pausing) = (
-            || copying().draining(After::Leave),
-            || copying().draining(After::Pause),
-        );
+        let leaving = || copying().draining(After::Leave);
+        let pausing = || copying().draining(After::Pause);
         let assigned = Event::Assigned { is_replaced: false };
         // The state, the recorded state and the event; then the shown state and the effects.
         for (state, recorded, event, shown, effects) in [

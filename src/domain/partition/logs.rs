@@ -82,7 +82,8 @@ impl Logs {
 
     /// The lag: offsets from the destination's high watermark to the source's last stable offset.
     pub fn lag(&self) -> Option<i64> {
-        let (ends, copied) = (self.source_ends?, self.destination_high_watermark?);
+        let ends = self.source_ends?;
+        let copied = self.destination_high_watermark?;
         Some(ends.last_stable_offset.saturating_sub(copied).max(0))
     }
 

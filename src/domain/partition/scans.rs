@@ -102,8 +102,10 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
         let position = *clean_below.as_ref().unwrap_or(&replica.position);
         replica.error = clean_below.err();
         if position > replica.position {
-            (replica.position, replica.progressed_at) = (position, now);
-            (replica.scan_at, replica.is_stuck) = (Some(now), false);
+            replica.position = position;
+            replica.progressed_at = now;
+            replica.scan_at = Some(now);
+            replica.is_stuck = false;
             return false;
         }
         replica.scan_at = Some(now + SCAN_PAUSE);
@@ -129,7 +131,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
 
     pub(super) fn reason(&self, now: T) -> Option<String> {
         let replica = self.slowest()?;
-        let (broker, position) = (replica.broker, replica.position);
+        let broker = replica.broker;
+        let position = replica.position;
         let what = format!("waits for the cleaner of broker {broker}");
         let error = replica.error.as_ref();
         let error = error.map_or_else(String::new, |error| format!(" ({error})"));
@@ -139,7 +142,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
                  (see log-cleaner.log of the broker), or set mirror.fill.method = \"control-records\" and mirror the topic again"
             )));
         }
-        let (first, end) = (self.range.start, self.range.end);
+        let first = self.range.start;
+        let end = self.range.end;
         let progress = progress(&what, first, position, end, now - self.since);
         Some(format!("{progress}{error}"))
     }

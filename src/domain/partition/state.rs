@@ -378,12 +378,14 @@ mod tests {
                 .into_iter()
                 .chain(PartitionState::ALL)
             {
-                let (mut state, mut steps) = (first, 0);
+                let mut state = first;
+                let mut steps = 0;
                 while state != desired.as_state() {
                     let Some(after) = follows(current.next(&inputs(desired, state))) else {
                         break;
                     };
-                    (state, steps) = (after, steps + 1);
+                    state = after;
+                    steps = steps + 1;
                     assert!(steps < 6, "{first} does not become {desired:?}");
                 }
                 // A partition that does not copy need not be paused.

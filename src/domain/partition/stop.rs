@@ -431,7 +431,9 @@ mod tests {
         stop = Stop::catch_up(Goal::Undecided(undecided), inputs.now);
         assert!(stop.undecided().is_some());
         assert_eq!(stop.next(&inputs), Task::Wait);
-        (inputs.copied, inputs.cursor, inputs.high_watermark) = (25, Some(25), Some(25));
+        inputs.copied = 25;
+        inputs.cursor = Some(25);
+        inputs.high_watermark = Some(25);
         assert_eq!(stop.next(&inputs), Task::StandStill);
         assert_eq!(stop.next(&inputs), Task::Fence);
         assert_eq!(stop.next(&inputs), Task::Wait, "written once");
@@ -441,7 +443,8 @@ mod tests {
         stop.acknowledged(26);
         assert_eq!(stop.next(&inputs), Task::Wait, "not replicated");
         inputs.high_watermark = Some(26);
-        let (end, fenced) = (26, true);
+        let end = 26;
+        let fenced = true;
         assert_eq!(stop.next(&inputs), Task::Report { end, fenced });
         assert_eq!(stop.next(&inputs), Task::Write { end });
     }
@@ -515,7 +518,8 @@ mod tests {
             (Stop::End { end: 10 }, |s| s.may_write = false, Task::Wait),
         ];
         for (mut stop, change, wanted) in table {
-            let (mut inputs, before) = (quiet(), stop.clone());
+            let mut inputs = quiet();
+            let before = stop.clone();
             change(&mut inputs);
             assert_eq!(stop.next(&inputs), wanted, "{before:?} {inputs:?}");
         }
@@ -545,7 +549,8 @@ mod tests {
         stop.checked(9);
         assert_eq!(stop.next(&quiet()), Task::Wait);
         stop.checked(10);
-        let (end, fenced) = (10, true);
+        let end = 10;
+        let fenced = true;
         assert_eq!(stop.next(&quiet()), Task::Report { end, fenced });
     }
 

@@ -56,7 +56,8 @@ impl<T: TimePoint> TakeoverFailures<T> {
         };
         let pauses = self.in_a_row >= RETRIES;
         if pauses {
-            (self.in_a_row, self.paused_until) = (0, Some(now + PAUSE));
+            self.in_a_row = 0;
+            self.paused_until = Some(now + PAUSE);
         }
         pauses
     }
@@ -78,7 +79,8 @@ mod tests {
             (vec![Retriable, Void, Retriable, Retriable], true),
             (vec![Retriable, Retriable, Advanced, Retriable], false),
         ] {
-            let (mut failures, now) = (TakeoverFailures::default(), Duration::from_secs(5));
+            let mut failures = TakeoverFailures::default();
+            let now = Duration::from_secs(5);
             let mut began = false;
             for result in &results {
                 began = failures.ended(*result, now);

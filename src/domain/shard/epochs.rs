@@ -53,7 +53,9 @@ mod tests {
 
     #[test]
     fn a_start_ends_the_raise_and_keeps_the_replica_order_to_set_back() {
-        let (shard, m, t) = (Shard::default(), Arc::from("m"), Arc::from("t"));
+        let shard = Shard::default();
+        let m = Arc::from("m");
+        let t = Arc::from("t");
         let mut draft = Draft::new(&shard);
         draft.begin_topic(&m, &t);
         draft.change_topic(&m, &t, TopicChange::Stop, None).unwrap();

@@ -53,10 +53,8 @@ mod tests {
             restored_configs: vec![("retention.ms".into(), None)],
             ..TopicValue::default()
         };
-        let (id, own) = (
-            TopicId::default(),
-            Values::from([("segment.ms".into(), "7".into())]),
-        );
+        let id = TopicId::default();
+        let own = Values::from([("segment.ms".into(), "7".into())]);
         let shard = Shard::default();
         let mut draft = Draft::new(&shard);
         let restored = |draft: &Draft<'_>| {

@@ -78,7 +78,8 @@ impl Draft<'_> {
     }
 
     fn put_group(&mut self, mirror: &Arc<str>, key: GroupKey, value: Option<GroupValue>) {
-        let (key, value) = (state_key(mirror, key), value.map(StateValue::Group));
+        let key = state_key(mirror, key);
+        let value = value.map(StateValue::Group);
         if self.get(&key) != value.as_ref() {
             self.put(key, value);
         }

@@ -77,7 +77,8 @@ impl Draft<'_> {
                 (StateKey::History(one), Some(StateValue::History(history)))
                     if history.log_end.is_some() =>
                 {
-                    let (topic, index) = (&one.partition.topic, one.partition.partition);
+                    let topic = &one.partition.topic;
+                    let index = one.partition.partition;
                     (topic, history.destination_topic_id, Some((index, *history)))
                 }
                 _ => continue,

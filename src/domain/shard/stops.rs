@@ -117,7 +117,9 @@ mod tests {
 
     #[test]
     fn a_new_topic_keeps_its_stop_only_if_it_was_copied() {
-        let (shard, m, t) = (Shard::default(), Arc::from("m"), Arc::from("t"));
+        let shard = Shard::default();
+        let m = Arc::from("m");
+        let t = Arc::from("t");
         for is_copied in [true, false] {
             let mut draft = Draft::new(&shard);
             draft.remember_mirror(&m, &"source".into(), false, 1);
@@ -144,7 +146,9 @@ mod tests {
 
     #[test]
     fn a_topic_that_is_left_to_its_clients_is_found_until_its_start() {
-        let (mut shard, m, t) = (Shard::default(), Arc::from("m"), Arc::from("t"));
+        let mut shard = Shard::default();
+        let m = Arc::from("m");
+        let t = Arc::from("t");
         let mut draft = Draft::new(&shard);
         draft.remember_mirror(&m, &"source".into(), false, 1);
         assert!(draft.leave_topic(&m, &t));
@@ -164,7 +168,9 @@ mod tests {
 
     #[test]
     fn a_paused_topic_gets_no_partitions_and_a_start_ends_the_wait() {
-        let (shard, m, t) = (Shard::default(), Arc::from("m"), Arc::from("t"));
+        let shard = Shard::default();
+        let m = Arc::from("m");
+        let t = Arc::from("t");
         let adds = Some(Addition::Partitions);
         let mut draft = Draft::new(&shard);
         draft.remember_topic(&m, &t, held());

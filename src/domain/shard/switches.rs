@@ -67,7 +67,8 @@ impl Draft<'_> {
                     "a switch of other topics runs; wait for its end, which truemirror describe shows".to_owned(),
                 );
             }
-            (selected.id, selected.was_running) = (running.id, true);
+            selected.id = running.id;
+            selected.was_running = true;
             return Ok(selected);
         }
         let names = selected.topics.iter().map(|name| name.len());
@@ -161,7 +162,8 @@ mod tests {
 
     /// A mirror whose topics a and b are in a switch.
     fn switching() -> (Shard, Arc<str>, SwitchValue) {
-        let (mut shard, m) = (Shard::default(), Arc::from("m"));
+        let mut shard = Shard::default();
+        let m = Arc::from("m");
         for begins in [false, true] {
             let mut draft = Draft::new(&shard);
             draft.remember_mirror(&m, &"source".into(), false, 1);

@@ -47,7 +47,8 @@ fn a_later_write_replaces_the_state_and_keeps_the_data_loss() {
         ..write
     };
     let nothing = PartitionWrite::default;
-    let (paused, failed) = (|| to(Paused), || to(Failed));
+    let paused = || to(Paused);
+    let failed = || to(Failed);
     for (later, earlier, wanted) in [
         (nothing(), paused(), paused()),
         (failed(), paused(), failed()),
@@ -65,7 +66,8 @@ fn a_later_write_replaces_the_state_and_keeps_the_data_loss() {
 
 #[test]
 fn attempts_count_up_and_are_cleared_where_the_kip_says() {
-    let (mut shard, mut log) = (Shard::default(), Vec::new());
+    let mut shard = Shard::default();
+    let mut log = Vec::new();
     // (write, state, previous state, attempt)
     let table = [
         (to(LogTruncation), LogTruncation, Unknown, 0),
@@ -116,7 +118,8 @@ fn attempts_count_up_and_are_cleared_where_the_kip_says() {
 
 #[test]
 fn a_write_without_a_change_adds_no_record() {
-    let (mut shard, mut log) = (Shard::default(), Vec::new());
+    let mut shard = Shard::default();
+    let mut log = Vec::new();
     let mut draft = Draft::new(&shard);
     draft.write_partition(&key(0), &to(LogTruncation)).unwrap();
     let records = draft.into_records();
@@ -286,7 +289,8 @@ fn restored_configs_are_renewed_only_while_the_topic_is_held() {
 #[test]
 fn a_topic_that_is_forgotten_is_not_part_of_the_mirror() {
     let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
-    let (mut shard, mut log) = (Shard::default(), Vec::new());
+    let mut shard = Shard::default();
+    let mut log = Vec::new();
     let mut draft = Draft::new(&shard);
     draft.forget_topic(&mirror, &topic);
     draft.remember_topic(&mirror, &topic, TopicValue::default());
@@ -305,7 +309,9 @@ fn a_topic_that_is_forgotten_is_not_part_of_the_mirror() {
 #[test]
 fn a_topic_is_marked_only_while_it_is_to_be_mirrored_and_keeps_the_mark() {
     let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
-    let (source, old, new) = (TopicId([9; 16]), TopicId([1; 16]), TopicId([2; 16]));
+    let source = TopicId([9; 16]);
+    let old = TopicId([1; 16]);
+    let new = TopicId([2; 16]);
     let shard = Shard::default();
     let mut draft = Draft::new(&shard);
     assert!(draft.mark_topic(&mirror, &topic, source, old, true));
@@ -435,7 +441,8 @@ fn the_notes_of_a_repair_end_with_the_copy() {
 
 #[test]
 fn nothing_is_left_of_a_forgotten_mirror() {
-    let (mut shard, mut log) = (Shard::default(), Vec::new());
+    let mut shard = Shard::default();
+    let mut log = Vec::new();
     let (mirror, other): (Arc<str>, Arc<str>) = ("m".into(), "other".into());
     let mut draft = Draft::new(&shard);
     draft.remember_mirror(&mirror, &"id".into(), false, 1);
@@ -462,7 +469,9 @@ fn nothing_is_left_of_a_forgotten_mirror() {
 #[test]
 fn nothing_is_started_of_a_mirror_that_is_being_deleted_or_was() {
     let shard = Shard::default();
-    let (mirror, topic, other) = ("m".into(), "t".into(), "other".into());
+    let mirror = "m".into();
+    let topic = "t".into();
+    let other = "other".into();
     let mut draft = Draft::new(&shard);
     let start =
         |draft: &mut Draft<'_>, topic| draft.change_topic(&mirror, topic, TopicChange::Start, None);
@@ -488,7 +497,8 @@ fn nothing_is_started_of_a_mirror_that_is_being_deleted_or_was() {
 
 #[test]
 fn rules_belong_to_the_mirror_that_created_them_until_they_are_forgotten() {
-    let (mut shard, mut log) = (Shard::default(), Vec::new());
+    let mut shard = Shard::default();
+    let mut log = Vec::new();
     let (mirror, other): (Arc<str>, Arc<str>) = ("m".into(), "other".into());
     let mut draft = Draft::new(&shard);
     let refused = draft.own_acls(&mirror, [rule("a")], 1);
@@ -592,7 +602,8 @@ proptest! {
         ),
     ) {
         let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
-        let (mut shard, mut log) = (Shard::default(), Vec::<StateRecord>::new());
+        let mut shard = Shard::default();
+        let mut log = Vec::<StateRecord>::new();
         for (batch, fate) in batches {
             let mut draft = Draft::new(&shard);
             let mut successes = Vec::new();
@@ -644,7 +655,8 @@ proptest! {
 
 #[test]
 fn a_stopped_topic_is_still_known_when_its_mirror_is_forgotten() {
-    let (mut shard, mut log) = (Shard::default(), Vec::new());
+    let mut shard = Shard::default();
+    let mut log = Vec::new();
     let (mirror, stopped, mirrored): (Arc<str>, Arc<str>, Arc<str>) =
         ("m".into(), "s".into(), "t".into());
     let id = TopicId([1; 16]);
@@ -676,7 +688,9 @@ fn a_stopped_topic_is_still_known_when_its_mirror_is_forgotten() {
 #[test]
 fn a_rescue_topic_is_named_until_the_next_recreation_begins() {
     let (mirror, topic): (Arc<str>, Arc<str>) = ("m".into(), "t".into());
-    let (source, old, new) = (TopicId([9; 16]), TopicId([1; 16]), TopicId([2; 16]));
+    let source = TopicId([9; 16]);
+    let old = TopicId([1; 16]);
+    let new = TopicId([2; 16]);
     let name = || Some(Arc::from("t.diverged.20261222T101500Z"));
     let shard = Shard::default();
     let mut draft = Draft::new(&shard);

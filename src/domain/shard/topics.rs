@@ -54,10 +54,12 @@ impl Draft<'_> {
             new.desired = desired;
             // A start is a new turn, which only a mirror with a pair counts.
             if change == TopicChange::Start {
-                (new.turn, new.claim) = (0, None);
+                new.turn = 0;
+                new.claim = None;
             }
             new.leader_epochs.raise = Raise::Off;
-            (new.stop_adds, new.stopped_with_all) = (None, false);
+            new.stop_adds = None;
+            new.stopped_with_all = false;
         });
         Ok(true)
     }

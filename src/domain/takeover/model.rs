@@ -183,7 +183,8 @@ fn index(id: BrokerId) -> usize {
 
 /// Kafka's `LeaderEpochFileCache.endOffsetFor`.
 fn end_of(log: &[i32], epoch: i32) -> Option<(i32, usize)> {
-    let (first, last) = (*log.first()?, *log.last()?);
+    let first = *log.first()?;
+    let last = *log.last()?;
     if epoch >= last {
         return (epoch == last).then_some((epoch, log.len()));
     }
@@ -295,7 +296,8 @@ impl Replica {
 
     /// Removed records stay only in a log that has nothing else.
     fn is_prefix(&self) -> bool {
-        let (start, end) = (self.start, self.end());
+        let start = self.start;
+        let end = self.end();
         let is_inside = |batch: &&Range<i64>| batch.start >= start && batch.end <= end;
         (end < START || start == START) && self.batches.iter().eq(BATCHES.iter().filter(is_inside))
     }
@@ -342,7 +344,8 @@ impl Change for Serving {
         if ends[0] < START {
             log.jump(START);
         }
-        (self.ours, self.fed) = (Some(log), ends[0]);
+        self.ours = Some(log);
+        self.fed = ends[0];
         true
     }
 
@@ -375,7 +378,8 @@ impl Change for Serving {
 
     fn fetch(&mut self, id: BrokerId, leader_epoch: LeaderEpoch, rng: &mut Rng) -> Option<String> {
         let ends = self.ends();
-        let (log, replica) = (self.ours.as_mut()?, &mut self.replicas[index(id)]);
+        let log = self.ours.as_mut()?;
+        let replica = &mut self.replicas[index(id)];
         if log.demand() == Demand::Now(leader_epoch) {
             match BATCHES.into_iter().find(|batch| batch.start >= self.fed) {
                 Some(batch) => {
@@ -652,7 +656,8 @@ fn every_takeover_ends_with_the_real_brokers_and_nothing_else_is_lost() {
 
 #[test]
 fn every_replica_is_a_prefix_of_the_source_after_kills_in_jumps_and_served_logs() {
-    let (mut in_jumps, mut with_records) = (0, 0);
+    let mut in_jumps = 0;
+    let mut with_records = 0;
     for seed in 0..1_500 {
         let Serving { kills, .. } = World::<Serving>::run(seed, 5_000);
         in_jumps += kills[0];

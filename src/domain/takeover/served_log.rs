@@ -201,7 +201,8 @@ impl<C: Clone> ServedLog<C> {
 
     /// Takes note of a request, once. Frees the chunks that all followers have.
     pub fn fetched(&mut self, broker: BrokerId, requested: FollowerRequest) {
-        let (epoch, offset) = (requested.leader_epoch, requested.offset);
+        let epoch = requested.leader_epoch;
+        let offset = requested.offset;
         if self.failure.is_some() || epoch <= self.followed {
             return;
         }
@@ -392,7 +393,8 @@ mod tests {
             (ONE, 6, 110, elsewhere(ONE, 110)),
             (BrokerId(3), 6, 70, elsewhere(BrokerId(3), 70)),
         ] {
-            let (mut log, requested) = (fed(), request(LeaderEpoch(epoch), offset));
+            let mut log = fed();
+            let requested = request(LeaderEpoch(epoch), offset);
             log.fetched(broker, requested);
             assert_eq!(log.answer(broker, requested, true), NotLeader);
             assert_eq!(log.outcome(), outcome, "{requested:?}");

@@ -201,7 +201,8 @@ mod tests {
             (true, &[1, 2, 3], &[1], Return, Step::Done),
         ];
         for (fenced, replicas, isr, aim, step) in table {
-            let (replicas, isr) = (ids(replicas), ids(isr));
+            let replicas = ids(replicas);
+            let isr = ids(isr);
             let shown = Shown {
                 replicas: &replicas,
                 isr: &isr,

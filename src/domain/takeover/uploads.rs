@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn a_topic_without_further_uploads_is_still_tiered() {
-        let (enable, disable) = ("remote.storage.enable", "remote.log.copy.disable");
+        let enable = "remote.storage.enable";
+        let disable = "remote.log.copy.disable";
         for (keys, wanted) in [
             (&[][..], Off),
             (&[disable], Off),

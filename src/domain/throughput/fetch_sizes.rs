@@ -146,7 +146,8 @@ mod tests {
             ("slow destination", 180, 4, 1, false),
             ("no backlog", 180, 0, 0, false),
         ] {
-            let (mut distance, round_trip) = (Distance::default(), Duration::from_millis(100));
+            let mut distance = Distance::default();
+            let round_trip = Duration::from_millis(100);
             distance.measured(round_trip);
             distance.answered(8 * MIB, KIB, Duration::from_millis(took));
             let found = distance.limiting_round_trip(partitions, 39 * MIB, in_flight);

@@ -27,7 +27,8 @@ impl Rates {
             )
             .ok()
         };
-        let (source, destination) = (per_second(holes, time)?, per_second(1, hole_time)?);
+        let source = per_second(holes, time)?;
+        let destination = per_second(1, hole_time)?;
         (source > destination).then_some(Self {
             source,
             destination,

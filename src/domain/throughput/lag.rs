@@ -105,7 +105,8 @@ mod tests {
             let mut lag = UpToDate::new(0_usize);
             // The source's end offset at each time.
             let mut had = vec![0_i64];
-            let (mut source, mut destination) = (0_i64, 0_i64);
+            let mut source = 0_i64;
+            let mut destination = 0_i64;
             for (step, (grows, copied)) in steps.into_iter().enumerate() {
                 source += grows;
                 destination = source.min(destination + copied);

@@ -27,7 +27,8 @@ pub struct MemoryNeed {
 /// `None` if a source at `round_trip` needs no more than `limit_bytes`, which the `mirrors` of the
 /// process share evenly.
 pub fn memory_need(round_trip: Duration, limit_bytes: usize, mirrors: usize) -> Option<MemoryNeed> {
-    let (millis, mirrors) = (millis(round_trip), mirrors.max(1));
+    let millis = millis(round_trip);
+    let mirrors = mirrors.max(1);
     let wanted_bytes = millis.saturating_mul(BYTES_PER_MILLISECOND);
     let in_flight_bytes = (limit_bytes / mirrors / 16).saturating_mul(BACKLOG_SIXTEENTHS);
     if round_trip < DISTANT || in_flight_bytes >= wanted_bytes {

@@ -171,7 +171,8 @@ mod tests {
 
     #[test]
     fn a_broker_is_free_of_producers_only_if_all_topics_are_seen_and_still() {
-        let (still, growing) = (after(&[7, 7], true), after(&[7, 9], true));
+        let still = after(&[7, 7], true);
+        let growing = after(&[7, 9], true);
         // The looks at the brokers 1 and 2.
         for (sees_all_topics, looks, producers) in [
             (Some(true), vec![], Absent),
@@ -196,7 +197,8 @@ mod tests {
 
     #[test]
     fn a_missing_right_is_reported_once_and_checked_rarely() {
-        let (mut others, mut now) = (OtherProducers::default(), NOW);
+        let mut others = OtherProducers::default();
+        let mut now = NOW;
         for (result, is_news, pause) in [
             (None, false, CHECK_EVERY),
             (Some(false), true, RIGHT_CHECK_EVERY),

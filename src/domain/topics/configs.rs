@@ -571,7 +571,8 @@ mod tests {
         let topic: Arc<str> = "t".into();
         let mut ledger = Ledger::default();
         let at = Duration::from_secs;
-        let (bad, good) = (wanted("bad", Some("1")), wanted("good", Some("1")));
+        let bad = wanted("bad", Some("1"));
+        let good = wanted("good", Some("1"));
         let both = || vec![bad.clone(), good.clone()];
         assert_eq!(ledger.due(&topic, both(), at(0)), both());
         assert!(ledger.refused(&topic, &bad, "no", at(0)));
@@ -628,7 +629,8 @@ mod tests {
         };
         let keys = ["a", "bad", "c", "d"];
         let mut tries = OneByOne::new(keys.map(|key| wanted(key, None)).to_vec());
-        let (mut taken, mut requested) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut requested = 0;
         while let Some((key, value)) = tries.next_change() {
             requested += 1;
             let ok = takes(&key, &taken);

@@ -653,7 +653,9 @@ mod tests {
 
     #[test]
     fn a_topic_is_lost_when_it_is_missed_twice_or_is_another() {
-        let (none, one, two) = (TopicId([0; 16]), TopicId([1; 16]), TopicId([2; 16]));
+        let none = TopicId([0; 16]);
+        let one = TopicId([1; 16]);
+        let two = TopicId([2; 16]);
         let recreated = TopicIdentity::Recreated {
             known: one,
             found: two,

@@ -54,9 +54,11 @@ pub fn is_rescue_topic(name: &str) -> bool {
 /// A time such as `20261222T101500Z`.
 fn utc(at_ms: i64) -> String {
     let seconds = at_ms.div_euclid(1_000);
-    let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
+    let days = seconds.div_euclid(86_400);
+    let second = seconds.rem_euclid(86_400);
     let (year, month, day) = date(days);
-    let (hour, minute) = (second / 3_600, second / 60 % 60);
+    let hour = second / 3_600;
+    let minute = second / 60 % 60;
     format!(
         "{year:04}{month:02}{day:02}T{hour:02}{minute:02}{:02}Z",
         second % 60
@@ -68,10 +70,8 @@ fn utc(at_ms: i64) -> String {
 fn date(days: i64) -> (i64, i64, i64) {
     const DAYS_OF_400_YEARS: i64 = 146_097;
     let since_march = days + 719_468;
-    let (cycle, day) = (
-        since_march.div_euclid(DAYS_OF_400_YEARS),
-        since_march.rem_euclid(DAYS_OF_400_YEARS),
-    );
+    let cycle = since_march.div_euclid(DAYS_OF_400_YEARS);
+    let day = since_march.rem_euclid(DAYS_OF_400_YEARS);
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
     let day_of_year = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day_of_year + 2) / 153;

@@ -71,7 +71,8 @@ impl Periodic for Raising<'_> {
                 *set_back_at = Instant::now();
                 return Pause::For(RETRY_PAUSE);
             }
-            (waits, *set_back_at) = (true, Instant::now() + SET_BACK_PAUSE);
+            waits = true;
+            *set_back_at = Instant::now() + SET_BACK_PAUSE;
         }
         Pause::UntilChange(Duration::ZERO, waits.then_some(*set_back_at))
     }

@@ -61,7 +61,8 @@ pub(super) async fn raise(context: &MirrorContext) -> Result<(), Unavailable> {
     };
     let mut changes = Vec::new();
     for (topic, record) in records {
-        let (left, was_due) = (left.remove(&topic).unwrap_or_default(), is_due(&record));
+        let left = left.remove(&topic).unwrap_or_default();
+        let was_due = is_due(&record);
         changes.push((topic, EpochChange::End { left, was_due }));
     }
     states.change_epochs(mirror, changes).await

@@ -24,7 +24,8 @@ pub(super) struct Recording<'c>(
 
 impl Periodic for Recording<'_> {
     async fn round(&mut self) -> Pause {
-        let (changes, MirrorContext { states, mirror, .. }) = (changes(self.0), self.0);
+        let changes = changes(self.0);
+        let MirrorContext { states, mirror, .. } = self.0;
         match changes.is_empty() || states.change_epochs(mirror, changes).await.is_ok() {
             true => Pause::UntilChange(PAUSE, None),
             false => Pause::For(PAUSE),

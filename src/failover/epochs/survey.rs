@@ -139,7 +139,8 @@ fn compare(
     source: &BTreeMap<Arc<str>, TopicMetadata>,
     destination: &BTreeMap<Arc<str>, TopicMetadata>,
 ) -> BTreeMap<TopicPartition, Surveyed> {
-    let (model, remembered) = (context.states.model(), context.source.leaders());
+    let model = context.states.model();
+    let remembered = context.source.leaders();
     let mut all = BTreeMap::new();
     for (topic, record) in records {
         let copy = destination.get(topic);

@@ -166,7 +166,8 @@ impl WatchJob {
         go_on_at(&mut looks, self.first_read.as_ref(), |(log, _)| {
             &log.partition
         });
-        let (mut reads, mut unread) = (Vec::new(), VecDeque::new());
+        let mut reads = Vec::new();
+        let mut unread = VecDeque::new();
         for (log, look) in looks {
             unread.push_back(log.partition.clone());
             reads.push(async move {
@@ -175,7 +176,8 @@ impl WatchJob {
             });
         }
         let mut reads = stream::iter(reads).buffer_unordered(READ_AT_ONCE);
-        let (deadline, mut unnamed) = (Instant::now() + READ_TIMEOUT, BTreeSet::new());
+        let deadline = Instant::now() + READ_TIMEOUT;
+        let mut unnamed = BTreeSet::new();
         while let Ok(Some((partition, look, sample))) = timeout_at(deadline, reads.next()).await {
             // Reads end in another order. By their number, a log that never responds cannot hold up
             // the next round too.
@@ -247,7 +249,8 @@ impl WatchJob {
             request_timeout,
             ..
         } = &self.context;
-        let (model, cluster_id) = (states.model(), destination.cluster_id());
+        let model = states.model();
+        let cluster_id = destination.cluster_id();
         let mut looks = Vec::new();
         for (name, Watched { record, watch, .. }) in round {
             let ids = (watch.topic_id, record.destination_topic_id);

@@ -77,7 +77,8 @@ async fn head(
     mut range: Range<i64>,
     bytes: usize,
 ) -> Result<(Vec<Written>, i64), ReadError> {
-    let (mut batches, mut left) = (Vec::new(), bytes);
+    let mut batches = Vec::new();
+    let mut left = bytes;
     let mut reader = log.read(range.clone(), false).sparing();
     while left > 0 {
         match Box::pin(reader.next()).await {

@@ -77,7 +77,8 @@ impl Switcher {
         options: &SwitchOptions,
         progress: &mut Progress,
     ) -> Task {
-        let (begun, mut task) = (Instant::now(), Task::Read);
+        let begun = Instant::now();
+        let mut task = Task::Read;
         while progress.step() == SwitchStep::Check && !matches!(task, Task::GiveUp(_)) {
             if task == Task::ReadLater {
                 sleep(PAUSE).await;
@@ -179,7 +180,8 @@ impl Switcher {
         cluster: &Cluster,
         topics: &[Arc<str>],
     ) -> Result<Vec<String>, String> {
-        let (side, limit) = (cluster.side(), self.context().request_timeout);
+        let side = cluster.side();
+        let limit = self.context().request_timeout;
         let failed = |error: GroupCallError| chain(&error).to_string();
         let brokers: Vec<_> = cluster.leaders().brokers.keys().copied().collect();
         let requests = brokers.into_iter().map(|broker| async move {

@@ -44,10 +44,8 @@ pub(super) async fn offsets(
     kind: OffsetKind,
     limit: Duration,
 ) -> Result<BTreeMap<TopicPartition, i64>, String> {
-    let (ends, mut found) = (
-        LogEnds::new(cluster, Lane::Control, limit, [kind]),
-        BTreeMap::new(),
-    );
+    let ends = LogEnds::new(cluster, Lane::Control, limit, [kind]);
+    let mut found = BTreeMap::new();
     for (name, listed) in ends.of_all(names).await {
         let [offset] = listed.map_err(|error| {
             cluster.request_refresh();
@@ -147,7 +145,8 @@ impl Switcher {
         source: &Metadata,
     ) -> Result<Vec<Arc<str>>, Event> {
         let context = self.context();
-        let (model, mirror) = (context.states.model(), &context.mirror);
+        let model = context.states.model();
+        let mirror = &context.mirror;
         let mut matcher = NamePatterns::default();
         for pattern in patterns {
             matcher.push(pattern).map_err(Event::Obstacle)?;
@@ -203,7 +202,8 @@ impl Switcher {
         listed: &mut Listed,
     ) -> Result<(), Event> {
         let context = self.context();
-        let (model, mirror) = (context.states.model(), &context.mirror);
+        let model = context.states.model();
+        let mirror = &context.mirror;
         let record = model.topic(mirror, topic);
         let topic_id = record.as_ref().map(|record| record.source_topic_id);
         let topic_id = topic_id.unwrap_or_default();
@@ -216,7 +216,8 @@ impl Switcher {
         };
         for index in found.partitions.keys() {
             let key = MirrorPartition::new(mirror, topic, *index);
-            let (value, name) = (model.partition(&key).unwrap_or_default(), key.partition);
+            let value = model.partition(&key).unwrap_or_default();
+            let name = key.partition;
             match value.state {
                 PartitionState::Failed => {
                     let reason = value
@@ -255,7 +256,8 @@ impl Switcher {
             limit,
         );
         let (source, copies) = tokio::join!(source, copies);
-        let ((stable, ends), copies) = (source?, copies.map_err(Event::Waiting)?);
+        let (stable, ends) = source?;
+        let copies = copies.map_err(Event::Waiting)?;
         // Each map has every partition, so their orders are equal.
         let all = stable.into_iter().zip(ends.into_values());
         let all = all.zip(copies.into_values());

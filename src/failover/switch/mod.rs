@@ -49,7 +49,8 @@ struct Switching<'s>(&'s Switcher, Option<Clock>, i32);
 impl Periodic for Switching<'_> {
     async fn round(&mut self) -> Pause {
         let Self(switcher, clock, warned) = self;
-        let (states, mirror) = (&switcher.context().states, &switcher.context().mirror);
+        let states = &switcher.context().states;
+        let mirror = &switcher.context().mirror;
         let mut loaded = states.watch_loaded();
         let may_run = states.coordinates(mirror) && states.model().is_loaded();
         let switch = states.model().switch(mirror);

@@ -110,9 +110,12 @@ impl Run<'_> {
     }
 
     async fn record(&mut self, step: SwitchStep, reason: Option<&str>) -> Result<(), Interrupted> {
-        let (context, from, time) = (self.switcher.context(), self.value.step, self.unrecorded());
+        let context = self.switcher.context();
+        let from = self.value.step;
+        let time = self.unrecorded();
         self.value.spend(time);
-        (self.value.step, self.value.reason) = (step, reason.map(Arc::from));
+        self.value.step = step;
+        self.value.reason = reason.map(Arc::from);
         let value = self.value.clone();
         let written = context.states.advance_switch(&context.mirror, from, value);
         written.await?.then_some(()).ok_or(Interrupted::Overtaken)
@@ -131,7 +134,8 @@ impl Run<'_> {
     /// Runs the steps before the stop, until the stop or the giving up is recorded.
     async fn until_decided(&mut self) -> Result<(), Interrupted> {
         let mut progress = Progress::new(self.value.step, &self.value.options, self.clock.now());
-        let (mut task, mut asked) = (Task::Read, Instant::now());
+        let mut task = Task::Read;
+        let mut asked = Instant::now();
         loop {
             match &task {
                 Task::Stop => {
@@ -158,7 +162,8 @@ impl Run<'_> {
     }
 
     async fn work(&mut self, task: &Task) -> Result<Event, Interrupted> {
-        let (switcher, topics) = (self.switcher, &self.value.topics);
+        let switcher = self.switcher;
+        let topics = &self.value.topics;
         Ok(match task {
             Task::CheckRights => {
                 // The last copy of configs comes before the fence, so that producers do not wait
@@ -209,7 +214,9 @@ impl Run<'_> {
     }
 
     async fn read(&mut self) -> Result<Event, Interrupted> {
-        let (switcher, asked_at, step) = (self.switcher, self.clock.now(), self.value.step);
+        let switcher = self.switcher;
+        let asked_at = self.clock.now();
+        let step = self.value.step;
         let listed = switcher.list(&self.value.topics, &self.value.options.patterns);
         let listed = match listed.await {
             Ok(listed) => listed,
@@ -242,7 +249,8 @@ impl Run<'_> {
         for loss in std::mem::take(&mut self.losses) {
             self.warn(loss);
         }
-        let (context, time) = (self.switcher.context(), self.unrecorded());
+        let context = self.switcher.context();
+        let time = self.unrecorded();
         self.value.spend(time);
         self.value.reason = None;
         let options = StopOptions {
@@ -258,7 +266,8 @@ impl Run<'_> {
                 is_for_all: options.is_for_all,
                 ..pairing.command(Cause::Switch, None)
             });
-        let (switch, until) = ((self.value.step, self.value.clone()), compared_at + FRESH);
+        let switch = (self.value.step, self.value.clone());
+        let until = compared_at + FRESH;
         let stopped =
             (context.states).stop_switch(&context.mirror, switch, options, command, until);
         stopped.await?.then_some(()).ok_or(Interrupted::Overtaken)?;
@@ -294,7 +303,8 @@ impl Run<'_> {
     /// Why a topic is not writable yet. An error if it will not become writable.
     fn unwritable(&self) -> Result<Option<String>, String> {
         let context = self.switcher.context();
-        let (model, mirror) = (context.states.model(), &context.mirror);
+        let model = context.states.model();
+        let mirror = &context.mirror;
         let shown = model.switch(mirror).map(|shown| (shown.id, shown.step));
         if shown != Some((self.value.id, SwitchStep::Writable)) {
             return Ok(Some("this process has not read the stop yet".to_owned()));
@@ -360,9 +370,11 @@ impl Run<'_> {
     async fn without_copies(&self, grown: Grown) -> Result<Vec<(TopicPartition, i64)>, String> {
         let context = self.switcher.context();
         let names: Vec<_> = grown.keys().cloned().collect();
-        let (kind, limit) = (OffsetKind::LogEnd, context.request_timeout);
+        let kind = OffsetKind::LogEnd;
+        let limit = context.request_timeout;
         let ends = offsets(&context.destination, &names, kind, limit).await;
-        let (ends, mut reads) = (ends.unwrap_or_default(), Vec::new());
+        let ends = ends.unwrap_or_default();
+        let mut reads = Vec::new();
         for (name, new) in grown {
             // A copy is never ahead of its original, so such a log needs no read.
             let is_ahead = ends.get(&name).is_some_and(|end| *end < new.end);
@@ -377,7 +389,8 @@ impl Run<'_> {
                 (name, new.start, writer)
             });
         }
-        let (mut reads, mut late) = (stream::iter(reads).buffered(READ_AT_ONCE), Vec::new());
+        let mut reads = stream::iter(reads).buffered(READ_AT_ONCE);
+        let mut late = Vec::new();
         while let Some((name, offset, writer)) = reads.next().await {
             let writer = writer.map_err(|error| chain(&error).to_string())?;
             if !writer.is_some_and(is_of_truemirror) {
@@ -389,7 +402,8 @@ impl Run<'_> {
 
     /// Lifts the write fence. It stays on stopped topics, whose copies are writable.
     async fn give_up(&mut self) -> Result<(), Interrupted> {
-        let (switcher, reason) = (self.switcher, self.value.reason.clone());
+        let switcher = self.switcher;
+        let reason = self.value.reason.clone();
         let context = switcher.context();
         if self.value.options.fence {
             let mut mirrored = Vec::new();

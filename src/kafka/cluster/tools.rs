@@ -134,7 +134,8 @@ impl Tools {
             })
             .collect::<Vec<_>>();
         if self.has_iam() {
-            let (operations, resources) = (operations.join(", "), in_words(resources));
+            let operations = operations.join(", ");
+            let resources = in_words(resources);
             return format!("allow {operations} on {resources} in the IAM policy");
         }
         let principal = self.own_principal();
@@ -160,7 +161,8 @@ impl Tools {
 
     /// The command about the configs of a topic. `action` is `--describe` or `--alter`.
     pub fn topic_configs(&self, action: &str, topic: &str) -> String {
-        let (command, topic) = (self.command("kafka-configs.sh"), quoted(self.topic(topic)));
+        let command = self.command("kafka-configs.sh");
+        let topic = quoted(self.topic(topic));
         format!("{command} {action} --entity-type topics --entity-name {topic}")
     }
 

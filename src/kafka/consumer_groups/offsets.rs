@@ -122,7 +122,8 @@ pub async fn read_groups(
     timeout: Duration,
 ) -> Result<BrokerGroups, GroupCallError> {
     let knows_shares = knows_share_groups(connection);
-    let (mut consumers, mut response) = (Vec::new(), BrokerGroups::default());
+    let mut consumers = Vec::new();
+    let mut response = BrokerGroups::default();
     for listed in list_groups(connection, timeout).await? {
         let is_wanted = wanted(&listed.group_id);
         let group = listed.group_id.as_str().into();
@@ -207,7 +208,8 @@ pub async fn logs(
     let names: Vec<_> = names.into_iter().collect();
     let kinds = [OffsetKind::LogStart, OffsetKind::HighWatermark];
     let ends = LogEnds::new(cluster, Lane::Groups, timeout, kinds);
-    let (mut logs, mut silent) = (Logs::new(), BTreeMap::new());
+    let mut logs = Logs::new();
+    let mut silent = BTreeMap::new();
     for (name, found) in ends.of_all(&names).await {
         match found {
             Ok([start, end]) => logs.extend([(name, start..=end)]),
@@ -253,7 +255,8 @@ async fn fetch(
                 let partitions = topic.partitions.iter();
                 partitions.map(|one| {
                     let metadata = one.metadata.as_ref();
-                    let (index, offset) = (one.partition_index, one.committed_offset);
+                    let index = one.partition_index;
+                    let offset = one.committed_offset;
                     (&*topic.name, index, offset, metadata, one.error_code)
                 })
             });
@@ -274,7 +277,8 @@ async fn fetch(
             let partitions = topic.partitions.iter();
             partitions.map(|one| {
                 let metadata = one.metadata.as_ref();
-                let (index, offset) = (one.partition_index, one.committed_offset);
+                let index = one.partition_index;
+                let offset = one.committed_offset;
                 (&*topic.name, index, offset, metadata, one.error_code)
             })
         });

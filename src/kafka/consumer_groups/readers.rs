@@ -64,8 +64,10 @@ async fn read_at(
 ) -> Result<Readers, String> {
     let connection = cluster.broker(broker, Lane::Groups).await;
     let connection = connection.map_err(message)?;
-    let (mut classic, mut newer, mut streams, mut shares) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut classic = Vec::new();
+    let mut newer = Vec::new();
+    let mut streams = Vec::new();
+    let mut shares = Vec::new();
     for listed in list_groups(&connection, timeout).await.map_err(message)? {
         let is = |name: &str| listed.group_type.eq_ignore_ascii_case(name);
         let groups: &mut Vec<Arc<str>> = match group_kind(&listed.protocol_type, &listed.group_type)
@@ -79,7 +81,8 @@ async fn read_at(
         };
         groups.push(listed.group_id.as_str().into());
     }
-    let (mut readers, mut consumers) = (Readers::new(), streams);
+    let mut readers = Readers::new();
+    let mut consumers = streams;
     for groups in classic.chunks(GROUPS_AT_ONCE) {
         let described = describe_groups(&connection, groups, timeout).await;
         for group in described.map_err(message)? {

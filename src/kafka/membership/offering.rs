@@ -67,7 +67,8 @@ fn put(offer: &Offer, data: &mut MemberData) {
 
 impl GroupMember {
     fn offer_to_send(&self) -> Option<Offer> {
-        let (id, known) = (&self.options.identity.sidecar_id, &self.offering);
+        let id = &self.options.identity.sidecar_id;
+        let known = &self.offering;
         let offer = self.shared.offer()?;
         Some(offer.sent(id, &known.group, known.needs_leaders))
     }

@@ -187,7 +187,8 @@ impl Connection {
     /// # Errors
     /// If there is none.
     pub fn version_of<R: Request>(&self) -> Result<i16, UnsupportedVersion> {
-        let (min, max) = (*R::VERSIONS.start(), *R::VERSIONS.end());
+        let min = *R::VERSIONS.start();
+        let max = *R::VERSIONS.end();
         let broker = self.versions.get(&R::API_KEY).copied();
         broker
             .map(|(broker_min, broker_max)| (broker_min.max(min), broker_max.min(max)))
@@ -266,7 +267,8 @@ impl Connection {
             .version_of::<R>()
             .map_err(RequestError::from)
             .and_then(|version| {
-                let (version, decode) = (version.min(highest), decode_response::<R>);
+                let version = version.min(highest);
+                let decode = decode_response::<R>;
                 self.handle
                     .enqueue(purpose, request, version, timeout, expected_bytes, decode)
             });
@@ -282,7 +284,8 @@ impl Connection {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, RequestError> {
-        let (highest, expected_bytes) = (*R::VERSIONS.end(), self.handle.options.expected_bytes);
+        let highest = *R::VERSIONS.end();
+        let expected_bytes = self.handle.options.expected_bytes;
         self.enqueue_in(Purpose::Login, request, highest, timeout, expected_bytes)
             .await
     }
@@ -567,10 +570,8 @@ fn versions_request() -> ApiVersionsRequest {
 /// request is sent again in a version that the broker supports.
 async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, RequestError> {
     let request = versions_request();
-    let (min, max) = (
-        *ApiVersionsRequest::VERSIONS.start(),
-        *ApiVersionsRequest::VERSIONS.end(),
-    );
+    let min = *ApiVersionsRequest::VERSIONS.start();
+    let max = *ApiVersionsRequest::VERSIONS.end();
     let mut version = max;
     loop {
         let expected_bytes = handle.options.expected_bytes;

@@ -39,7 +39,8 @@ pub type InEpoch = (TopicPartition, LeaderEpoch);
 
 /// The partitions of each leader. Leaves out partitions without a leader.
 pub fn by_leader(cluster: &Cluster, names: &[TopicPartition]) -> BTreeMap<BrokerId, Vec<InEpoch>> {
-    let (known, mut found) = (cluster.leaders(), BTreeMap::<_, Vec<_>>::new());
+    let known = cluster.leaders();
+    let mut found = BTreeMap::<_, Vec<_>>::new();
     for name in names {
         if let Some((leader, epoch)) = known.leader(name) {
             found.entry(leader).or_default().push((name.clone(), epoch));
@@ -59,7 +60,8 @@ impl<'c, const N: usize> LogEnds<'c, N> {
 
     /// The ends of each partition at its leader.
     pub async fn of_all(self, names: &[TopicPartition]) -> BTreeMap<TopicPartition, Found<N>> {
-        let (Self(cluster, lane, limit, kinds), mut all) = (self, BTreeMap::new());
+        let Self(cluster, lane, limit, kinds) = self;
+        let mut all = BTreeMap::new();
         for (name, row) in of_all(cluster, (lane, limit), &kinds, names).await {
             all.insert(name, sized(row));
         }
@@ -100,7 +102,8 @@ async fn of_all(
     kinds: &[OffsetKind],
     names: &[TopicPartition],
 ) -> BTreeMap<TopicPartition, Row> {
-    let (leaders, mut requests) = (by_leader(cluster, names), Vec::new());
+    let leaders = by_leader(cluster, names);
+    let mut requests = Vec::new();
     for (id, parts) in &leaders {
         requests.push(at(cluster, (*id, lane, limit), kinds, parts));
     }
@@ -135,7 +138,8 @@ async fn request(
     kinds: &[OffsetKind],
     parts: &[InEpoch],
 ) -> Result<Vec<PerPartition<ListedOffset>>, EndsError> {
-    let (side, connection) = (cluster.side(), cluster.broker(broker, lane).await);
+    let side = cluster.side();
+    let connection = cluster.broker(broker, lane).await;
     let connection = connection.map_err(|error| EndsError::Connect(side, broker, error))?;
     let send = |kind: &OffsetKind| list_offsets(&connection, *kind, parts, limit);
     let responses: Result<_, _> = join_all(kinds.iter().map(send)).await.into_iter().collect();
@@ -167,19 +171,18 @@ pub async fn topic_ends(
                 .push((TopicPartition::of(name, index), LeaderEpoch::NONE));
         }
     }
-    let (ends, mut requests) = (
-        LogEnds::new(
-            cluster,
-            Lane::Control,
-            cluster.options().request_timeout,
-            [kind],
-        ),
-        Vec::new(),
+    let ends = LogEnds::new(
+        cluster,
+        Lane::Control,
+        cluster.options().request_timeout,
+        [kind],
     );
+    let mut requests = Vec::new();
     for (id, parts) in &leaders {
         requests.push(ends.at(*id, parts));
     }
-    let (found, mut all) = (join_all(requests).await, BTreeMap::<Arc<str>, Ends>::new());
+    let found = join_all(requests).await;
+    let mut all = BTreeMap::<Arc<str>, Ends>::new();
     for ((name, _), found) in leaders
         .into_values()
         .flatten()

@@ -79,7 +79,9 @@ pub(crate) async fn latest_time(
     limit: i64,
     timeout: Duration,
 ) -> Result<i64, String> {
-    let (mut found, mut possible, mut tried) = (-1, limit, limit);
+    let mut found = -1;
+    let mut possible = limit;
+    let mut tried = limit;
     while found < possible {
         match look_up(cluster, partition, tried, timeout).await? {
             Some(record) => found = record.timestamp.clamp(tried, possible),

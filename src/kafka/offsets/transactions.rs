@@ -90,7 +90,8 @@ async fn open_at_each(
         .iter()
         .map(|broker| open_at(cluster, *broker, timeout));
     let responses = join_all(requests).await;
-    let (side, mut open) = (cluster.side(), Vec::new());
+    let side = cluster.side();
+    let mut open = Vec::new();
     for (broker, response) in brokers.iter().zip(responses) {
         let unlisted = |error: String| {
             format!("{side} broker {broker} does not list its transactions: {error}")

@@ -243,7 +243,8 @@ pub async fn first_filler(
         broker,
         timeout,
     };
-    let (mut position, mut bytes) = (range.start, 0_usize);
+    let mut position = range.start;
+    let mut bytes = 0_usize;
     while position < range.end {
         if bytes >= SCAN_BYTES {
             return Ok(Scan::ReadUpTo(position));

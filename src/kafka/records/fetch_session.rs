@@ -142,7 +142,8 @@ impl FetchSession {
         if session_id == 0 {
             // The broker has no room for a session, so the next request contains all partitions.
             // This answer still has data.
-            (self.id, self.epoch) = (0, 0);
+            self.id = 0;
+            self.epoch = 0;
             return true;
         }
         self.id = session_id;
@@ -331,7 +332,8 @@ mod tests {
 
     #[test]
     fn a_renewed_session_closes_the_old_session_and_names_unchanged_partitions() {
-        let (mut session, all) = (FetchSession::default(), [wanted(0, 5)]);
+        let mut session = FetchSession::default();
+        let all = [wanted(0, 5)];
         session.request(&all, LIMITS);
         session.answered(ErrorCode::NONE, 77);
         session.renew();

@@ -50,7 +50,8 @@ impl Log {
 
     /// Sends no request yet.
     pub fn read(&self, range: Range<i64>, read_committed: bool) -> VisibleReader {
-        let (log, mut options) = (self.clone(), self.options);
+        let log = self.clone();
+        let mut options = self.options;
         options.read_committed = read_committed;
         VisibleReader::new(log.cluster, log.partition, log.topic_id, range, options)
     }

@@ -488,7 +488,8 @@ impl VisibleReader {
 
     /// Requests the ends of the log, which the refusal of an offset does not contain.
     async fn out_of_range(&self, broker: BrokerId, epoch: LeaderEpoch) -> AttemptError {
-        let (lane, limit) = (self.options.lane, self.options.request_timeout);
+        let lane = self.options.lane;
+        let limit = self.options.request_timeout;
         let kinds = [OffsetKind::LogStart, OffsetKind::HighWatermark];
         let ends = LogEnds::new(&self.cluster, lane, limit, kinds);
         let [log_start, high_watermark] =

@@ -32,7 +32,8 @@ impl Replica<'_> {
     /// it is an error.
     #[truemirror_host::boxed]
     pub async fn read(&self, offset: i64) -> Result<(Vec<RawBatch>, i64), String> {
-        let (broker, partition) = (self.broker, self.partition);
+        let broker = self.broker;
+        let partition = self.partition;
         let wanted = vec![Wanted {
             partition: partition.clone(),
             topic_id: self.topic_id,
@@ -47,7 +48,8 @@ impl Replica<'_> {
             max_bytes: FETCH_BYTES,
             read_committed: false,
         };
-        let (fetcher, cluster) = (Fetcher::without_session(), self.cluster.clone());
+        let fetcher = Fetcher::without_session();
+        let cluster = self.cluster.clone();
         let fetch = fetcher.fetch(cluster, broker, Lane::Compare, wanted, limits, self.timeout);
         let (_, outcome) = Box::pin(fetch).await;
         let outcome = outcome.map_err(|error| chain(&error).to_string())?;

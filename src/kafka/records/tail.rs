@@ -53,7 +53,8 @@ pub async fn tail(
     enough_bytes: usize,
     read_committed: bool,
 ) -> Result<Tail, ReadError> {
-    let (floor, end) = (range.start, range.end);
+    let floor = range.start;
+    let end = range.end;
     let last = |offsets: i64| async move {
         let mut from = end.saturating_sub(offsets).max(floor).min(end);
         let any_size = offsets == 1;

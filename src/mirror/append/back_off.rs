@@ -50,7 +50,8 @@ impl LaneBackOff {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let (key, now) = (produced.lane, cx.started_at.elapsed());
+        let key = produced.lane;
+        let now = cx.started_at.elapsed();
         self.back_off.beside(producers);
         if let Some(pause) = self
             .back_off

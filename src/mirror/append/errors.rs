@@ -25,7 +25,8 @@ pub(crate) fn failed(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let ((tag, name), reason) = (partition.target(), failure.to_string());
+    let (tag, name) = partition.target();
+    let reason = failure.to_string();
     let (kind, reason, cause) = match failure {
         // Late appends can still arrive, so truemirror waits until none can.
         _ if partition.is_fencing() => {
@@ -43,7 +44,8 @@ pub(crate) fn failed(
             );
         }
         AppendFailure::ForeignWriter { expected, .. } => {
-            let (topic_id, offset) = (partition.destination_topic_id(), *expected);
+            let topic_id = partition.destination_topic_id();
+            let offset = *expected;
             let log = Log::new(&cx.parts.destination, &name, topic_id).with_patience(READ_TIMEOUT);
             return effects.send_for(tag, async move {
                 let producer_id = log.writer_at(offset).await.ok().flatten();
@@ -69,7 +71,8 @@ pub(crate) fn failed(
             return partition.on(Event::ProducerIdExhausted, cx, effects);
         }
         AppendFailure::Refused { offset, code } => {
-            let (code, message) = (ErrorCode(*code), partition.destination_mut().take_refusal());
+            let code = ErrorCode(*code);
+            let message = partition.destination_mut().take_refusal();
             let message = message
                 .map(|message| format!(" ({message})"))
                 .unwrap_or_default();

@@ -72,11 +72,9 @@ pub(super) fn queue_prefix(
     }
 
     let config = partition.machine().config();
-    let (depth, batch_bytes, queue) = (
-        config.max_in_flight,
-        config.max_batch_bytes,
-        partition.queue_mut(),
-    );
+    let depth = config.max_in_flight;
+    let batch_bytes = config.max_batch_bytes;
+    let queue = partition.queue_mut();
     while queue.len() < depth && queue.reading().offset < prefix.end_offset {
         match empties.batch(
             queue.reading().offset,

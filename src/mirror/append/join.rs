@@ -148,7 +148,8 @@ impl Joiner {
         is_backlog: bool,
         request_bytes: usize,
     ) -> Option<Span> {
-        let (key, first) = (partition.key(), front(partition)?);
+        let key = partition.key();
+        let first = front(partition)?;
         let rank = if is_backlog {
             first.held.serial()
         } else {
@@ -296,7 +297,8 @@ impl Joiner {
         } else {
             Pool::Backlog
         };
-        let (key, input) = (partition.key(), Arc::clone(&batches));
+        let key = partition.key();
+        let input = Arc::clone(&batches);
         effects.send(async move {
             let ended = workers::run(pool, move || join(input.iter(), limit_bytes)).await;
             let (batch, cpu_time) = ended.unwrap_or_default();
@@ -394,7 +396,8 @@ mod tests {
         key: PartitionKey,
         meanwhile: impl FnOnce(&mut Harness),
     ) -> u32 {
-        let (mut joiner, at) = (Joiner::default(), harness.lane(key));
+        let mut joiner = Joiner::default();
+        let at = harness.lane(key);
         let mut lanes = FxHashMap::default();
         lanes
             .entry(at)

@@ -124,7 +124,8 @@ impl ProduceLane {
             return None;
         }
         if self.connection.is_none() && !std::mem::replace(&mut self.is_connecting, true) {
-            let (cluster, key) = (cx.parts.destination.clone(), self.key);
+            let cluster = cx.parts.destination.clone();
+            let key = self.key;
             effects.send(async move {
                 Response::Connected(
                     key,

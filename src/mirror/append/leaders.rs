@@ -17,10 +17,8 @@ const OLD_LEADER_GRACE: Duration = Duration::from_secs(2);
 pub(crate) fn follow_leaders(partitions: &mut Partitions, cx: &Context, effects: &mut Effects) {
     let leaders = cx.parts.destination.leaders();
     for partition in partitions.iter_mut() {
-        let (known, found) = (
-            partition.destination().leader(),
-            leaders.leader(partition.name()),
-        );
+        let known = partition.destination().leader();
+        let found = leaders.leader(partition.name());
         if found.is_some() && found != known {
             if known.is_some() && partition.machine().in_flight() > 0 {
                 effects.wake_in(

@@ -153,7 +153,8 @@ impl Markers {
 
 /// Removes and returns the control batches for the next request.
 fn next_of(waiting: &mut VecDeque<Fillers>) -> Vec<Fillers> {
-    let (mut sent, mut markers) = (Vec::new(), 0_i64);
+    let mut sent = Vec::new();
+    let mut markers = 0_i64;
     while let Some(next) = waiting.front() {
         markers = markers.saturating_add(next.count);
         if !sent.is_empty() && markers > MARKERS_PER_REQUEST {

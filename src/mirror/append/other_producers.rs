@@ -55,7 +55,8 @@ fn read_ends(leader: BrokerId, partitions: &[TopicPartition], cx: &Context, effe
     let wanted: Vec<_> = partitions.iter().map(|name| ((), name.clone())).collect();
     let (cluster, timeout) = cx.destination();
     effects.send(async move {
-        let (kind, count) = (OffsetKind::HighWatermark, wanted.len());
+        let kind = OffsetKind::HighWatermark;
+        let count = wanted.len();
         let ends = read_offsets(&cluster, leader, kind, wanted, timeout).await;
         Response::Others(OthersResponse::Ends {
             leader,

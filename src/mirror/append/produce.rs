@@ -66,12 +66,15 @@ pub(super) fn draft(
     cx: &Context,
     effects: &mut Effects,
 ) -> Draft {
-    let (broker, now_ms) = (lane.key().broker, (cx.parts.wall_clock_ms)());
+    let broker = lane.key().broker;
+    let now_ms = (cx.parts.wall_clock_ms)();
     let backlog_bytes = request_bytes.min(lane.back_off().request_bytes(cx));
-    let (mut draft, mut again) = (Draft::default(), Vec::new());
+    let mut draft = Draft::default();
+    let mut again = Vec::new();
     let right = cx.ownership.append_right();
     // A broker checks every record, so the time of a fill follows its offsets, not its bytes.
-    let (is_for_fills, mut offsets) = (lane.key() == LaneKey::for_fills(broker), 0_i64);
+    let is_for_fills = lane.key() == LaneKey::for_fills(broker);
+    let mut offsets = 0_i64;
     loop {
         let is_backlog = lane.listed().is_empty();
         let limit = if is_backlog {
@@ -177,7 +180,8 @@ impl Request {
             producer_epoch: send.producer_epoch,
             base_sequence: send.base_sequence,
         };
-        let (name, topic_id) = (partition.name(), partition.destination_topic_id());
+        let name = partition.name();
+        let topic_id = partition.destination_topic_id();
         let topic = self
             .topics
             .entry(Arc::clone(&name.topic))
@@ -222,8 +226,9 @@ impl Request {
         if sent.is_empty() {
             return 0;
         }
-        let (timeout, acks_all, sent_at) =
-            (cx.parts.request_timeout, acks == Acks::All, Instant::now());
+        let timeout = cx.parts.request_timeout;
+        let acks_all = acks == Acks::All;
+        let sent_at = Instant::now();
         lane.sent(acks_all, backlog_bytes);
         let request = ProduceRequest {
             transactional_id: None,
@@ -232,7 +237,8 @@ impl Request {
             timeout_ms: i32::try_from(timeout.as_millis() / 4 * 3).unwrap_or(i32::MAX),
             topic_data: topics.into_values().collect(),
         };
-        let (pending, lane) = (connection.enqueue_produce(&request, timeout), lane.key());
+        let pending = connection.enqueue_produce(&request, timeout);
+        let lane = lane.key();
         effects.send(async move {
             let response = pending.await;
             let lost = response.as_ref().err().map(|error| {

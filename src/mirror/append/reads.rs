@@ -69,10 +69,8 @@ impl Reads {
     }
 
     pub(crate) fn send(&mut self, cx: &Context, effects: &mut Effects) {
-        let (cluster, timeout) = (
-            &cx.parts.destination,
-            cx.parts.request_timeout.min(READ_TIMEOUT),
-        );
+        let cluster = &cx.parts.destination;
+        let timeout = cx.parts.request_timeout.min(READ_TIMEOUT);
         for (broker, wanted) in std::mem::take(&mut self.ends) {
             effects.send(read_ends(
                 cluster.clone(),

@@ -44,7 +44,8 @@ pub(crate) fn bulk_next(
         Gate::Closing { offset } => return close(partition, offset, cx, effects),
         Gate::Bulk(bounds) => bounds,
     };
-    let (queue, machine) = (partition.queue(), partition.machine());
+    let queue = partition.queue();
+    let machine = partition.machine();
     let Some(first_offset) = machine.cursor() else {
         return Front::Held;
     };
@@ -84,7 +85,8 @@ pub(crate) fn bulk_next(
     let held = Arc::new(memory.hold(broker, filled.batch.bytes.len()));
     let mut queued = Queued::new(filled.batch, held);
     // The machine takes the refusal of a single batch for the fault of a record, and fails.
-    (queued.span.batches, queued.fillers) = (filled.batches.max(2), filled.fillers);
+    queued.span.batches = filled.batches.max(2);
+    queued.fillers = filled.fillers;
     partition.queue_mut().replace_front(queued);
     Front::Plain
 }

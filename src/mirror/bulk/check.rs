@@ -56,7 +56,8 @@ pub(super) fn check(
 ) -> impl Future<Output = BulkResponse> + Send + use<> {
     let replicas = candidates.iter().flat_map(|one| &one.replicas).copied();
     let replicas = Vec::from_iter(replicas.collect::<BTreeSet<_>>());
-    let ((destination, timeout), source) = (cx.destination(), cx.parts.source.clone());
+    let (destination, timeout) = cx.destination();
+    let source = cx.parts.source.clone();
     let now_ms = (cx.parts.wall_clock_ms)();
     async move {
         let of_topic =

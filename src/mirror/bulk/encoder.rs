@@ -190,7 +190,8 @@ mod tests {
         for (hole_end, batch_bytes, jobs, fillers) in
             [(50, 999, 1, 40), (30, 999, 2, 20), (50, 900, 2, 40)]
         {
-            let (mut harness, mut encoder) = (Harness::new(), Encoder::default());
+            let mut harness = Harness::new();
+            let mut encoder = Encoder::default();
             let key = harness.mirroring(10);
             harness.partition(key).push_hole(50, LeaderEpoch(1));
             next(&mut encoder, &mut harness, key, 999);
@@ -212,7 +213,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_result_without_a_fill_is_freed_and_a_running_job_is_not() {
-        let (mut harness, mut encoder) = (Harness::new(), Encoder::default());
+        let mut harness = Harness::new();
+        let mut encoder = Encoder::default();
         let key = harness.mirroring(10);
         harness.partition(key).push_hole(50, LeaderEpoch(1));
         next(&mut encoder, &mut harness, key, 999);

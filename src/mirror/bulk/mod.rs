@@ -74,7 +74,8 @@ impl Bulks {
         match task {
             BulkTask::Wait | BulkTask::Mirror | BulkTask::FenceAgain => {}
             BulkTask::Write(stage) => {
-                let (topic, offset) = (&name.topic, partition.machine().acknowledged_end());
+                let topic = &name.topic;
+                let offset = partition.machine().acknowledged_end();
                 info!(mirror = %cx.name, %topic, partition = name.partition, offset, ?stage, "the bulk fill of holes goes to its next stage");
                 warn_of_remains(partition, stage, cx);
             }
@@ -155,11 +156,10 @@ impl Bulks {
             effects.send(check(topic, candidates, is_begun, cx).map(Response::Bulk));
         }
         while let Some(((topic, number), observation)) = self.observations.pop_first() {
-            let (stage, brokers) = (
-                FillStage::from_number(number),
-                Vec::from_iter(observation.brokers),
-            );
-            let (cluster, tags) = (cx.parts.destination.clone(), observation.tags);
+            let stage = FillStage::from_number(number);
+            let brokers = Vec::from_iter(observation.brokers);
+            let cluster = cx.parts.destination.clone();
+            let tags = observation.tags;
             effects.send(async move {
                 let found = Box::pin(shows(&cluster, &topic, &brokers, stage, READ_TIMEOUT)).await;
                 Response::Bulk(BulkResponse::Observed(stage, tags, found))
@@ -217,10 +217,10 @@ impl Bulks {
         clean_below: Result<i64, String>,
         cx: &Context,
     ) {
-        let (name, now) = (partition.name().clone(), Instant::now());
-        let (bulk, is_off) = (partition.bulk_mut(), || {
-            stage_of(&name.topic, cx) == Some(FillStage::Filling)
-        });
+        let name = partition.name().clone();
+        let now = Instant::now();
+        let bulk = partition.bulk_mut();
+        let is_off = || stage_of(&name.topic, cx) == Some(FillStage::Filling);
         let was_stuck = bulk.is_stuck();
         if bulk.scanned(broker, clean_below, is_off, now) {
             self.stuck_brokers.insert(broker);
@@ -236,7 +236,8 @@ impl Bulks {
 }
 
 fn warn_of_obstacle(partition: &Partition, cx: &Context) {
-    let (name, reason) = (partition.name(), partition.bulk().obstacle());
+    let name = partition.name();
+    let reason = partition.bulk().obstacle();
     warn!(
         mirror = %cx.name, topic = %name.topic, partition = name.partition, reason,
         "truemirror cannot fill the holes of the partition in bulk; control records fill them, which takes more time and disk space"
@@ -245,7 +246,9 @@ fn warn_of_obstacle(partition: &Partition, cx: &Context) {
 
 /// Names the remains of a fill that a stop cannot remove. `stage` is the next stage.
 fn warn_of_remains(partition: &Partition, stage: FillStage, cx: &Context) {
-    let (mirror, name, bulk) = (&cx.name, partition.name(), partition.bulk());
+    let mirror = &cx.name;
+    let name = partition.name();
+    let bulk = partition.bulk();
     let offset = partition.machine().acknowledged_end();
     if bulk.may_end_empty() {
         warn!(
@@ -310,8 +313,10 @@ fn scan(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let ((tag, name), topic_id) = (partition.target(), partition.destination_topic_id());
-    let ((cluster, timeout), end) = (cx.destination(), range.end);
+    let (tag, name) = partition.target();
+    let topic_id = partition.destination_topic_id();
+    let (cluster, timeout) = cx.destination();
+    let end = range.end;
     // The mirror's task must not wait while batches are decompressed.
     let mut task = JoinSet::new();
     task.spawn(async move {

@@ -84,7 +84,8 @@ impl Aligner {
                 0 => EMPTY_AT_ONCE,
                 _ => AT_ONCE,
             };
-            let (tag, comparisons) = (partition.tag(), self.pairs.entry(pair).or_default());
+            let tag = partition.tag();
+            let comparisons = self.pairs.entry(pair).or_default();
             comparisons.waiting.push_back(Waiting { tag, end, at_once });
         } else {
             cx.parts.source.request_refresh();
@@ -176,7 +177,8 @@ fn send_together(
     let names = requests
         .iter()
         .map(|(_, one)| one.sides.partition().clone());
-    let (names, source) = (names.collect::<Vec<_>>(), cx.parts.source.clone());
+    let names = names.collect::<Vec<_>>();
+    let source = cx.parts.source.clone();
     let (destination, timeout) = cx.destination();
     let needs_markers = requests.iter().any(|(_, request)| follows_clients(request));
     let lookup = needs_markers.then(|| coordinators.ask(&destination));
@@ -275,7 +277,8 @@ fn evaluate(
             )
         }
         Alignment::InUse { offset, reason } => {
-            let (reason, offset) = (Code::DestinationAhead.with(reason), Some(offset));
+            let reason = Code::DestinationAhead.with(reason);
+            let offset = Some(offset);
             return Comparison::Differs { reason, offset };
         }
         Alignment::Unavailable(cause) => cause,

@@ -139,7 +139,8 @@ fn compare(partition: &Partition, offsets: Range<i64>, cx: &Context, effects: &m
     };
     // This runs in a task of its own, because the mirror's task must not wait while records are
     // decompressed and compared.
-    let (mut task, tag) = (JoinSet::new(), partition.tag());
+    let mut task = JoinSet::new();
+    let tag = partition.tag();
     task.spawn(sample.compare_with_history(partition.history(cx)));
     effects.send(async move {
         Response::Verified(tag, offsets, task.join_next().await.and_then(Result::ok))
@@ -154,7 +155,8 @@ fn evaluate(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let (mirror, name) = (&*cx.name, partition.name().clone());
+    let mirror = &*cx.name;
+    let name = partition.name().clone();
     let difference = match report.outcome {
         Outcome::Equal => {
             let compared = report

@@ -124,7 +124,8 @@ impl Backlog {
         memory: &Memory,
         cx: &Context,
     ) -> Option<Request> {
-        let (config, now) = (cx.parts.config.fetch, Instant::now());
+        let config = cx.parts.config.fetch;
+        let now = Instant::now();
         let record_bytes = self.overhead.records_in(memory_bytes);
         let requests = self.distance.requests(self.len(), record_bytes);
         let per_request = self
@@ -183,7 +184,8 @@ impl Backlog {
         mut requested: Vec<Requested>,
         partitions: &Partitions,
     ) -> Vec<Requested> {
-        let (mut crowded_out, mut is_filling) = (Vec::new(), false);
+        let mut crowded_out = Vec::new();
+        let mut is_filling = false;
         requested.retain(|one| {
             let partition = partitions.get(one.key);
             let has_advanced =

@@ -40,7 +40,8 @@ pub(super) fn queue(
     let needs_worker = actions
         .iter()
         .any(|action| matches!(action, Action::Recode { .. }));
-    let (mut parts, mut next) = (Vec::new(), partition.queue().reading().offset);
+    let mut parts = Vec::new();
+    let mut next = partition.queue().reading().offset;
     for action in actions {
         let part = match action {
             Action::Append { index } => take(index).map(Part::Batch),

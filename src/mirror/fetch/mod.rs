@@ -103,7 +103,8 @@ impl Fetchers {
         memory: &mut Memory,
         cx: &Context,
     ) {
-        let (source, destination) = (cx.parts.source.leaders(), cx.parts.destination.leaders());
+        let source = cx.parts.source.leaders();
+        let destination = cx.parts.destination.leaders();
         let per_broker = cx.parts.config.fetch.fetchers_per_broker.max(1);
         let mut members: BTreeMap<FetcherKey, BTreeSet<PartitionKey>> = BTreeMap::new();
         let mut brokers = BTreeSet::new();
@@ -319,7 +320,8 @@ impl Fetchers {
             took,
             outcome,
         } = end;
-        let (metrics, throttled) = (&cx.parts.metrics, fetcher.take_throttled());
+        let metrics = &cx.parts.metrics;
+        let throttled = fetcher.take_throttled();
         if !throttled.is_zero() {
             let seconds = metrics
                 .throttle_seconds
@@ -330,7 +332,8 @@ impl Fetchers {
         state
             .backlog
             .measure(outcome.as_ref().ok(), fetcher.round_trip(), took);
-        let (is_poll, received_bytes) = (lane == state.lane, fetcher.received_bytes());
+        let is_poll = lane == state.lane;
+        let received_bytes = fetcher.received_bytes();
         match is_poll {
             true => state.fetcher = Some(fetcher),
             false => state.backlog.release(lane, fetcher),
@@ -459,10 +462,8 @@ fn note_contact(
     if unknown.len() < requested.len() {
         cx.parts.source_contact.answered();
     }
-    let (refused, diverged) = (
-        names(|one| !one.error_code.is_none()),
-        names(|one| one.diverging.is_some()),
-    );
+    let refused = names(|one| !one.error_code.is_none());
+    let diverged = names(|one| one.diverging.is_some());
     let now = Instant::now();
     for one in requested {
         if let Some(partition) = partitions.get_mut(one.key)

@@ -66,7 +66,9 @@ impl Part {
 
 /// Splits the response for a partition into the parts of each job.
 fn split(parts: Vec<Part>) -> Vec<Vec<Part>> {
-    let (mut jobs, mut job, mut bytes) = (Vec::new(), Vec::new(), 0_usize);
+    let mut jobs = Vec::new();
+    let mut job = Vec::new();
+    let mut bytes = 0_usize;
     for part in parts {
         if matches!(part, Part::Recode(..)) {
             if bytes > 0 && bytes.saturating_add(part.size_bytes()) > JOB_BYTES {
@@ -133,7 +135,8 @@ impl Recoder {
                 return;
             };
             self.last_id = self.last_id.wrapping_add(1);
-            let (id, first_offset) = (self.last_id, partition.queue().reading().offset);
+            let id = self.last_id;
+            let first_offset = partition.queue().reading().offset;
             let bytes: usize = parts.iter().map(Part::size_bytes).sum();
             partition.queue_mut().await_job(id, end, bytes);
             places.push((id, first_offset, bytes, parts));
@@ -232,13 +235,15 @@ impl Recoder {
             is_unbounded,
             ..
         } = self.running.remove(&id)?;
-        let (key, broker) = (job.key, job.broker);
+        let key = job.key;
+        let broker = job.broker;
         let lacks_room = matches!(
             results.last(),
             Some(Err(RecodeError::Read(RecordsError::TooLarge { .. })))
         );
         if lacks_room && !is_unbounded {
-            (job.pool, job.room_bytes) = (Pool::Backlog, None);
+            job.pool = Pool::Backlog;
+            job.room_bytes = None;
             self.backlog.push_front(job);
         } else if let Some(partition) = partitions.get_mut(key) {
             let (entries, failure) = entries(job, results, memory);
@@ -282,7 +287,8 @@ fn entries(
     results: Vec<Result<Vec<Piece>, RecodeError>>,
     memory: &mut Memory,
 ) -> (Vec<Entry>, Option<String>) {
-    let (mut entries, mut results) = (Vec::new(), results.into_iter());
+    let mut entries = Vec::new();
+    let mut results = results.into_iter();
     let hole = |before: &[Entry], end_offset, epoch| {
         Entry::Hole(Hole {
             first_offset: before.last().map_or(job.first_offset, Entry::end_offset),

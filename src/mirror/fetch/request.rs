@@ -33,7 +33,8 @@ pub(super) struct Request {
 }
 
 pub(super) fn may_fetch(partition: &Partition, cx: &Context) -> bool {
-    let (queue, source) = (partition.queue(), partition.source());
+    let queue = partition.queue();
+    let source = partition.source();
     partition.machine().is_positioned()
         && partition.state().copies()
         && !source.is_delayed()
@@ -67,7 +68,8 @@ impl Request {
     ) {
         let number = |bytes| i32::try_from(bytes).unwrap_or(i32::MAX);
         let describe = |partition: &Partition| {
-            let (reading, epoch) = (partition.queue().reading(), partition.source().epoch());
+            let reading = partition.queue().reading();
+            let epoch = partition.source().epoch();
             let wanted = Wanted {
                 partition: partition.name().clone(),
                 topic_id: partition.source_topic_id(),

@@ -106,11 +106,10 @@ impl Partition {
     }
 
     fn next_bulk_task(&mut self, cx: &Context) -> BulkTask {
-        let (leaders, means) = (cx.parts.destination.leaders(), self.means(cx));
-        let (found, metadata) = (
-            leaders.topic_id(&self.name.topic),
-            leaders.partition(&self.name),
-        );
+        let leaders = cx.parts.destination.leaders();
+        let means = self.means(cx);
+        let found = leaders.topic_id(&self.name.topic);
+        let metadata = leaders.partition(&self.name);
         let holes = self.stretch().filter(|stretch| stretch.kind == Kind::Holes);
         let machine = &self.machine;
         let source_end = self.logs.source_ends.map(|ends| ends.last_stable_offset);

@@ -21,7 +21,8 @@ impl Partition {
     /// The source has removed the next offsets, up to `start`: fills them, or fails the partition.
     /// True if the partition goes on.
     pub(crate) fn bridge_gap(&mut self, start: i64, cx: &Context, effects: &mut Effects) -> bool {
-        let (from, last) = (self.queue.reading().offset, start.saturating_sub(1));
+        let from = self.queue.reading().offset;
+        let last = start.saturating_sub(1);
         if start <= from {
             return true;
         }
@@ -94,11 +95,9 @@ impl Partition {
         let Some(kept) = kept.filter(|kept| lag > kept.saturating_add(LAG_TOLERANCE)) else {
             return;
         };
-        let (behind, kept, from) = (
-            whole_seconds(lag),
-            whole_seconds(kept),
-            self.machine.acknowledged_end(),
-        );
+        let behind = whole_seconds(lag);
+        let kept = whole_seconds(kept);
+        let from = self.machine.acknowledged_end();
         if cx.parts.config.policy.on_gap == OnGap::Fail {
             let reason = Code::MissedDeletions.with(format!(
                 "the copy lagged by {behind} at offset {from}, but the source keeps deletions for only {kept} (delete.retention.ms): some \

@@ -55,7 +55,8 @@ impl Partition {
         ends_as_stopped: bool,
         cx: &Context,
     ) -> Option<Vec<(i32, i64)>> {
-        let (topic, (source, destination)) = (&self.name.topic, self.ids());
+        let topic = &self.name.topic;
+        let (source, destination) = self.ids();
         let entry = cx.topics.topics.get(topic).filter(|_| ends_as_stopped);
         let partitions = entry.map_or(0, |entry| entry.partitions);
         let shared = earlier(cx).shared(topic, source, destination, partitions);
@@ -74,7 +75,8 @@ impl Partition {
 
     /// Takes the result of a comparison that found no difference.
     pub(crate) fn agreed(&mut self, agreed: Agreed, cx: &Context) {
-        let (model, (source, destination)) = (cx.parts.states.model(), self.ids());
+        let model = cx.parts.states.model();
+        let (source, destination) = self.ids();
         self.first_offset = model.first_offset(&self.name, [source, destination]);
         let noted = model
             .first_offset(&self.name, [destination, source])
@@ -91,7 +93,9 @@ impl Partition {
         let equal_end = left_out.or(agreed.source_ends_at).unwrap_or(log_end);
         // The queue may drop this epoch. If the round copies no batch, the way back has no other
         // proof that the records were copied.
-        let (ids, shared, epoch) = (self.ids(), self.shared(cx), agreed.source_epoch);
+        let ids = self.ids();
+        let shared = self.shared(cx);
+        let epoch = agreed.source_epoch;
         self.own.compared(ids, shared, (equal_end, log_end), epoch);
         if left_out.is_some() {
             self.own.finish();

@@ -244,7 +244,8 @@ impl Partition {
             (false, true) => "an earlier request can still arrive",
             (false, false) => return self.drive(effects, AppendMachine::check_end),
         };
-        let (topic, partition) = (&self.name.topic, self.name.partition);
+        let topic = &self.name.topic;
+        let partition = self.name.partition;
         info!(mirror = %cx.name, %topic, partition, offset = log.end, "{cause}, so the stop writes a control record");
         self.drive(effects, AppendMachine::fence);
     }
@@ -286,7 +287,9 @@ impl Partition {
             self.warn_of_missing(end, cx);
             effects.step(self.key(), Step::Trim);
         }
-        let (mirror, topic, partition) = (&cx.name, &self.name.topic, self.name.partition);
+        let mirror = &cx.name;
+        let topic = &self.name.topic;
+        let partition = self.name.partition;
         match report {
             Report::Mirroring { offset } => {
                 self.metrics.set_state(self.shown_state());
@@ -308,9 +311,12 @@ impl Partition {
 
     fn report_failure(&self, report: &FailureReport<Instant>, cx: &Context) {
         cx.count(&cx.parts.metrics.failures, report.kind);
-        let (mirror, topic, partition) = (&cx.name, &self.name.topic, self.name.partition);
+        let mirror = &cx.name;
+        let topic = &self.name.topic;
+        let partition = self.name.partition;
         let stored = Reason::read(&report.failure.reason);
-        let (code, reason) = (stored.name(), stored.text);
+        let code = stored.name();
+        let reason = stored.text;
         let retry_in = match report.failure.way_out {
             _ if report.is_repaired => {
                 return info!(%mirror, %topic, partition, code, %reason, "partition diverged");

@@ -399,7 +399,8 @@ impl Partition {
     /// True if the copy is complete and waits for nothing, so that a tick has no work. Most
     /// partitions of a cluster are idle.
     pub(crate) fn is_idle(&self) -> bool {
-        let (state, recorded) = (self.state(), self.recorded.value().state);
+        let state = self.state();
+        let recorded = self.recorded.value().state;
         matches!(
             state,
             State::Copying {

@@ -389,7 +389,8 @@ impl Queue {
         if let Entry::Hole(hole) = &next
             && let Some(Entry::Hole(last)) = self.entries.back_mut().filter(|_| open)
         {
-            (last.end_offset, last.epoch) = (hole.end_offset, hole.epoch);
+            last.end_offset = hole.end_offset;
+            last.epoch = hole.epoch;
             return;
         }
         self.entries.push_back(next);

@@ -53,7 +53,8 @@ impl Samples {
                 ..Self::default()
             };
         }
-        (self.begun_at, self.is_running) = (Some(now), true);
+        self.begun_at = Some(now);
+        self.is_running = true;
     }
 
     /// A difference stays until a read has confirmed or disproved it. True if these offsets had
@@ -87,7 +88,8 @@ impl Samples {
         logs: &Logs,
         now: Instant,
     ) -> Option<VerifiedStatus> {
-        let (offset, at) = (self.verified.end_offset()?, self.equal_at?);
+        let offset = self.verified.end_offset()?;
+        let at = self.equal_at?;
         (self.topic_id == topic_id).then(|| VerifiedStatus {
             offset,
             share: logs.common().map_or(0, |log| self.verified.share(&log)),

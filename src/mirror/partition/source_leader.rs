@@ -76,7 +76,8 @@ impl SourceLeader {
         if self.epoch != LeaderEpoch::NONE && self.epoch != epoch {
             self.unconfirmed_since.get_or_insert_with(Instant::now);
         }
-        (self.epoch, self.is_delayed) = (epoch, false);
+        self.epoch = epoch;
+        self.is_delayed = false;
         true
     }
 

@@ -90,7 +90,8 @@ impl Partitions {
             if let Some(old) = self.by_key.swap_remove(key) {
                 *key = self.next_key;
                 self.next_key = self.next_key.saturating_add(1);
-                let (ids, config) = (old.ids(), old.machine.config().clone());
+                let ids = old.ids();
+                let config = old.machine.config().clone();
                 let partition = Partition {
                     up_to_date: old.up_to_date,
                     progress: old.progress,
@@ -152,10 +153,8 @@ impl Partitions {
         let key = *self.keys.entry(name.clone()).or_insert(self.next_key);
         let partition = self.by_key.entry(key).or_insert_with(|| {
             self.next_key = self.next_key.saturating_add(1);
-            let (config, metrics) = (
-                append_config(&name, 0, cx),
-                cx.parts.metrics.partition(&cx.name, &name),
-            );
+            let config = append_config(&name, 0, cx);
+            let metrics = cx.parts.metrics.partition(&cx.name, &name);
             Partition::new(key, name, ids, config, metrics)
         });
         let is_replaced = partition.destination_topic_id != entry.destination_topic_id;

@@ -87,7 +87,8 @@ impl Leading {
 
     pub(crate) fn reason(&self, now: Instant) -> Option<String> {
         let Some(led) = &self.led else {
-            let (until, error) = (self.failures.paused_until(now)?, self.error.as_ref()?);
+            let until = self.failures.paused_until(now)?;
+            let error = self.error.as_ref()?;
             let pause = rough_time(until.saturating_duration_since(now));
             return Some(Code::TakeoverFailed.with(format!(
                 "cannot lead the partition as a broker, and tries again in {pause}: {error}"
@@ -199,7 +200,8 @@ impl Partition {
     /// Notes the offsets that all replicas have got. False if there are none. A stop may end
     /// without another comparison, so the history needs them now.
     fn take_served(&mut self, led: &Led, outcome: &TakeoverOutcome, cx: &Context) -> bool {
-        let (job, reached) = (&led.job, led.reached.load(Ordering::Relaxed));
+        let job = &led.job;
+        let reached = led.reached.load(Ordering::Relaxed);
         let served = match job.records {
             Some(_) => {
                 let mut sums = outcome.served.iter();

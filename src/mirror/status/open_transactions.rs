@@ -63,7 +63,8 @@ impl OpenTransactions {
         let mut wanted: BTreeMap<BrokerId, Vec<Wanted>> = BTreeMap::new();
         let shown_before = std::mem::take(&mut self.shown);
         partitions.each(keys, |partition| {
-            let (logs, name) = (partition.logs(), partition.name());
+            let logs = partition.logs();
+            let name = partition.name();
             let is_open = partition.shown_state() == PartitionState::Mirroring
                 && matches!(partition.state(), State::Copying { .. })
                 && logs.undecided() > Some(0);
@@ -140,7 +141,8 @@ async fn read(cluster: Cluster, broker: BrokerId, wanted: Vec<Wanted>) -> Respon
     };
     let mut responses = Vec::new();
     for (one, (_, producers)) in wanted.into_iter().zip(producers.unwrap_or_default()) {
-        let (tag, start_offset) = (one.tag, one.last_stable_offset);
+        let tag = one.tag;
+        let start_offset = one.last_stable_offset;
         let mut producers = producers.unwrap_or_default().into_iter();
         if let Some(holder) =
             producers.find(|producer| producer.current_txn_start_offset == start_offset)

@@ -53,7 +53,9 @@ pub(super) fn status(
     now: Instant,
     cx: &Context,
 ) -> PartitionStatus {
-    let (name, logs, state) = (partition.name(), partition.shown_logs(), partition.state());
+    let name = partition.name();
+    let logs = partition.shown_logs();
+    let state = partition.state();
     let retry_at = state.failure().and_then(Failure::retry_at);
     let acknowledged = partition.machine().acknowledged_end();
     PartitionStatus {
@@ -249,7 +251,8 @@ fn distant_source(
 
 /// The first thing that stops a record on its way, for a partition that stands still.
 fn blocker(partition: &Partition, cx: &Context) -> String {
-    let (name, machine) = (partition.name(), partition.machine());
+    let name = partition.name();
+    let machine = partition.machine();
     let Some((broker, _)) = cx.parts.destination.leader(name) else {
         return "waits for a leader at the destination".to_owned();
     };
@@ -284,7 +287,8 @@ fn blocker(partition: &Partition, cx: &Context) -> String {
 
 /// The source has offsets but returns no batch for them.
 fn missing_batch(partition: &Partition) -> Option<String> {
-    let (ends, reading) = (partition.logs().source_ends?, partition.queue().reading());
+    let ends = partition.logs().source_ends?;
+    let reading = partition.queue().reading();
     if reading.is_at_fillers() {
         return Some(format!(
             "waits for the mirror that copies into the source to remove its fillers from offset {} on; if that mirror has ended, remove \
@@ -303,7 +307,8 @@ fn missing_batch(partition: &Partition) -> Option<String> {
 
 /// A transaction holds the partition back. The reason has the command that ends it.
 fn open_transaction(partition: &Partition, cx: &Context) -> Option<String> {
-    let (open, name) = (partition.state().held_back_by()?, partition.name());
+    let open = partition.state().held_back_by()?;
+    let name = partition.name();
     let since = open.started_at_ms.map_or_else(String::new, |ms| {
         let at = UNIX_EPOCH + Duration::from_millis(u64::try_from(ms).unwrap_or(0));
         format!(" since {}", humantime::format_rfc3339_seconds(at))

@@ -20,8 +20,8 @@ use crate::response::Response;
 const READ_EVERY: Duration = Duration::from_secs(2);
 
 pub(crate) fn read_resting_ends(partitions: &mut Partitions, cx: &Context, effects: &mut Effects) {
-    let (mut at_source, mut at_destination) =
-        (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut at_source = BTreeMap::<_, Vec<_>>::new();
+    let mut at_destination = BTreeMap::<_, Vec<_>>::new();
     let resting = partitions.iter_mut().filter(|one| !one.state().has_work());
     for partition in resting.filter(|one| {
         matches!(
@@ -46,7 +46,8 @@ pub(crate) fn read_resting_ends(partitions: &mut Partitions, cx: &Context, effec
                 .push(partition.target());
         }
     }
-    let (source, destination) = (cx.parts.source.clone(), cx.parts.destination.clone());
+    let source = cx.parts.source.clone();
+    let destination = cx.parts.destination.clone();
     effects.send(async move {
         let at_source = at_source
             .into_iter()

@@ -38,7 +38,8 @@ pub(super) fn log(
     now: Instant,
     cx: &Context,
 ) {
-    let (mut still, mut going) = (0_usize, 0_usize);
+    let mut still = 0_usize;
+    let mut going = 0_usize;
     for partition in partitions.iter_mut() {
         match partition.update_progress(now, waits(partition, now, long_poll)) {
             Some(Motion::StandsStill { since }) => {
@@ -55,7 +56,8 @@ pub(super) fn log(
             }
             Some(Motion::GoesOn) if going < NAMED_AT_ONCE => {
                 going += 1;
-                let (name, state) = (partition.name(), partition.shown_state());
+                let name = partition.name();
+                let state = partition.shown_state();
                 info!(mirror = %cx.name, topic = %name.topic, partition = name.partition, %state, "partition no longer stands still");
             }
             Some(Motion::GoesOn) | None => {}

@@ -27,7 +27,8 @@ pub(crate) fn read_unfetched_ends(partitions: &Partitions, cx: &Context, effects
     if !cx.parts.source_contact.view().reachable {
         return;
     }
-    let (now, mut by_broker) = (Instant::now(), BTreeMap::<_, Vec<_>>::new());
+    let now = Instant::now();
+    let mut by_broker = BTreeMap::<_, Vec<_>>::new();
     for partition in partitions.iter() {
         if has_outdated_ends(partition, now)
             && partition.has_same_topics(cx)

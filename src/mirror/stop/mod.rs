@@ -71,7 +71,9 @@ pub(super) fn inputs(
     is_in_backlog: bool,
     cx: &Context,
 ) -> StopInputs<Instant> {
-    let (now, machine, name) = (Instant::now(), partition.machine(), partition.name());
+    let now = Instant::now();
+    let machine = partition.machine();
+    let name = partition.name();
     let found = cx.parts.destination.leaders().topic_id(&name.topic);
     let can_append = machine.cursor().is_some() || partition.state().incomparable().is_some();
     // The control record waits until it rolls the segment, and the end of the stop waits for the

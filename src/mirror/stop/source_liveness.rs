@@ -57,10 +57,8 @@ pub(super) fn read_ends(
     wanted: Vec<(Tag, TopicPartition)>,
     cx: &Context,
 ) -> impl Future<Output = Response> + use<> {
-    let (cluster, contact) = (
-        cx.parts.source.clone(),
-        Arc::clone(&cx.parts.source_contact),
-    );
+    let cluster = cx.parts.source.clone();
+    let contact = Arc::clone(&cx.parts.source_contact);
     let is_silent = silent_for(cx) > cx.parts.config.fetch.max_wait;
     async move {
         let any_broker = async {

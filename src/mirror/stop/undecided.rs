@@ -27,7 +27,8 @@ pub(crate) fn read_undecided(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let ((tag, name), end_offset) = (partition.target(), range.end);
+    let (tag, name) = partition.target();
+    let end_offset = range.end;
     let log = Log::new(&cx.parts.source, &name, partition.source_topic_id());
     let mut reader = log.with_patience(READ_TIMEOUT).read(range, false);
     let read = async move {
@@ -64,7 +65,8 @@ pub(crate) fn undecided_read(
         None if !is_dead(cx) && since.elapsed() < RECORDS => Event::SourceSilent,
         None => Event::GiveUp(Shortfall::Undecided),
         Some(found) => {
-            let (name, open) = (partition.name(), found.open());
+            let name = partition.name();
+            let open = found.open();
             if !open.is_empty() {
                 warn!(
                     mirror = %cx.name, topic = %name.topic, partition = name.partition, producer_ids = ?open,

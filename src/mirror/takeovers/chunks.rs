@@ -174,8 +174,9 @@ impl Chunks {
 
     fn add(&mut self, batch: &RawBatch) -> Result<(), String> {
         let header = &batch.header;
-        let (offset, end_offset, size) =
-            (header.base_offset, header.end_offset(), header.size_bytes);
+        let offset = header.base_offset;
+        let end_offset = header.end_offset();
+        let size = header.size_bytes;
         // A follower checks no size, but fails for a batch that is larger than a segment.
         if size > self.limits.batch_bytes {
             return Err(format!(
@@ -206,7 +207,8 @@ impl Chunks {
             open.slices.extend(rewrite_for_follower(batch, &stamp));
             u64::try_from(header.record_count).unwrap_or(0)
         };
-        let (sum, epoch) = (self.sum, header.partition_leader_epoch);
+        let sum = self.sum;
+        let epoch = header.partition_leader_epoch;
         self.sum = Served {
             end_offset,
             epoch,

@@ -119,7 +119,8 @@ impl Feed {
     /// Another leader refuses this request, because it names the epoch of the leader that has
     /// confirmed the copy.
     fn wanted(&self, partition_bytes: usize) -> Wanted {
-        let (reading, bytes) = (self.chunks.reading(), partition_bytes.min(self.fetch_bytes));
+        let reading = self.chunks.reading();
+        let bytes = partition_bytes.min(self.fetch_bytes);
         Wanted {
             partition: self.partition.clone(),
             topic_id: self.topic_id,
@@ -131,13 +132,15 @@ impl Feed {
     }
 
     fn fail(&mut self, error: String) {
-        (self.error, self.has_ended) = (Some(error), true);
+        self.error = Some(error);
+        self.has_ended = true;
     }
 
     /// Takes the partition's part of a response. Only the partition that `is_first` in the request
     /// is sure to get a batch, if there is one.
     fn take(&mut self, fetched: Fetched, is_first: bool) -> Result<(), String> {
-        let (offset, code) = (self.chunks.reading().offset, fetched.error_code);
+        let offset = self.chunks.reading().offset;
+        let code = fetched.error_code;
         if !code.is_none() {
             return Err(format!(
                 "the source refuses a Fetch at offset {offset} with {code}"
@@ -303,7 +306,8 @@ impl Source {
         if !pause.is_zero() {
             sleep(pause).await;
         }
-        let (sent_at, cluster) = (Instant::now(), self.cluster.clone());
+        let sent_at = Instant::now();
+        let cluster = self.cluster.clone();
         let fetching =
             Fetcher::without_session().fetch(cluster, broker, LANE, wanted, limits, PATIENCE);
         let response = match timeout(PATIENCE, Box::pin(fetching)).await {
@@ -336,7 +340,8 @@ impl Source {
         let is_throttled = found.as_ref().is_ok_and(BTreeMap::is_empty);
         let mut changed = Vec::new();
         for (place, feed) in requested.into_iter().enumerate().rev() {
-            let (offset, before) = (feed.chunks.reading().offset, feed.chunks.sum());
+            let offset = feed.chunks.reading().offset;
+            let before = feed.chunks.sum();
             let taken = match found.as_mut().map(|found| found.remove(&feed.partition)) {
                 Ok(Some(fetched)) => {
                     if fetched.error_code.is_none() {

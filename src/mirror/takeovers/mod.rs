@@ -94,7 +94,8 @@ fn job(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Optio
     if let Some(prefix) = partition.state().prefix() {
         return jump(prefix.end_offset);
     }
-    let (queue, logs) = (partition.queue(), partition.logs());
+    let queue = partition.queue();
+    let logs = partition.logs();
     // A stop reads undecided records with its own list of transactions, and a fill with a stage
     // must end as it has begun.
     if partition.undecided().is_some() || partition.fill_stage() != FillStage::None {
@@ -315,7 +316,9 @@ impl Takeovers {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let (mut members, mut loads, mut feeds) = (Vec::new(), Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut loads = Vec::new();
+        let mut feeds = Vec::new();
         partitions.each(keys, |partition| {
             let Some((job, permit, reached)) = partition.begin_takeover(cx) else {
                 return;
@@ -373,7 +376,8 @@ impl Takeovers {
             return;
         };
         self.reserved = None;
-        (self.may_have_leftovers, self.is_tidied) = (true, false);
+        self.may_have_leftovers = true;
+        self.is_tidied = false;
         self.tidy_at = self.tidy_at.max(Instant::now() + TIDY_PAUSE);
         cx.parts.destination.request_refresh();
         let rest = (cx.parts.config.fill.threshold / 2).min(LONGEST_REST);
@@ -384,7 +388,8 @@ impl Takeovers {
             self.rest_until = Instant::now() + rest;
             effects.wake_at(self.rest_until, Timer::Takeover);
         }
-        let (mut errors, mut paused) = (Vec::new(), Vec::new());
+        let mut errors = Vec::new();
+        let mut paused = Vec::new();
         partitions.each(&members, |partition| {
             let outcome = outcomes.remove(partition.name()).unwrap_or_else(|| {
                 let error = "the task of the takeover has ended without a result".to_owned();
@@ -394,7 +399,8 @@ impl Takeovers {
             let error = partition.end_takeover(outcome, cx, effects);
             paused.extend(error.map(|error| (partition.name().clone(), error)));
         });
-        let (mirror, took) = (&cx.name, begun_at.elapsed());
+        let mirror = &cx.name;
+        let took = begun_at.elapsed();
         match errors.first() {
             None => {
                 cx.count(&cx.parts.metrics.turns, "done");
@@ -435,7 +441,8 @@ impl Takeovers {
         effects: &mut Effects,
     ) {
         if self.may_have_leftovers {
-            let (leaders, us) = (cx.parts.destination.leaders(), takeover.broker_id());
+            let leaders = cx.parts.destination.leaders();
+            let us = takeover.broker_id();
             let mut shown = partitions
                 .iter()
                 .filter_map(|one| leaders.partition(one.name()));
@@ -446,7 +453,8 @@ impl Takeovers {
             return;
         }
         self.running = Some(Running::Tidy);
-        let (mut task, takeover) = (JoinSet::new(), takeover.clone());
+        let mut task = JoinSet::new();
+        let takeover = takeover.clone();
         task.spawn(async move { takeover.tidy().await });
         effects.send(async move { Response::Tidied(task.join_next().await.and_then(Result::ok)) });
     }
@@ -509,7 +517,8 @@ async fn lead(
     }
     for feed in feeds {
         if let Some(outcome) = outcomes.get_mut(&feed.partition) {
-            (outcome.served, outcome.source_error) = (feed.served, feed.error);
+            outcome.served = feed.served;
+            outcome.source_error = feed.error;
         }
     }
     outcomes

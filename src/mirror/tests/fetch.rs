@@ -261,7 +261,8 @@ async fn the_entries_of_a_queue_count_against_the_memory() {
 async fn backlogs_leave_memory_for_long_polls() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
-    let (memory, mut held) = (&mut harness.mirror.memory, Vec::new());
+    let memory = &mut harness.mirror.memory;
+    let mut held = Vec::new();
     while memory.has_room_for_backlog(BrokerId(1), 1 << 20) {
         held.push(memory.hold(BrokerId(1), 1 << 20));
     }

@@ -234,7 +234,8 @@ impl Harness {
     /// The destination's leader responds where its log ends.
     pub(super) fn end_read(&mut self, key: PartitionKey, end: i64) {
         let partition = self.partition(key);
-        let (tag, (_, leader_epoch)) = (partition.tag(), partition.destination().leader().unwrap());
+        let tag = partition.tag();
+        let (_, leader_epoch) = partition.destination().leader().unwrap();
         let read = EndRead {
             leader_epoch,
             log_end_offset: end,
@@ -256,7 +257,8 @@ impl Harness {
     /// The destination's log has stood still, and is the source's up to `end`.
     pub(super) fn agree(&mut self, key: PartitionKey, end: i64) {
         let partition = self.partition(key);
-        let (tag, pair) = (partition.tag(), partition.source().fetcher().unwrap());
+        let tag = partition.tag();
+        let pair = partition.source().fetcher().unwrap();
         self.handle(Response::Partitions(vec![(
             tag,
             PartitionResponse::Producer(Some(None)),
@@ -322,7 +324,8 @@ impl Harness {
     /// The destination's leader responds to a request of control batches.
     pub(super) fn filled(&mut self, key: PartitionKey, response: FillResponse) {
         let partition = self.partition(key);
-        let (tag, broker) = (partition.tag(), partition.destination().broker().unwrap());
+        let tag = partition.tag();
+        let broker = partition.destination().broker().unwrap();
         self.handle(Response::Filled(
             MarkerLane {
                 broker,

@@ -25,7 +25,8 @@ impl Harness {
     fn with_takeover() -> Self {
         let mut harness = Self::new();
         let config = Config::parse("test", &format!("{CONFIG}{TAKEOVER}")).unwrap();
-        let (table, parts) = (&config.destination, &mut harness.mirror.cx.parts);
+        let table = &config.destination;
+        let parts = &mut harness.mirror.cx.parts;
         parts.config.fill.method = Method::Takeover;
         parts.takeover = Some(Takeover::new(
             parts.destination.clone(),

@@ -36,7 +36,8 @@ fn key(world: &World) -> u64 {
 fn settle(mut world: World, ready: &mut HashSet<u64>) -> Result<(), Fault> {
     const MOST_EVENTS: usize = 60;
     world.budget = Budget::default();
-    let (mut passed, mut events) = (Vec::new(), Vec::new());
+    let mut passed = Vec::new();
+    let mut events = Vec::new();
 
     while !ready.contains(&key(&world)) && !world.is_ready() {
         passed.push(key(&world));

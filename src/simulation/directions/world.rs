@@ -156,7 +156,8 @@ impl World {
     /// True if the standby has the records of the active cluster, and the applications can write.
     pub(super) fn is_ready(&self) -> bool {
         let is_ready_with = |active: usize| {
-            let (source, standby) = (&self.sites[active], &self.sites[1 - active]);
+            let source = &self.sites[active];
+            let standby = &self.sites[1 - active];
             let records = |site: &Site| site.log.as_ref().map(|log| log.records.clone());
             standby.stored.is_copying()
                 && !standby.has_lost_configs
@@ -235,7 +236,8 @@ impl World {
     }
 
     fn snapshot(&self, side: usize) -> Snapshot {
-        let (here, there) = (&self.sites[side], &self.sites[1 - side]);
+        let here = &self.sites[side];
+        let there = &self.sites[1 - side];
         let view = here.view.clone().unwrap_or_default();
         let link = match here.view {
             None => Link::Unreadable,

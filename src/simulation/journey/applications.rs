@@ -168,7 +168,8 @@ impl Applications {
     /// Starts the applications at a cluster. They create the topics and partitions that it lacks.
     pub(super) fn start_at(&mut self, cluster: &Kafka) {
         info!("the applications start at {}", cluster.state().name);
-        (self.cluster, self.is_running) = (cluster.clone(), true);
+        self.cluster = cluster.clone();
+        self.is_running = true;
         self.transactions.clear();
         let share = one_of(&[0, 30, 100]);
         self.quiet = self
@@ -399,7 +400,8 @@ impl Applications {
     /// The offset at which a group goes on; without a valid commit, the end of the log. No unread
     /// record may lie below a commit.
     fn position(&self, group: usize, partition: &TopicPartition) -> i64 {
-        let (name, mut state) = (GROUPS[group], self.cluster.state());
+        let name = GROUPS[group];
+        let mut state = self.cluster.state();
         let committed = state.group(name).offsets.get(partition);
         let committed = committed.map_or(-1, |commit| commit.offset);
         let log = log(&mut state, partition);
@@ -489,7 +491,8 @@ impl Applications {
 
     /// A group reads some records and commits.
     pub(super) fn consume(&mut self) {
-        let (group, partition) = (below(GROUPS.len()), one_of(&self.partitions()));
+        let group = below(GROUPS.len());
+        let partition = one_of(&self.partitions());
         self.read_some(group, &partition);
         if group == 1 && self.has_open_commit && !self.is_fenced(&partition) {
             self.cluster.state().group(GROUPS[group]).unstable = [partition].into();
@@ -498,7 +501,8 @@ impl Applications {
 
     /// An operator sets the offset of a group, forwards or backwards.
     pub(super) fn reset_group(&mut self) {
-        let (group, partition) = (below(GROUPS.len()), one_of(&self.partitions()));
+        let group = below(GROUPS.len());
+        let partition = one_of(&self.partitions());
         self.position(group, &partition);
         let mut state = self.cluster.state();
         let log = log(&mut state, &partition);
@@ -542,7 +546,8 @@ impl Applications {
 }
 
 pub(super) fn commits(cluster: &Kafka) -> Commits {
-    let (mut state, mut commits) = (cluster.state(), Commits::new());
+    let mut state = cluster.state();
+    let mut commits = Commits::new();
     for group in GROUPS {
         for (partition, commit) in &state.group(group).offsets {
             commits.insert((group, partition.clone()), commit.offset);

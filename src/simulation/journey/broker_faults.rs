@@ -22,7 +22,8 @@ pub(super) async fn cause(world: &World) {
 }
 
 async fn disturb(world: &World, cluster: &Kafka) {
-    let (name, is_allowed) = (cluster.state().name, || world.events.get() >= Events::Kills);
+    let name = cluster.state().name;
+    let is_allowed = || world.events.get() >= Events::Kills;
     loop {
         let has_guest = |state: &mut State| state.has_guest_replica().then_some(());
         let in_takeover = cluster

@@ -89,7 +89,8 @@ impl Deployment {
         first_port: u16,
     ) -> Self {
         let count = if chance(15) { 2 } else { 1 };
-        let (from, to) = (source.state().name, destination.state().name);
+        let from = source.state().name;
+        let to = destination.state().name;
         Self {
             name: format!("{from}-to-{to}"),
             source: source.clone(),
@@ -118,13 +119,12 @@ impl Deployment {
             rescue,
             has_pair,
         } = self.settings;
-        let (source, destination) = (
-            self.source.bootstrap_servers(),
-            self.destination.bootstrap_servers(),
-        );
+        let source = self.source.bootstrap_servers();
+        let destination = self.destination.bootstrap_servers();
         let controller = self.destination.address();
         let takeover_port = port + 1_000;
-        let (from, to) = (self.source.state().name, self.destination.state().name);
+        let from = self.source.state().name;
+        let to = self.destination.state().name;
         let pair = match has_pair {
             true => format!(r#"pair = "{to}-to-{from}""#),
             false => String::new(),
@@ -250,7 +250,8 @@ impl Deployment {
 
     /// Runs a command for this mirror at one of its processes.
     pub(super) fn command(&self, words: &str) -> impl Future<Output = Outcome> + use<> {
-        let (count, next) = (self.processes.len(), Rc::clone(&self.next_listener));
+        let count = self.processes.len();
+        let next = Rc::clone(&self.next_listener);
         let random = below(count);
         let place = next.take().unwrap_or(random) % count;
         let port = self.processes[place].port;
@@ -264,7 +265,8 @@ impl Deployment {
             Output::Stderr.take();
             let (command, flags) = CommandLine::read(line.split(' ')).unwrap();
             let result = call(command, &flags).await.map(|code| code == 0);
-            let (output, errors) = (Output::Stdout.take(), Output::Stderr.take());
+            let output = Output::Stdout.take();
+            let errors = Output::Stderr.take();
             let error = result
                 .as_ref()
                 .err()

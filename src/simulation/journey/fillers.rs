@@ -82,7 +82,8 @@ impl Watch {
 
     fn check_logs(&mut self, state: &mut State) {
         for (key, value) in &self.recorded {
-            let (name, stage) = (&key.partition, value.fill_stage);
+            let name = &key.partition;
+            let stage = value.fill_stage;
             let Ok(partition) = state.partition(&name.topic, name.partition) else {
                 continue;
             };

@@ -94,7 +94,8 @@ impl Pair<'_> {
         ends.iter().any(|(one, end)| {
             let found = copy.partition(&one.topic, one.partition);
             let copied = found.map_or(0, |found| {
-                let (last, log_end) = (found.log.committed().pop(), found.log.end());
+                let last = found.log.committed().pop();
+                let log_end = found.log.end();
                 log_end - i64::from(last.is_none_or(|last| last.offset + 1 < log_end))
             });
             *end > copied.max(0)
@@ -139,9 +140,11 @@ impl Pair<'_> {
         if self.copy.state().has_guest_replica() {
             return Err("a partition has a replica on truemirror".to_owned());
         }
-        let (mut source, mut copy) = (self.source.state(), self.copy.state());
+        let mut source = self.source.state();
+        let mut copy = self.copy.state();
         for partition in self.applications.partitions() {
-            let (topic, index) = (&partition.topic, partition.partition);
+            let topic = &partition.topic;
+            let index = partition.partition;
             let (Ok(source), Ok(copy)) =
                 (source.partition(topic, index), copy.partition(topic, index))
             else {
@@ -163,15 +166,18 @@ impl Pair<'_> {
     /// The copy has the source's records up to its own last record. It may lack the later ones.
     pub(super) fn has_first_records(&self) -> Result<(), String> {
         let needed = self.applications.needed();
-        let (mut source, mut copy) = (self.source.state(), self.copy.state());
+        let mut source = self.source.state();
+        let mut copy = self.copy.state();
         for partition in self.applications.partitions() {
-            let (topic, index) = (&partition.topic, partition.partition);
+            let topic = &partition.topic;
+            let index = partition.partition;
             let (Ok(source), Ok(copy)) =
                 (source.partition(topic, index), copy.partition(topic, index))
             else {
                 continue;
             };
-            let (originals, mut copied) = (source.log.committed(), copy.log.committed());
+            let originals = source.log.committed();
+            let mut copied = copy.log.committed();
             copied.retain(|one| number(one).is_some() && one.offset >= source.log.start());
             let is_compacted =
                 self.applications.topics()[topic].configs["cleanup.policy"].contains("compact");
@@ -199,7 +205,8 @@ impl Pair<'_> {
     }
 
     pub(super) fn has_commits(&self, commits: &Commits) -> Result<(), String> {
-        let (mut source, mut copy) = (self.source.state(), self.copy.state());
+        let mut source = self.source.state();
+        let mut copy = self.copy.state();
         for ((group, partition), &committed) in commits {
             let found = copy.partition(&partition.topic, partition.partition);
             let (start, expired) =
@@ -238,14 +245,16 @@ impl Pair<'_> {
     /// No group of the source would go to the end of a stopped copy and pass unread records. If the
     /// operator `is_warned`, a group may lack all commits of a topic.
     pub(super) fn has_valid_commits(&self, is_warned: bool) -> Result<(), String> {
-        let (mut source, mut copy) = (self.source.state(), self.copy.state());
+        let mut source = self.source.state();
+        let mut copy = self.copy.state();
         for (index, group) in GROUPS.into_iter().enumerate() {
             let commits = copy.group(group).offsets.clone();
             for partition in source.group(group).offsets.keys() {
                 let Ok(found) = copy.partition(&partition.topic, partition.partition) else {
                     continue;
                 };
-                let (log, commit) = (&found.log, commits.get(partition).map(|one| one.offset));
+                let log = &found.log;
+                let commit = commits.get(partition).map(|one| one.offset);
                 let is_valid = match commit {
                     // The retention of the stopped topic can overtake a group, as at the source.
                     Some(offset) => offset.max(log.expired_end) >= log.start(),
@@ -307,7 +316,8 @@ fn equal(source: &Log, copy: &Log, is_compacted: bool) -> Result<(), String> {
         }
         records
     };
-    let (source, copy) = (shown(source), shown(copy));
+    let source = shown(source);
+    let copy = shown(copy);
     let brief = |records: &[Record]| {
         records
             .iter()

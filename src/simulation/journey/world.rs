@@ -60,10 +60,8 @@ impl World {
             .zip(names)
             .map(|(port, name)| Kafka::new(name, port, one_of(&BROKERS)))
             .collect();
-        let (clock_behind_ms, failing) = (
-            if chance(5) { 7_200_000 } else { 0 },
-            if chance(20) { 0.5 } else { 0.0 },
-        );
+        let clock_behind_ms = if chance(5) { 7_200_000 } else { 0 };
+        let failing = if chance(20) { 0.5 } else { 0.0 };
         let has_authorizer = has_pair && chance(85);
         for cluster in &clusters {
             let mut state = cluster.state();
@@ -71,7 +69,8 @@ impl World {
                 state.add_authorizer();
             }
             state.clock_behind_ms = clock_behind_ms;
-            (state.faults.closed, state.faults.lost) = (failing, failing);
+            state.faults.closed = failing;
+            state.faults.lost = failing;
             if chance(20) {
                 state
                     .defaults
@@ -104,7 +103,8 @@ impl World {
             let is_apart = |name: &String| {
                 of_mirror(name, STATE_PARTITIONS) != of_mirror(&neighbour.name, STATE_PARTITIONS)
             };
-            (neighbour.name, neighbour.is_installed) = (names.find(is_apart).unwrap(), true);
+            neighbour.name = names.find(is_apart).unwrap();
+            neighbour.is_installed = true;
             RefCell::new(neighbour)
         });
         let world = Self {
@@ -151,7 +151,8 @@ impl World {
         for (cluster, cleaner) in clusters.iter().zip([Cleaner::On, cleaner]) {
             let mut state = cluster.state();
             state.add_cleaner(cleaner);
-            (state.faults.closed, state.faults.lost) = (failing, failing);
+            state.faults.closed = failing;
+            state.faults.lost = failing;
         }
         let settings = Settings {
             include: "t.*",
@@ -164,7 +165,8 @@ impl World {
             mirror.fill_method = Some(method);
             RefCell::new(mirror)
         });
-        let (kills, removals) = (one_of(&[0, 1, 3]), one_of(&[0, 0, 4]));
+        let kills = one_of(&[0, 1, 3]);
+        let removals = one_of(&[0, 0, 4]);
         info!(
             method,
             ?cleaner,
@@ -251,7 +253,8 @@ impl World {
             let now_ms = state.now_ms();
             let found = state.partition(&partition.topic, partition.partition);
             let log = &mut found.unwrap().log;
-            let (before, records) = (numbers(log), log.committed());
+            let before = numbers(log);
+            let records = log.committed();
             shrink(log);
             self.applications
                 .borrow()
@@ -312,11 +315,13 @@ impl World {
             })
             .flatten();
         let removed = cluster.change(|state| {
-            let (name, topic) = (state.name, &*partition.topic);
+            let name = state.name;
+            let topic = &*partition.topic;
             state.partition(topic, partition.partition).ok()?;
             let policy = state.config(topic, "cleanup.policy");
             let deletes = policy.contains("delete") && (read.is_some() || state.config(topic, "retention.ms") != "-1");
-            let (young, now_ms) = (state.young(topic), state.now_ms());
+            let young = state.young(topic);
+            let now_ms = state.now_ms();
             let compacts = policy.contains("compact") && (!deletes || chance(70));
             if compacts && !state.may_compact(topic, partition.partition) {
                 return None;
@@ -326,7 +331,8 @@ impl World {
             let stable = log.last_stable();
             let end = one_of(&[stable, offset_between(log.start(), stable)]);
             if compacts {
-                let (end, records) = (end.min(log.end_before(young)), log.committed());
+                let end = end.min(log.end_before(young));
+                let records = log.committed();
                 info!(cluster = name, %partition, end, "the cleaner works");
                 log.compact(end);
                 self.applications.borrow().assert_cleanable(&partition, &records, log, now_ms);
@@ -413,7 +419,8 @@ impl World {
             };
             found.log.uploaded_end = 0;
             let before = found.log.committed();
-            let (start, end) = (found.log.start(), found.log.end());
+            let start = found.log.start();
+            let end = found.log.end();
             found.lose_tail(one_of(&[
                 start,
                 offset_between(start, end),

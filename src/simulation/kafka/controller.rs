@@ -78,7 +78,8 @@ impl State {
     }
 
     pub(super) fn settle_partitions(&mut self) {
-        let (electorate, live) = (self.electorate(), self.live_brokers());
+        let electorate = self.electorate();
+        let live = self.live_brokers();
         self.partitions().for_each(|one| one.settle(&electorate));
         if !live.contains(&self.coordinator) {
             self.coordinator = live.first().copied().unwrap_or(1);

@@ -76,7 +76,8 @@ impl Group {
     /// Removes members without a session, and begins the next generation when all others have
     /// joined.
     fn advance(&mut self) {
-        let (before, waits) = (self.members.len(), self.is_rebalancing);
+        let before = self.members.len();
+        let waits = self.is_rebalancing;
         self.members.retain(|_, member| {
             (waits && member.has_joined) || member.last_contact.elapsed() < member.session
         });
@@ -85,7 +86,8 @@ impl Group {
         }
         if self.is_rebalancing && self.members.values().all(|member| member.has_joined) {
             self.generation += 1;
-            (self.is_rebalancing, self.assignments) = (false, None);
+            self.is_rebalancing = false;
+            self.assignments = None;
             self.members
                 .values_mut()
                 .for_each(|member| member.last_contact = Instant::now());

@@ -145,7 +145,8 @@ impl Log {
 
     /// Whole batches with these offsets, at least one, and the offset behind them.
     pub(crate) fn read(&self, offsets: Range<i64>, max_bytes: usize) -> (Bytes, i64) {
-        let (mut read, mut end) = (BytesMut::new(), offsets.start);
+        let mut read = BytesMut::new();
+        let mut end = offsets.start;
         let is_below = |batch: &RawBatch| batch.header.end_offset() <= offsets.start;
         for batch in &self.batches[self.batches.partition_point(is_below)..] {
             let is_full = !read.is_empty() && read.len() + batch.bytes.len() > max_bytes;
@@ -170,7 +171,8 @@ impl Log {
         if !header.has(BatchHeader::TRANSACTIONAL) {
             return true;
         }
-        let (by, base) = (header.producer_id, header.base_offset);
+        let by = header.producer_id;
+        let base = header.base_offset;
         let open_from = self.producers.get(&by).and_then(|known| known.open_from);
 
         !header.has(BatchHeader::CONTROL)
@@ -434,7 +436,8 @@ impl Log {
         }
         self.batches.retain(|batch| batch.header.base_offset < end);
         self.epochs.retain(|(_, start)| *start < end);
-        (self.start, self.end) = (self.start.min(end), end);
+        self.start = self.start.min(end);
+        self.end = end;
         self.active = self.active.filter(|first| first.base_offset < end);
         self.cleaned_end = self.cleaned_end.min(end);
         self.replicated_end = self.replicated_end.map(|known| known.min(end));
@@ -491,7 +494,8 @@ impl Log {
             .flat_map(records)
             .map(|record| (record.key, record.offset))
             .collect();
-        let (mut cleaned, mut in_transaction) = (Vec::new(), BTreeSet::new());
+        let mut cleaned = Vec::new();
+        let mut in_transaction = BTreeSet::new();
         for (index, batch) in dirty.iter().enumerate() {
             let header = batch.header;
             let by = header.producer_id;

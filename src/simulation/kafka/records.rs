@@ -31,7 +31,8 @@ const MOST_FILLED: i64 = 50_000;
 
 impl Kafka {
     pub(super) async fn produce(&self, broker: i32, request: ProduceRequest) -> ProduceResponse {
-        let (acks, timeout_ms) = (request.acks, request.timeout_ms);
+        let acks = request.acks;
+        let timeout_ms = request.timeout_ms;
         let mut response = self.write(|state| state.produce(broker, request));
         if acks == -1 {
             let results = response
@@ -156,11 +157,9 @@ impl State {
         wanted: &FetchPartition,
     ) -> Result<PartitionData, ErrorCode> {
         let name = self.name_of(&topic.topic, topic.topic_id)?;
-        let (has_epochs, is_empty, is_short) = (
-            !self.has_lost_epochs,
-            chance(self.faults.empty),
-            chance(self.short_fetches),
-        );
+        let has_epochs = !self.has_lost_epochs;
+        let is_empty = chance(self.faults.empty);
+        let is_short = chance(self.short_fetches);
         // A consumer may read from a follower (KIP-392).
         let partition = self.partition(&name, wanted.partition)?;
         let follows = request.replica_state.replica_id < BrokerId(0) && partition.has_real_leader();

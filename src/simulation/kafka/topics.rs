@@ -102,7 +102,8 @@ impl State {
     /// Each broker gets a replica. The first two partitions of a topic have one leader, so they
     /// share their requests.
     pub(crate) fn widen(&mut self, name: &str, count: usize) {
-        let (electorate, first) = (self.electorate(), self.topics.len());
+        let electorate = self.electorate();
+        let first = self.topics.len();
         let partitions = &mut self.topics.get_mut(name).unwrap().partitions;
         for index in partitions.len()..count {
             let ring = self.brokers.keys().copied().cycle().skip(first + index / 2);
@@ -230,7 +231,8 @@ impl State {
         &self,
         request: DescribeConfigsRequest,
     ) -> DescribeConfigsResponse {
-        let (none, mut of_broker) = (Configs::new(), broker_configs());
+        let none = Configs::new();
+        let mut of_broker = broker_configs();
         of_broker.extend(self.cleaner_configs());
         let results = request.resources.into_iter().map(|resource| {
             let result = DescribeConfigsResult::default()

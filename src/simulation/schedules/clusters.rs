@@ -99,8 +99,10 @@ impl Log {
         let mut options = BatchOptions::plain(Codec::None);
         options.last_offset_delta = Some(i32::try_from(count - 1).unwrap());
         if let Some(producer_id) = by {
-            (options.flags, options.base_sequence) = (BatchHeader::TRANSACTIONAL, 0);
-            (options.producer_id, options.producer_epoch) = (producer_id, ProducerEpoch(0));
+            options.flags = BatchHeader::TRANSACTIONAL;
+            options.base_sequence = 0;
+            options.producer_id = producer_id;
+            options.producer_epoch = ProducerEpoch(0);
         }
         self.append(&encode_batch(&records, 0, &options).unwrap());
     }

@@ -125,7 +125,8 @@ impl World {
     }
 
     fn note(&mut self, words: impl AsRef<str>) {
-        let (at, words) = (self.begun.elapsed().as_millis(), words.as_ref());
+        let at = self.begun.elapsed().as_millis();
+        let words = words.as_ref();
         writeln!(self.story, "{at:>7} ms  {words}").unwrap();
     }
 
@@ -134,7 +135,8 @@ impl World {
         let by = self
             .chance(40)
             .then(|| ProducerId(self.rng.random_range(1..4)));
-        let (ends, commits) = (self.chance(50), self.chance(60));
+        let ends = self.chance(50);
+        let commits = self.chance(60);
         let count = self.rng.random_range(1..6);
         let hole = if self.chance(30) { count / 2 } else { count };
         let is_shared = self.chance(60);
@@ -227,10 +229,8 @@ impl World {
                 cluster.revive();
             }
             4 if side == Side::Destination => {
-                let (frozen, is_replaced) = (
-                    cluster.state().topics["t"].partitions[0].leader,
-                    self.chance(50),
-                );
+                let frozen = cluster.state().topics["t"].partitions[0].leader;
+                let is_replaced = self.chance(50);
                 self.note(format!(
                     "broker {frozen:?} of the {side} is frozen; another broker leads: {is_replaced}"
                 ));
@@ -273,7 +273,8 @@ impl World {
     fn restart(&mut self, at: usize) {
         self.note(format!("process {at} is killed and started again"));
         let rng = StdRng::seed_from_u64(self.rng.random());
-        let (source, destination) = (&self.source, &self.destination);
+        let source = &self.source;
+        let destination = &self.destination;
         let new = Process::start(source, destination, &self.states, self.threshold, rng);
         self.only_owners_wrote();
         drop(std::mem::replace(&mut self.processes[at], new));
@@ -309,7 +310,8 @@ impl World {
     /// The group gives the partition to the other process: once the owner has released it, or when
     /// the owner's session has ended.
     async fn hand_over(&mut self) {
-        let (from, to) = (self.owner, 1 - self.owner);
+        let from = self.owner;
+        let to = 1 - self.owner;
         if self.processes[to].is_frozen() {
             return;
         }
@@ -345,7 +347,8 @@ impl World {
     /// The owner is frozen for longer than its session. The other process copies and removes
     /// records meanwhile. The former owner wakes up, and needs some time to join again.
     async fn freeze_beyond_session(&mut self) {
-        let (from, to) = (self.owner, 1 - self.owner);
+        let from = self.owner;
+        let to = 1 - self.owner;
         self.note(format!("process {from} is frozen beyond its session"));
         self.processes[from].freeze(true);
         self.processes[from].expire();
@@ -368,7 +371,8 @@ impl World {
 
     async fn order(&mut self, change: TopicChange) {
         self.note(format!("the operator says {change:?}"));
-        let (mirror, topic) = (key().mirror, key().partition.topic);
+        let mirror = key().mirror;
+        let topic = key().partition.topic;
         let respond = self
             .operator
             .change_topics(mirror, vec![topic], change, None, false);

@@ -57,8 +57,10 @@ impl World {
         if wanted == PartitionState::Mirroring && found.fill_stage != FillStage::None {
             return Some(format!("it still fills a gap: {found:?}"));
         }
-        let (source, destination) = (self.source.state(), self.destination.state());
-        let (from, to) = (source.log(), destination.log());
+        let source = self.source.state();
+        let destination = self.destination.state();
+        let from = source.log();
+        let to = destination.log();
         let mut neighbours = source.neighbours().zip(destination.neighbours());
         if wanted == PartitionState::Mirroring
             && neighbours.any(|(from, to)| from.end() != to.high_watermark())
@@ -76,7 +78,8 @@ impl World {
             }
             _ => more == 0 && to.start() >= from.start(),
         };
-        let (from, to) = (from.start()..from.end(), to.start()..to.high_watermark());
+        let from = from.start()..from.end();
+        let to = to.start()..to.high_watermark();
         (!is_whole).then(|| format!("the source has {from:?}, the copy {to:?}"))
     }
 
@@ -108,7 +111,8 @@ impl World {
         if self.exceptions.mirrored_from.is_none() {
             return;
         }
-        let (found, story) = (self.recorded(), &self.story);
+        let found = self.recorded();
+        let story = &self.story;
         if found.fill_stage == FillStage::Prefix && found.state != PartitionState::Stopped {
             return;
         }
@@ -124,26 +128,31 @@ impl World {
     pub(super) fn no_record_follows_the_stop(&self) {
         let stop = self.operator.model().last_mirror(&key()).unwrap();
         let mut copied = self.destination.state().log().visible();
-        let (late, story) = (copied.split_off(&stop.last_mirror_offset), &self.story);
+        let late = copied.split_off(&stop.last_mirror_offset);
+        let story = &self.story;
         assert!(late.is_empty(), "after STOPPED came {late:?}\n{story}");
     }
 
     /// The stop has written no control record.
     pub(super) fn ends_are_equal(&self) {
         let from = self.source.state().log().end();
-        let (to, story) = (self.destination.state().log().end(), &self.story);
+        let to = self.destination.state().log().end();
+        let story = &self.story;
         assert_eq!(from, to, "a clean stop has left a trace\n{story}");
     }
 
     /// A WARN counts each record of the source that a stopped copy lacks.
     fn missing_records_are_logged(&self) {
-        let (source, destination) = (self.source.state(), self.destination.state());
-        let (seen, copied) = (source.log().visible(), destination.log().visible());
+        let source = self.source.state();
+        let destination = self.destination.state();
+        let seen = source.log().visible();
+        let copied = destination.log().visible();
         let mut kept = seen.range(source.log().start()..source.log().last_stable());
         let Some((missing, _)) = kept.find(|(offset, _)| !copied.contains_key(offset)) else {
             return;
         };
-        let (lines, story) = (warnings::take(), &self.story);
+        let lines = warnings::take();
+        let story = &self.story;
         let is_logged = lines.iter().any(|line| {
             let end = line.get("mirrored_end_offset");
             let counts = end.is_some_and(|end| end.parse::<i64>().unwrap() <= *missing);
@@ -154,7 +163,8 @@ impl World {
 
     /// A WARN has named the partition and what it waits for, since the last look at the log.
     pub(super) fn standstill_is_logged(&self, side: Side) {
-        let (lines, story) = (warnings::take(), &self.story);
+        let lines = warnings::take();
+        let story = &self.story;
         let is_logged = lines.iter().any(|line| {
             line["message"].starts_with("partition stands still")
                 && line["topic"] == "t"
@@ -167,7 +177,8 @@ impl World {
     /// partition.
     pub(super) fn only_owners_wrote(&self) {
         for (at, process) in self.processes.iter().enumerate() {
-            let (writes, story) = (process.witness.unowned_writes(), &self.story);
+            let writes = process.witness.unowned_writes();
+            let story = &self.story;
             assert_eq!(writes, 0, "process {at} wrote without ownership\n{story}");
         }
     }
@@ -176,11 +187,15 @@ impl World {
     /// see none. Removed offsets count too, because consumers of the copy may have passed them.
     fn compare(&self) {
         let has_diverged = self.has_diverged();
-        let (source, destination) = (self.source.state(), self.destination.state());
-        let (mut seen, copied) = (source.log().visible(), destination.log().visible());
-        let (exceptions, story) = (&self.exceptions, &self.story);
+        let source = self.source.state();
+        let destination = self.destination.state();
+        let mut seen = source.log().visible();
+        let copied = destination.log().visible();
+        let exceptions = &self.exceptions;
+        let story = &self.story;
         for (from, to) in source.neighbours().zip(destination.neighbours()) {
-            let (seen, copied) = (from.visible(), to.visible());
+            let seen = from.visible();
+            let copied = to.visible();
             let is_prefix = seen.iter().take(copied.len()).eq(&copied);
             assert!(
                 is_prefix,
@@ -199,7 +214,8 @@ impl World {
             "the prefix was taken for a gap: {gaps:?}\n{story}"
         );
         for offset in 0..destination.log().end() {
-            let (seen, copied) = (seen.get(&offset), copied.get(&offset));
+            let seen = seen.get(&offset);
+            let copied = copied.get(&offset);
             let is_removed = offset < source.log().start();
             let is_said = gaps
                 .iter()

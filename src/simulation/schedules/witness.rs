@@ -40,7 +40,8 @@ impl Witness {
         mut to: impl AsyncWrite + Unpin,
     ) -> io::Result<()> {
         loop {
-            let (length, api) = (from.read_u32().await?, from.read_i16().await?);
+            let length = from.read_u32().await?;
+            let api = from.read_i16().await?;
             let writes = matches!(
                 ApiKey::try_from(api),
                 Ok(ApiKey::Produce | ApiKey::WriteTxnMarkers | ApiKey::DeleteRecords)

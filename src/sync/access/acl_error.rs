@@ -35,7 +35,8 @@ impl From<Unavailable> for AclError {
 /// Makes an error of a cluster's response. If a right is missing, the text names the command that
 /// grants `operation` on the cluster.
 pub fn acl_error(tools: &Tools, error: &AdminError, operation: &str) -> AclError {
-    let (side, message) = (tools.side(), chain(error).to_string());
+    let side = tools.side();
+    let message = chain(error).to_string();
     AclError::Round(match error.code() {
         None if matches!(error, AdminError::Request(_)) => RoundError::Unreached(message),
         Some(ErrorCode::SECURITY_DISABLED) => return AclError::NoAuthorizer(side),

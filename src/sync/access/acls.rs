@@ -193,7 +193,9 @@ impl AclCopy {
         }
         let mut stats = RoundStats::default();
         let outcome = self.apply(&to, changes, &mut stats).await;
-        let (copied, removed, refused) = (stats.copied, stats.removed, stats.refused);
+        let copied = stats.copied;
+        let removed = stats.removed;
+        let refused = stats.refused;
         if copied + removed > 0 {
             info!(mirror = %self.context.mirror, copied, removed, refused, "ACLs copied to the destination");
         }
@@ -351,7 +353,8 @@ impl AclCopy {
         let responses = create_acls(to, rules, self.context.request_timeout).await;
         let responses =
             responses.map_err(|error| at_destination(&self.context.destination, &error))?;
-        let (mut copied, mut not_there) = (0, Vec::new());
+        let mut copied = 0;
+        let mut not_there = Vec::new();
         for (rule, response) in rules.iter().zip(responses) {
             match response {
                 Ok(()) => {
@@ -385,7 +388,8 @@ impl AclCopy {
         let responses = delete_acls(to, rules, self.context.request_timeout).await;
         let responses =
             responses.map_err(|error| at_destination(&self.context.destination, &error))?;
-        let (mut removed, mut gone) = (0, Vec::new());
+        let mut removed = 0;
+        let mut gone = Vec::new();
         for (rule, response) in rules.iter().zip(responses) {
             match response {
                 Ok(()) => {

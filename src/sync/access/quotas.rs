@@ -181,7 +181,8 @@ impl QuotaCopy {
 /// The error as a message, with a remedy for the operator. `operation` is the ACL operation that
 /// the request needs.
 fn round_error(error: &AdminError, tools: &Tools, operation: &str) -> RoundError {
-    let (side, message) = (tools.side(), chain(error));
+    let side = tools.side();
+    let message = chain(error);
     match error {
         AdminError::Request(RequestError::UnsupportedVersion(_)) => RoundError::Failed(format!(
             "the {side}: {message}; bring its Kafka up to date, or set mirror.quotas.sync = false"

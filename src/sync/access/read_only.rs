@@ -123,7 +123,8 @@ impl ReadOnly {
             let responses = create_acls(connection, &rules, self.context.request_timeout).await;
             let responses =
                 responses.map_err(|error| at_destination(&self.context.destination, &error))?;
-            let (mut not_there, mut refusals) = (Vec::new(), Vec::new());
+            let mut not_there = Vec::new();
+            let mut refusals = Vec::new();
             for (topic, response) in ours.iter().zip(responses) {
                 match response {
                     Ok(()) => {
@@ -176,7 +177,8 @@ impl ReadOnly {
                     responses.map_err(|error| at_destination(&self.context.destination, &error))?
                 }
             };
-            let (mut gone, mut refusals) = (Vec::new(), Vec::new());
+            let mut gone = Vec::new();
+            let mut refusals = Vec::new();
             for (topic, response) in some.iter().zip(responses) {
                 match response {
                     Ok(()) => gone.push(Arc::clone(topic)),
@@ -209,8 +211,8 @@ impl ReadOnly {
             match self.context.destination.broker(leader, Lane::Control).await {
                 Ok(connection) => {
                     let is_gone = |there: &BTreeSet<AclRule>| there.is_disjoint(&rules);
-                    let (cluster, timeout) =
-                        (&self.context.destination, self.context.request_timeout);
+                    let cluster = &self.context.destination;
+                    let timeout = self.context.request_timeout;
                     wait_for_rules(cluster, timeout, &connection, &rules, is_gone).await?;
                 }
                 Err(error) => {
@@ -328,7 +330,8 @@ fn round_error(error: AclError) -> RoundError {
 impl ReadOnlyCheck {
     /// `None` if there is nothing to do, or it is not time.
     async fn check(&mut self, now: Instant) -> Option<Result<(), RoundError>> {
-        let (policy, interval) = (self.read_only.policy, self.context.refresh_interval);
+        let policy = self.read_only.policy;
+        let interval = self.context.refresh_interval;
         if !self.checks.swept {
             if now < self.checks.next {
                 return None;

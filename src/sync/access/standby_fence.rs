@@ -162,7 +162,9 @@ impl StandbyFence {
         let own = destination.tools().own_principal();
         let acls = denials.all_acls().await?.with(due.copied_rights.clone());
         let exists = |rule: &AclRule| acls.on_topic(&rule.resource_name).contains(&rule);
-        let (mut changes, mut removed, mut open) = (Vec::new(), Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut removed = Vec::new();
+        let mut open = Vec::new();
         for (name, record) in records {
             let (mut denied, gone): (Vec<_>, Vec<_>) = record
                 .write_fences
@@ -194,7 +196,8 @@ impl StandbyFence {
         }
 
         if !removed.is_empty() {
-            let (topics, is_set_again) = (abridged(&removed, 5), self.is_wanted);
+            let topics = abridged(&removed, 5);
+            let is_set_again = self.is_wanted;
             warn!(%mirror, topics, is_set_again, "somebody has removed the write fence of the standby. {KEEP_FENCE}");
             states
                 .set_notes(mirror, Note::FenceRemoved, removed, Some(Ends::new()))

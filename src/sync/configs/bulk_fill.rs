@@ -97,7 +97,8 @@ impl FillConfigs {
     /// `None` while another process coordinates the mirror, or while the state topic is read only
     /// in part.
     fn topics(&mut self) -> Option<BTreeMap<Arc<str>, Filled>> {
-        let (states, mirror) = (&self.context.states, &self.context.mirror);
+        let states = &self.context.states;
+        let mirror = &self.context.mirror;
         if !states.coordinates(mirror) || !states.model().is_loaded() {
             return None;
         }
@@ -106,7 +107,8 @@ impl FillConfigs {
             .filled_topics(mirror, (&self.context.source, &self.context.destination));
         self.rolls.retain(|topic, _| found.contains_key(topic));
         self.logged.retain(|topic| found.contains_key(topic));
-        let (now, mut topics) = (self.begun.elapsed(), BTreeMap::new());
+        let now = self.begun.elapsed();
+        let mut topics = BTreeMap::new();
         for (topic, (record, stage)) in found {
             let rolls = self.rolls.entry(Arc::clone(&topic)).or_default();
             let filled = Filled {
@@ -127,10 +129,8 @@ impl FillConfigs {
         if differing.is_empty() {
             return Ok(());
         }
-        let (states, mirror) = (
-            self.context.states.clone(),
-            Arc::clone(&self.context.mirror),
-        );
+        let states = self.context.states.clone();
+        let mirror = Arc::clone(&self.context.mirror);
         // The read model can lag. The coordinator's response has the values to restore, and gives
         // the right to change the configs.
         let recorded = states.record_fill_configs(&mirror, differing).await;
@@ -183,7 +183,8 @@ impl FillConfigs {
         topics: &BTreeMap<Arc<str>, Filled>,
     ) -> Result<Vec<(Arc<str>, TopicId, Values)>, String> {
         let names: Vec<Arc<str>> = topics.keys().cloned().collect();
-        let (limit, mut differing) = (self.context.request_timeout, Vec::new());
+        let limit = self.context.request_timeout;
+        let mut differing = Vec::new();
         for names in names.chunks(TOPICS_AT_ONCE) {
             let described = describe_some_configs(connection, names, &KEYS, limit).await;
             for (topic, configs) in described.map_err(message)? {

@@ -464,11 +464,13 @@ impl ConfigCopy {
     ) {
         self.expires(topic, &effective(here));
         let exclude = |key: &str| self.exclude.matches(key);
-        let (source, destination) = (there.configs(here), topic_configs(here));
+        let source = there.configs(here);
+        let destination = topic_configs(here);
         let held = held_configs(&source.effective, &destination.effective);
         let is_held_anew = is_to_be_held_anew(&source, &destination, &known.restored, exclude)
             || tombstones_kept(&source.effective) != known.hold.tombstones_kept;
-        let (source, destination) = (own(&there.to_be_copied(here)), own(here));
+        let source = own(&there.to_be_copied(here));
+        let destination = own(here);
         if is_held_anew && !self.is_last {
             // Holding the topic also writes down the configs to restore.
             due.held_anew.push(Arc::clone(topic));

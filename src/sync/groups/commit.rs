@@ -27,7 +27,8 @@ pub(super) async fn commit(
         .filter_map(|(group, offsets)| Some((here.get(&group)?.coordinator, group, offsets)))
         .collect();
     let sent = stream::iter(commits).map(|(broker, group, offsets)| async move {
-        let (at, is_share) = ((&context.destination, broker), shares.contains(&group));
+        let at = (&context.destination, broker);
+        let is_share = shares.contains(&group);
         let responses = commit_at(at, &group, is_share, &offsets, context.request_timeout).await;
         (group, offsets, responses)
     });

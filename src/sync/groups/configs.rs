@@ -206,7 +206,8 @@ impl GroupConfigCopy {
         &mut self,
         copied: BTreeSet<Arc<str>>,
     ) -> Result<Vec<(Arc<str>, Values)>, RoundError> {
-        let (source, timeout) = (&self.context.source, self.context.request_timeout);
+        let source = &self.context.source;
+        let timeout = self.context.request_timeout;
         let wanted = |group: &str| self.filter.matches(group);
         let found = find_group_configs(source, wanted, copied.clone().into_iter(), timeout).await;
         let mut groups = Vec::new();
@@ -263,10 +264,8 @@ impl GroupConfigCopy {
         changes: &[Wanted],
     ) -> Result<Result<(), Refusal>, RoundError> {
         let connection = self.context.destination.any(Lane::Control).await;
-        let (connection, timeout) = (
-            connection.map_err(RoundError::unreached)?,
-            self.context.request_timeout,
-        );
+        let connection = connection.map_err(RoundError::unreached)?;
+        let timeout = self.context.request_timeout;
         let outcome = alter_group_configs(&connection, group, changes, timeout).await;
         let outcome = outcome.map_err(RoundError::unreached)?;
         for (key, value) in changes.iter().filter(|_| outcome.is_ok()) {

@@ -105,7 +105,8 @@ async fn read(
 ) -> Groups {
     let responses = read_all(&context.destination, wanted, context.request_timeout).await;
     let has_brokers = !responses.is_empty();
-    let (mut found, failed) = (BTreeMap::new(), stats.failed);
+    let mut found = BTreeMap::new();
+    let failed = stats.failed;
     for (broker, response) in responses {
         let response = response.unwrap_or_else(|error| {
             stats.unreached(&format!("groups of destination broker {broker}"), &error);
@@ -232,7 +233,9 @@ fn is_settled(
     };
     let mut is_settled = true;
     for (name, Committed { offset, .. }) in commits {
-        let (mirror, topic, partition) = (&context.mirror, &name.topic, name.partition);
+        let mirror = &context.mirror;
+        let topic = &name.topic;
+        let partition = name.partition;
         let code = responses.get(name).copied();
         let code = code.unwrap_or(ErrorCode::REQUEST_TIMED_OUT);
         if code.is_none() {

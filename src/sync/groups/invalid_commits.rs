@@ -48,7 +48,8 @@ pub(super) async fn repair(
         }
     }
     let names: BTreeSet<TopicPartition> = read.values().flatten().copied().cloned().collect();
-    let (groups, mut stats) = (Vec::from_iter(read.keys().cloned()), RoundStats::default());
+    let groups = Vec::from_iter(read.keys().cloned());
+    let mut stats = RoundStats::default();
     let (logs, _) = logs(&context.destination, names, context.request_timeout).await;
     let here = read_destination(context, &groups, shares, &mut stats).await;
     let mut commits: BTreeMap<Arc<str>, Offsets> = BTreeMap::new();

@@ -151,7 +151,8 @@ enum Scope {
 /// The number of offsets that a group would read again if the source died now.
 fn repeats(source: &Offsets, here: &Offsets, logs: &Logs) -> i64 {
     let counts = source.iter().filter_map(|(name, committed)| {
-        let (known, log) = (here.get(name)?, logs.get(name)?);
+        let known = here.get(name)?;
+        let log = logs.get(name)?;
         Some(repeated(committed.offset, known.offset, *log.end()))
     });
     counts.fold(0, i64::saturating_add)
@@ -179,7 +180,8 @@ impl OffsetCopy {
     /// must go back at once.
     async fn wait(&mut self, until: Instant) {
         let MirrorContext { mirror, states, .. } = &self.context;
-        let (mut changes, mut loaded) = (states.model().watch(), states.watch_loaded());
+        let mut changes = states.model().watch();
+        let mut loaded = states.watch_loaded();
         loop {
             let is_inherited = |key: &GroupKey| matches!(key, GroupKey::Inherited { .. });
             let mut records = states.model().group_records(mirror, is_inherited);
@@ -253,7 +255,8 @@ impl OffsetCopy {
 
     /// Succeeds only if every commit has arrived.
     async fn switch_round(&mut self, topics: BTreeSet<Arc<str>>) -> Result<(), RoundError> {
-        let (scope, mut stats) = (Scope::Switching(topics), RoundStats::default());
+        let scope = Scope::Switching(topics);
+        let mut stats = RoundStats::default();
         if let Err(reason) = self.sync(&scope, &mut stats).await {
             return Err(RoundError::Passing(reason.to_string()));
         }
@@ -305,7 +308,8 @@ impl OffsetCopy {
             let reason = "this process does not coordinate the mirror now";
             return Some(Err(RoundError::Passing(reason.to_owned())));
         }
-        let (begun, mut stats) = (Instant::now(), RoundStats::default());
+        let begun = Instant::now();
+        let mut stats = RoundStats::default();
         match self.sync(scope, &mut stats).await {
             Ok(false) => return None,
             Ok(true) => {}
@@ -388,7 +392,8 @@ impl OffsetCopy {
         for offsets in commits.values_mut() {
             offsets.retain(|name, _| still.get(name) == copies.get(name));
         }
-        let (context, shares) = (&self.context, &self.shares);
+        let context = &self.context;
+        let shares = &self.shares;
         commit(context, commits, &here, shares, &mut self.ours, stats).await;
         if matches!(scope, Scope::All) && stats.failed == 0 {
             self.context.jobs.show_repeats(Some(stats.repeats));
@@ -600,7 +605,8 @@ impl OffsetCopy {
                 *log = *log.start()..=end.max(*log.start());
             }
         }
-        let (mut commits, mut changed) = (BTreeMap::new(), Logs::new());
+        let mut commits = BTreeMap::new();
+        let mut changed = Logs::new();
         let offset_here =
             |group: &str, name: &TopicPartition| Some(here.get(group)?.offsets.get(name)?.offset);
         for (group, mut offsets) in pending {

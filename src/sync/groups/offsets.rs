@@ -173,7 +173,8 @@ impl OurOffsets {
         here: &Offsets,
         logs: &Logs,
     ) -> (Offsets, u64) {
-        let (mut wanted, mut ahead) = (Offsets::new(), 0);
+        let mut wanted = Offsets::new();
+        let mut ahead = 0;
         for (name, committed) in source {
             let (Some(log), Some(known)) = (logs.get(name), self.of(group, name)) else {
                 continue;
@@ -214,7 +215,8 @@ impl OurOffsets {
         here: &Offsets,
         commits: &Offsets,
     ) -> Vec<Change> {
-        let (mut here, mut commits) = (by_topic(here), by_topic(commits));
+        let mut here = by_topic(here);
+        let mut commits = by_topic(commits);
         let now = self.since.elapsed();
         let topics = self.known.get_mut(group).into_iter().flatten();
         let changes = topics.filter_map(|(topic, known)| {
@@ -340,7 +342,8 @@ mod tests {
 
     #[test]
     fn an_inherited_commit_waits_for_its_record_and_then_follows_the_source() {
-        let (topic, log) = (partition().topic, (0, 200));
+        let topic = partition().topic;
+        let log = (0, 200);
         let key = commits_key(&topic, &"g".into());
         let mut mirror = Mirror::new();
         mirror.here = at(150);
@@ -359,7 +362,8 @@ mod tests {
 
     #[test]
     fn a_group_that_was_moved_back_follows_the_source_if_its_record_is_as_before() {
-        let (mut mirror, log) = (Mirror::new(), (0, 100));
+        let mut mirror = Mirror::new();
+        let log = (0, 100);
         assert_eq!(mirror.round(58, log), Some(58));
         assert_eq!(mirror.round(64, log), Some(64));
         mirror.ours.intend(&"g".into(), &at(64), &Offsets::new());
@@ -371,7 +375,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_offset_is_renewed_before_brokers_forget_it() {
-        let (mut mirror, log) = (Mirror::new(), (40, 100));
+        let mut mirror = Mirror::new();
+        let log = (40, 100);
         for (source, committed) in [(50, 50), (10, 40)] {
             assert_eq!(mirror.round(source, log), Some(committed));
             tokio::time::advance(RENEWED_AFTER).await;

@@ -45,10 +45,12 @@ impl SameLogs {
         context: &MirrorContext,
         copies: Logs,
     ) -> BTreeMap<TopicPartition, Mismatch> {
-        let (source, destination) = (&context.source, &context.destination);
+        let source = &context.source;
+        let destination = &context.destination;
         let until = Instant::now() + ROUND_TIMEOUT;
         let new = copies.into_iter().filter_map(|(name, log)| {
-            let (epoch, known) = (source.leader(&name).map(|led| led.1), self.0.get(&name));
+            let epoch = source.leader(&name).map(|led| led.1);
+            let known = self.0.get(&name);
             let is_known = known.is_some_and(|known| epoch.is_none_or(|epoch| epoch == *known));
             (!is_known).then_some((name, log, epoch))
         });

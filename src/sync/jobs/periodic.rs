@@ -27,10 +27,8 @@ pub trait Periodic: Send {
 /// Runs rounds until the mirror stops. Never ends earlier, because the end of a job ends its
 /// mirror.
 pub async fn repeat(context: &MirrorContext, mut job: impl Periodic) {
-    let (mut records, mut loaded) = (
-        context.states.model().watch(),
-        context.states.watch_loaded(),
-    );
+    let mut records = context.states.model().watch();
+    let mut loaded = context.states.watch_loaded();
     let rounds = async {
         loop {
             records.mark_unchanged();

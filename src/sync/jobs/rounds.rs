@@ -107,7 +107,8 @@ struct Reported<'c, R> {
 
 impl<R: Round> Reported<'_, R> {
     async fn run_once(&mut self) -> Result<(), RoundError> {
-        let (context, deadline) = (self.context, self.schedule.deadline);
+        let context = self.context;
+        let deadline = self.schedule.deadline;
         if !context.states.coordinates(&context.mirror) {
             context.jobs.rest(self.job);
             // The next call does what is left.
@@ -117,7 +118,8 @@ impl<R: Round> Reported<'_, R> {
         // A model that is read only in part may show a stopped topic as mirrored.
         context.states.model().until_loaded().await;
         let late = || RoundError::Failed(format!("the round took longer than {deadline:?}"));
-        let (begun, outcome) = (Instant::now(), timeout(deadline, self.work.round()).await);
+        let begun = Instant::now();
+        let outcome = timeout(deadline, self.work.round()).await;
         let Some(outcome) = outcome.unwrap_or_else(|_| Some(Err(late()))) else {
             return Ok(());
         };

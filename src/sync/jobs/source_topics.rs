@@ -30,7 +30,8 @@ pub(crate) async fn unchanged(
         destination.refresh(Topics::Named(names)),
     )?;
     let same = mirrored.iter().filter(|(name, ids)| {
-        let (there, here) = (there.topics.get(*name), here.topics.get(*name));
+        let there = there.topics.get(*name);
+        let here = here.topics.get(*name);
         there.is_some_and(|there| is_same(ids.0, there))
             && here.is_some_and(|here| is_same(ids.1, here))
     });

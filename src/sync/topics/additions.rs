@@ -117,7 +117,8 @@ impl Additions {
             return None;
         }
         self.is_writing = true;
-        let (states, mirror) = (context.states.clone(), Arc::clone(&context.mirror));
+        let states = context.states.clone();
+        let mirror = Arc::clone(&context.mirror);
         Some(Effect::run(async move {
             // After a failure the next check writes again.
             states.end_additions(mirror, ended).await.ok();

@@ -94,12 +94,10 @@ mod tests {
         let join = |receiver, item: u8, records| {
             batches.join(receiver, (item, records), std::future::ready)
         };
-        let (dropped, shared, other, large) = (
-            join("a", 1, 1),
-            join("a", 2, 1),
-            join("b", 3, 1),
-            join("a", 4, MOST_RECORDS - 1),
-        );
+        let dropped = join("a", 1, 1);
+        let shared = join("a", 2, 1);
+        let other = join("b", 3, 1);
+        let large = join("a", 4, MOST_RECORDS - 1);
         drop(dropped);
         assert_eq!(
             [

@@ -127,7 +127,8 @@ impl Context {
         &self,
         topic: &Arc<str>,
     ) -> Result<Option<TopicValue>, StepError> {
-        let (mirror, topic) = (Arc::clone(&self.mirror), Arc::clone(topic));
+        let mirror = Arc::clone(&self.mirror);
+        let topic = Arc::clone(topic);
         Ok(self.states.topic_here(mirror, topic).await?)
     }
 
@@ -136,7 +137,8 @@ impl Context {
         topic: &Arc<str>,
         value: TopicValue,
     ) -> Result<(), StepError> {
-        let (mirror, topic) = (Arc::clone(&self.mirror), Arc::clone(topic));
+        let mirror = Arc::clone(&self.mirror);
+        let topic = Arc::clone(topic);
         match self
             .states
             .remember_within_turn(mirror, topic, value)
@@ -148,7 +150,8 @@ impl Context {
     }
 
     pub(super) async fn remove_record(&self, topic: &Arc<str>) -> Result<(), StepError> {
-        let (mirror, topic) = (Arc::clone(&self.mirror), Arc::clone(topic));
+        let mirror = Arc::clone(&self.mirror);
+        let topic = Arc::clone(topic);
         Ok(self.states.forget_topic(mirror, topic).await?)
     }
 }

@@ -35,7 +35,8 @@ fn retain_ended(
 ) {
     let has_pair = context.pairing.is_some();
     records.retain(|name, record| {
-        let (original, copy) = (source.map(|all| all.id_of(name)), destination.id_of(name));
+        let original = source.map(|all| all.id_of(name));
+        let copy = destination.id_of(name);
         let first_state = context.partition(name, 0).unwrap_or_default().state;
 
         has_ended(record, original, copy, has_pair)
@@ -66,7 +67,8 @@ impl Endings {
         effects.extend((!records.is_empty()).then_some(Effect::Retry));
         records.retain(|name, _| before.contains(name) && !context.has_ended(name));
         if context.coordinates() && !records.is_empty() {
-            let (context, has_source) = (Arc::clone(context), source.is_some());
+            let context = Arc::clone(context);
+            let has_source = source.is_some();
             effects.push(Effect::run(async move {
                 Event::Written(end(&context, records, has_source).await.is_ok())
             }));
@@ -119,7 +121,8 @@ async fn end(context: &Context, mut records: Records, has_source: bool) -> Resul
     records.retain(|name, record| current.get(name) == Some(record));
     // Kafka keeps the ACLs of a deleted topic. They would deny writes to the next topic of this
     // name.
-    let (mut there, mut here) = (Vec::new(), Vec::new());
+    let mut there = Vec::new();
+    let mut here = Vec::new();
     for (name, record) in &records {
         there.extend(record.write_fences.at_source.map(|_| rule(name)));
         here.extend(rules_of(name, record));

@@ -61,7 +61,8 @@ impl FailedOver {
         selection: &Selection,
         name: &Arc<str>,
     ) -> bool {
-        let (model, mirror) = (context.states.model(), &context.mirror);
+        let model = context.states.model();
+        let mirror = &context.mirror;
         let is_held_back = self.all_stopped
             && !is_own_canary(mirror, name)
             && model.holds_back(mirror, name, |one, other| {
@@ -102,7 +103,8 @@ impl FailedOver {
         }
         effects.push(Effect::Retry);
         if context.coordinates() {
-            let (states, mirror) = (context.states.clone(), Arc::clone(&context.mirror));
+            let states = context.states.clone();
+            let mirror = Arc::clone(&context.mirror);
             let topic = Arc::clone(name);
             effects.push(Effect::run(async move {
                 let left = states.leave_topic(Arc::clone(&mirror), Arc::clone(&topic));

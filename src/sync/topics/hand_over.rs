@@ -62,7 +62,8 @@ pub(super) async fn take_over(context: &Context, topic: &Arc<str>) -> Result<(),
     if !is_fenced(context, topic) {
         return Ok(());
     }
-    let (states, mirror) = (&context.states, &context.mirror);
+    let states = &context.states;
+    let mirror = &context.mirror;
     let begun = states.begin_topic(Arc::clone(mirror), Arc::clone(topic));
     begun.await?;
     let _lock = context.read_only.exclusive_lock().await;
@@ -110,7 +111,8 @@ async fn record_as_ours(
         None => false,
     };
     let configured = context.destination.tools().own_principal();
-    let (mut changes, mut unprotected) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut unprotected = Vec::new();
     for (topic, id) in fences {
         let change = if !acls.has_fence(&topic) {
             // An operator has removed the fence.
@@ -133,7 +135,8 @@ async fn record_as_ours(
         };
         changes.push((topic, change));
     }
-    let (states, mirror) = (&context.states, &context.mirror);
+    let states = &context.states;
+    let mirror = &context.mirror;
     let records = states.record_fences(mirror, changes).await?;
     if adopts {
         info!(%mirror, topics = records.len(), "write fence taken over: truemirror is a super user, so the ACL stays until the stop");
@@ -187,7 +190,8 @@ async fn replace(context: &Context, topics: Records) -> Result<(), StepError> {
         .iter()
         .flat_map(|(topic, record)| rules_of(topic, record))
         .partition(|rule| topic_of(rule).is_some());
-    let (states, mirror) = (&context.states, &context.mirror);
+    let states = &context.states;
+    let mirror = &context.mirror;
     let denials = denials(context);
     denials.create(&named).await?;
     denials.wait_until_applied(&named).await?;
@@ -228,7 +232,8 @@ pub(super) async fn lift(
     context: &Context,
     topics: &[(Arc<str>, TopicValue)],
 ) -> Result<(), StepError> {
-    let (mut rules, mut changes) = (Vec::new(), Vec::new());
+    let mut rules = Vec::new();
+    let mut changes = Vec::new();
     for (topic, record) in topics {
         let own = rules_of(topic, record);
         if !own.is_empty() {
@@ -241,7 +246,8 @@ pub(super) async fn lift(
     }
     let _lock = context.read_only.shared_lock().await;
     denials(context).remove(&rules).await?;
-    let (states, mirror) = (&context.states, &context.mirror);
+    let states = &context.states;
+    let mirror = &context.mirror;
     let lifted: Vec<_> = changes.iter().map(|(topic, _)| Arc::clone(topic)).collect();
     states.record_fences(mirror, changes).await?;
     for topic in lifted {

@@ -245,9 +245,12 @@ impl TopicReconciler {
 
     /// Runs until a fatal error.
     async fn run(&mut self, mut hold_wanted: mpsc::Receiver<Arc<str>>) -> TopicsError {
-        let (mut is_open, mut coordinated, mut is_read) = (true, false, false);
+        let mut is_open = true;
+        let mut coordinated = false;
+        let mut is_read = false;
         let model = self.context.states.model().clone();
-        let (mut states, mut check_pause) = (model.watch(), CHECK_PAUSE);
+        let mut states = model.watch();
+        let mut check_pause = CHECK_PAUSE;
         let mut loaded = self.context.states.watch_loaded();
         loop {
             let (round, check) = self.schedule.timers();
@@ -440,7 +443,8 @@ impl TopicReconciler {
                 Err(error) => contact.failed(error),
             }
         }
-        let (context, model) = (&self.context, self.context.states.model());
+        let context = &self.context;
+        let model = self.context.states.model();
         if !model.is_loaded() {
             self.schedule.retry();
             return Ok(());
@@ -545,7 +549,8 @@ impl TopicReconciler {
         if there.is_some_and(|there| !there.error.is_none()) {
             return self.schedule.retry();
         }
-        let (context, effects) = (&self.context, &mut self.effects);
+        let context = &self.context;
+        let effects = &mut self.effects;
         if there.is_none() && self.failed_over.holds_back(context, &self.selection, name) {
             return;
         }
@@ -617,7 +622,8 @@ impl TopicReconciler {
         if self.topics.is_seeded() && self.topics.seed(context, is_ours) {
             self.schedule.retry();
         }
-        let (recovered, is_halted) = (self.topics.recovered(context), self.source_id.is_halted());
+        let recovered = self.topics.recovered(context);
+        let is_halted = self.source_id.is_halted();
         if !recovered.is_empty() && !is_halted {
             for name in recovered {
                 self.effects.push(self.topics.forget(context, &name));
@@ -637,7 +643,8 @@ impl TopicReconciler {
 
     /// Publishes the topics to the data path and the sync jobs, if something has changed.
     fn publish(&mut self) {
-        let (context, begun) = (&self.context, Instant::now());
+        let context = &self.context;
+        let begun = Instant::now();
         let topics = self.topics.iter().filter_map(|(name, topic)| {
             // A topic that waits to be created has no work yet. A refused topic is published, so
             // that operators see why.

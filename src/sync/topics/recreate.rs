@@ -174,7 +174,8 @@ async fn act(
                 .map(|()| Acted::Kept(REMOVED)),
             _ => Box::pin(save_and_delete(context, &subject, &remembered)).await,
         };
-        let (topic_id, is_marked) = (there.topic_id, remembered.recreating.is_some());
+        let topic_id = there.topic_id;
+        let is_marked = remembered.recreating.is_some();
         // The act can have taken long. Only the coordinator writes its result.
         context.read_record(topic).await?;
         match acted {
@@ -228,7 +229,8 @@ fn kept_equal(subject: &Subject<'_>) -> Acted {
 /// Marks the topic if it still differs, and if its repair can be completed. Until then its other
 /// partitions go on.
 async fn begin(context: &Context, subject: &Subject<'_>) -> Result<Acted, RepairError> {
-    let (topic, topic_id) = (subject.name, subject.at_destination.topic_id);
+    let topic = subject.name;
+    let topic_id = subject.at_destination.topic_id;
     ensure_transactions_ended_or_alive(subject).await?;
     let mut confirmed = None;
     for (index, value) in subject.states {
@@ -273,7 +275,8 @@ async fn save_and_delete(
     subject: &Subject<'_>,
     marked: &TopicValue,
 ) -> Result<Acted, RepairError> {
-    let (topic, there) = (subject.name, subject.at_destination);
+    let topic = subject.name;
+    let there = subject.at_destination;
     let source_topic_id = subject.at_source.topic_id;
     ensure_transactions_ended(subject).await?;
     let mut saved_ends = None;
@@ -307,7 +310,8 @@ async fn mark(
     ids: (TopicId, TopicId),
     recreating: bool,
 ) -> Result<(), StepError> {
-    let (mirror, name) = (Arc::clone(&context.mirror), Arc::clone(topic));
+    let mirror = Arc::clone(&context.mirror);
+    let name = Arc::clone(topic);
     let marked = context
         .states
         .mark_topic(mirror, name, ids, recreating)

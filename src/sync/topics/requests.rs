@@ -39,7 +39,8 @@ impl Requests {
         cluster: &Cluster,
         topic: &Arc<str>,
     ) -> Result<Arc<Metadata>, StepError> {
-        let (side, cluster) = (cluster.side().to_string(), cluster.clone());
+        let side = cluster.side().to_string();
+        let cluster = cluster.clone();
         let send = async move |names| Ok(cluster.refresh(Topics::Named(names)).await?);
         Result::clone(
             &*self
@@ -83,7 +84,8 @@ impl Requests {
         topic: &Arc<str>,
         kind: OffsetKind,
     ) -> Result<Ends, StepError> {
-        let (side, cluster) = (cluster.side(), cluster.clone());
+        let side = cluster.side();
+        let cluster = cluster.clone();
         let send = async move |names: Vec<_>| {
             Ok(topic_ends(
                 &cluster,
@@ -129,7 +131,8 @@ impl Requests {
         changes: Vec<Wanted>,
         timeout: Duration,
     ) -> Result<(), AdminError> {
-        let (broker, records) = (connection.clone(), changes.len());
+        let broker = connection.clone();
+        let records = changes.len();
         let send = async move |topics: Vec<(Arc<str>, Vec<Wanted>)>| {
             let topics: Vec<_> = topics
                 .iter()
@@ -147,7 +150,8 @@ impl Requests {
 
     /// See [`Upstream::catch_up`].
     pub(super) async fn catch_up(&self, upstream: &Upstream, source: &Cluster) {
-        let (upstream, source) = (upstream.clone(), source.clone());
+        let upstream = upstream.clone();
+        let source = source.clone();
         self.catch_ups
             .join("", ((), 1), async move |_| upstream.catch_up(&source).await)
             .await;

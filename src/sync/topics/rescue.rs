@@ -43,7 +43,8 @@ pub(super) async fn save_records(
     remembered: &TopicValue,
     which: Which<'_>,
 ) -> Result<(), StepError> {
-    let (topic, there) = (subject.name, subject.at_destination);
+    let topic = subject.name;
+    let there = subject.at_destination;
     let mut begun = remembered.rescue_topic.as_ref();
     if let Some(name) = begun
         && let Some(found) = at_destination(context, name).await?
@@ -107,7 +108,8 @@ async fn record_name(
     topic: &Arc<str>,
     rescue_topic: Option<Arc<str>>,
 ) -> Result<(), StepError> {
-    let (mirror, name) = (Arc::clone(&context.mirror), Arc::clone(topic));
+    let mirror = Arc::clone(&context.mirror);
+    let name = Arc::clone(topic);
     let named = context.states.name_rescue_topic(mirror, name, rescue_topic);
     Ok(named.await?)
 }
@@ -115,7 +117,8 @@ async fn record_name(
 /// Why the topic is not deleted yet, with the remedy.
 fn failed(context: &Context, topic: &str, rescue_topic: &str, error: RescueError) -> StepError {
     const UNSAVED: &str = "the records that only the destination has are not saved yet";
-    let (tools, prefix) = (context.destination.tools(), rescue_prefix(topic));
+    let tools = context.destination.tools();
+    let prefix = rescue_prefix(topic);
     let denied = || {
         let rights = tools.remedy(
             &["Create", "Write", "Read"],

@@ -88,7 +88,8 @@ pub(super) async fn restore_together(
     if due.is_empty() {
         return Ok(());
     }
-    let (mut rounds, mut changes) = (Vec::new(), Vec::new());
+    let mut rounds = Vec::new();
+    let mut changes = Vec::new();
     for (topic, value) in &due {
         let groups = context.last_round.as_ref();
         rounds.extend(
@@ -105,7 +106,8 @@ pub(super) async fn restore_together(
     let connection = context.destination.any(Lane::Control).await?;
     let altered = alter(&connection, &changes, context.request_timeout).await?;
     let taken: BTreeSet<_> = altered.taken.into_iter().collect();
-    let (mut writes, mut denied) = (Vec::new(), Vec::new());
+    let mut writes = Vec::new();
+    let mut denied = Vec::new();
     for (topic, value) in &mut due {
         let had_configs = !value.restored_configs.is_empty();
         let configs = &mut value.restored_configs;

@@ -121,10 +121,8 @@ pub(super) async fn restraint(
             .states
             .note_here(&context.mirror, note, Arc::clone(topic))
     };
-    let (repaired, is_allowed) = (
-        note(Note::Repaired).await?,
-        note(Note::RepairAllowed).await?.is_some(),
-    );
+    let repaired = note(Note::Repaired).await?;
+    let is_allowed = note(Note::RepairAllowed).await?.is_some();
     let pair = context.upstream.model().zip(context.pair());
     let never_copied = pair.map_or(0, |(there, pair)| there.never_copied(pair, topic));
     let ids = (

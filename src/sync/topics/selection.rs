@@ -93,7 +93,8 @@ impl Selection {
         });
         let (excluded, left): (Vec<_>, Vec<_>) =
             outside.into_keys().partition(|name| self.is_excluded(name));
-        let (states, mirror) = (context.states.clone(), Arc::clone(&context.mirror));
+        let states = context.states.clone();
+        let mirror = Arc::clone(&context.mirror);
         if !left.is_empty() && !self.logged {
             self.logged = true;
             let message = "mirror.topics does not select these topics, so truemirror copies no records of them. The copies stay as they \
@@ -107,7 +108,8 @@ impl Selection {
             return None;
         }
         Some(Effect::run(async move {
-            let (name, topics) = (Arc::clone(&mirror), excluded.clone());
+            let name = Arc::clone(&mirror);
+            let topics = excluded.clone();
             let stopped = states.change_topics(name, topics, TopicChange::Stop, None, false);
             let Ok(stopped) = stopped.await else {
                 return Event::Written(false);

@@ -91,9 +91,11 @@ impl SourceId {
         if !coordinates || (pinned == Some(&**found) && !other_settings && record.pair == pair) {
             return Ok(None);
         }
-        let (states, mirror) = (context.states.clone(), Arc::clone(&context.mirror));
+        let states = context.states.clone();
+        let mirror = Arc::clone(&context.mirror);
         let confirmed = self.configured.as_ref() == Some(found);
-        let (id, fingerprint) = (Arc::clone(found), self.fingerprint);
+        let id = Arc::clone(found);
+        let fingerprint = self.fingerprint;
         Ok(Some(Effect::run(async move {
             let written = states.remember_with_pair(mirror, (id, confirmed), fingerprint, pair);
             Event::Written(written.await.is_ok())

@@ -105,14 +105,16 @@ pub(super) fn start_restores(
     if topics.len() < 2 {
         return topics.into_iter().map(step).collect();
     }
-    let (shared, all) = (Arc::clone(context), topics.clone());
+    let shared = Arc::clone(context);
+    let all = topics.clone();
     let together = async move { drop(restore_together(&shared, &all).await) };
     let together = together.boxed().shared();
     let steps = topics.into_iter().map(step);
     // After an error each topic sends its own requests, and a connection takes only so many.
     let permits = Arc::new(Semaphore::new(AT_ONCE));
     let steps = steps.map(|step| {
-        let (together, permits) = (together.clone(), Arc::clone(&permits));
+        let together = together.clone();
+        let permits = Arc::clone(&permits);
         async move {
             together.await;
             let _permit = permits.acquire().await;

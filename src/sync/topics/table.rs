@@ -155,7 +155,8 @@ impl TopicTable {
         is_known: bool,
         effects: &mut Effects,
     ) {
-        let (model, mirror) = (context.states.model(), &context.mirror);
+        let model = context.states.model();
+        let mirror = &context.mirror;
         let recreating = context.pick(|record| record.recreating);
         let diverged =
             model.pick_partitions(mirror, |value| divergence(value).map(|_| value.clone()));

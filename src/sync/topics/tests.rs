@@ -108,7 +108,8 @@ fn mirror(value: Option<MirrorValue>) -> StateRecord {
 
 /// Topic "t" as a mirror that has begun with it remembers it.
 fn begun() -> StateRecord {
-    let (mirror, topic) = ("m".into(), "t".into());
+    let mirror = "m".into();
+    let topic = "t".into();
     let value = TopicValue {
         state_epoch: 1,
         source_topic_id: TopicId([1; 16]),
@@ -142,7 +143,8 @@ async fn a_mirror_does_not_begin_with_a_new_topic_after_a_stop_of_all() {
     ] {
         let mut record = begun();
         if let Some(StateValue::Topic(topic)) = &mut record.value {
-            (topic.desired, topic.stopped_with_all) = (desired, with_all);
+            topic.desired = desired;
+            topic.stopped_with_all = with_all;
         }
         let (mut reconciler, _shown) = reconciler_of_all(Handle::of_reader(vec![record]));
         listed(&mut reconciler, &["t", "new"], &["t"]);

@@ -165,11 +165,9 @@ fn may_cut(
     topic_id: TopicId,
     _: Standby,
 ) -> BoxFuture<'static, Result<(), TakeoverError>> {
-    let (states, mirror, name) = (
-        context.states.clone(),
-        Arc::clone(&context.mirror),
-        Arc::clone(topic),
-    );
+    let states = context.states.clone();
+    let mirror = Arc::clone(&context.mirror);
+    let name = Arc::clone(topic);
     Box::pin(async move {
         let message = match states.topic_here(mirror, name).await {
             Ok(Some(found))
@@ -204,7 +202,8 @@ pub(super) async fn give_partitions_back(
 
 /// Removes the end that only the destination has from each partition. No process may write to them.
 pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result<(), RepairError> {
-    let (takeover, topic) = (takeover(context)?, subject.name);
+    let takeover = takeover(context)?;
+    let topic = subject.name;
     takeover.heal(std::slice::from_ref(topic)).await?;
     let mut partitions: Vec<i32> = subject.common_partitions().collect();
     let mut saved = Vec::new();
@@ -221,7 +220,8 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
                 warn!(error = %failure, "truemirror may still be registered as a fenced broker");
             }
             info!(mirror = %context.mirror, %topic, "destination topic has no records that the source does not have");
-            let (mirror, name) = (Arc::clone(&context.mirror), Arc::clone(topic));
+            let mirror = Arc::clone(&context.mirror);
+            let name = Arc::clone(topic);
             let closed = context.states.close_rescue(mirror, name).await;
             return Ok(closed.map_err(StepError::from)?);
         }

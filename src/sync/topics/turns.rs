@@ -214,7 +214,8 @@ impl Turns {
     }
 
     fn show_link(&mut self, context: &Context, pairing: &Pairing, effects: &mut Effects) {
-        let (mirror, link) = (&context.mirror, pairing.link());
+        let mirror = &context.mirror;
+        let link = pairing.link();
         // The pair may begin at any moment, and only a listing shows its state topic.
         if context.upstream.version().is_none() {
             effects.push(Effect::Retry);
@@ -266,7 +267,8 @@ fn is_of_another_mirror(
     name: &Arc<str>,
     at_destination: Option<TopicId>,
 ) -> bool {
-    let (model, mirror) = (context.states.model(), &context.mirror);
+    let model = context.states.model();
+    let mirror = &context.mirror;
     let policy = context.settings.on_divergence;
     let has = |other: Arc<str>| {
         model

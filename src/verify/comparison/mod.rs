@@ -60,7 +60,8 @@ impl Rules {
             (_, None) if is_compacted => (Side::Destination, pair.destination.batch),
             _ => return Finding::Different,
         };
-        let (shared, offset) = (self.shared, pair.offset);
+        let shared = self.shared;
+        let offset = pair.offset;
         let was_stopped = shared.from_destination == (lacking == Side::Source);
         let marker = batch.filter(|batch| batch.aborts.is_some());
         // An owner that never compared the logs can have counted the control record of an earlier
@@ -89,7 +90,8 @@ impl Rules {
     /// True if another mirror has written this filler into the source after the newest round had
     /// read its offset: the filler has a later epoch, or the round has copied a record from there.
     fn has_replaced_record(self, filler: &VisibleBatch) -> bool {
-        let (shared, offset) = (self.shared, filler.base_offset);
+        let shared = self.shared;
+        let offset = filler.base_offset;
         let was_read = offset < shared.below || shared.is_of_stop(offset);
         let epoch = self.copied_epoch().filter(|_| !shared.from_destination);
         was_read && epoch.is_some_and(|epoch| filler.leader_epoch > epoch)
@@ -199,14 +201,17 @@ impl Comparison {
     }
 
     fn take_pair(&mut self, mut pair: Pair<'_>, writer: Option<&VisibleBatch>) {
-        let (rules, offset, here) = (self.rules, pair.offset, &mut pair.destination);
+        let rules = self.rules;
+        let offset = pair.offset;
+        let here = &mut pair.destination;
         let bulk = (here.record).take_if(|one| rules.has_bulk_fillers && is_filler(one));
         let is_filled = bulk.is_some() || here.batch.is_some_and(|one| one.aborts.is_some());
         let (theirs, ours) = pair.records();
         if theirs.or(ours).is_none() || self.leaves_out(pair) {
             return;
         }
-        let (finding, outcome) = (rules.find(pair), &mut self.outcome);
+        let finding = rules.find(pair);
+        let outcome = &mut self.outcome;
         self.keys.compare(theirs, ours);
         if finding == Finding::Equal {
             // truemirror joins batches, so the rest of one side's batch can be records that the
@@ -214,7 +219,9 @@ impl Comparison {
             let batches = pair.source.batch.into_iter().chain(pair.destination.batch);
             let end = batches.map(|batch| batch.end_offset).min();
             self.rules.common_end = rules.common_end.max(end.unwrap_or(offset));
-            (outcome.is_proved, outcome.cut, outcome.uncopied) = (true, None, None);
+            outcome.is_proved = true;
+            outcome.cut = None;
+            outcome.uncopied = None;
             self.doubt = None;
             return;
         }

@@ -84,7 +84,8 @@ fn zip(source: &[VisibleBatch], destination: &[VisibleBatch]) -> Zip {
 }
 
 fn compare(rules: Rules, source: &[VisibleBatch], destination: &[VisibleBatch]) -> Comparison {
-    let (mut zip, mut compared) = (zip(source, destination), Comparison::new(rules));
+    let mut zip = zip(source, destination);
+    let mut compared = Comparison::new(rules);
     while !compared.is_over()
         && let step @ (Step::Batch(_) | Step::Pair) = zip.step()
     {
@@ -450,7 +451,8 @@ fn a_plain_log_is_cut_where_consumers_see_a_difference_and_no_record_is_lost() {
             [different.first().copied(); 2],
             "{source:?} {destination:?}"
         );
-        let (mut zip, mut rescued) = (zip(source, destination), Vec::new());
+        let mut zip = zip(source, destination);
+        let mut rescued = Vec::new();
         while let step @ (Step::Batch(_) | Step::Pair) = zip.step() {
             rescued.extend(
                 zip.pair(DESTINATION)

@@ -141,7 +141,8 @@ where
             if seed >= 12 {
                 continue;
             }
-            let (ours, theirs) = (format!("{ours:?}"), format!("{theirs:?}"));
+            let ours = format!("{ours:?}");
+            let theirs = format!("{theirs:?}");
             let mut only_theirs = facts(&theirs);
             for fact in facts(&ours) {
                 // They do not have this field yet.

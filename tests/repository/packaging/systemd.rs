@@ -144,10 +144,8 @@ fn systemd_rates_the_exposure_as_low() {
         .arg(path())
         .output()
         .expect("systemd-analyze is not on the PATH; tests/run installs it");
-    let (stdout, stderr) = (
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
-    );
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stdout}{stderr}");
     assert!(stdout.contains(" OK "), "{stdout}");
     assert!(!stderr.contains("truemirror.service:"), "{stderr}");

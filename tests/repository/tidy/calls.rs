@@ -73,7 +73,8 @@ fn blocks(files: &[File]) -> BTreeMap<(String, &str), Vec<Block<'_>>> {
             }
             let text = take_item(lines.by_ref()).join("\n");
             let found = header.captures(&text).unwrap();
-            let (name, is_inherent) = (found[2].to_owned(), found.get(1).is_none());
+            let name = found[2].to_owned();
+            let is_inherent = found.get(1).is_none();
             let homes = defined.iter().filter(|(_, types)| types.contains(&*name));
             let home = homes.map(|(home, _)| *home).max_by_key(nearness);
             let blocks = blocks

@@ -77,7 +77,9 @@ fn without_comments(text: &str) -> String {
 
 /// Takes the lines of the next item, field or statement, in the layout of rustfmt.
 pub(crate) fn take_item<'t>(lines: impl Iterator<Item = &'t str>) -> Vec<&'t str> {
-    let (mut item, mut depth, mut has_bounds) = (Vec::new(), 0, false);
+    let mut item = Vec::new();
+    let mut depth = 0;
+    let mut has_bounds = false;
     for line in lines {
         item.push(line);
         depth += line.matches(['(', '[', '{']).count();

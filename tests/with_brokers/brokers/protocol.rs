@@ -49,7 +49,8 @@ fn start(source: &str, destination: &KafkaCluster, topic: &str, request_timeout:
 }
 
 async fn arrives(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) {
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     wait_for_same_end(&from, &to, &[topic]).await;
     assert_equal(&from, &to, &[topic], &CheckOptions::default()).await;
 }
@@ -70,7 +71,8 @@ async fn assert_never_failed(daemon: &mut Daemon) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_answers_api_versions_in_version_0_is_asked_again() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 10)).await;
@@ -104,7 +106,8 @@ async fn a_broker_that_answers_api_versions_in_version_0_is_asked_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_fetch_session_is_made_anew() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 2, 1, &[]).await;
     // Both on the broker that is restarted; the other one has the controller.
@@ -166,7 +169,8 @@ async fn mirrored_beyond(daemon: &mut Daemon, topic: &str, count: u64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_follower_and_an_answer_that_names_another_replica_do_not_mislead() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 2, &[]).await;
     source.move_leader(&topic, 0, 1).await;
@@ -215,7 +219,8 @@ async fn a_lagging_follower_and_an_answer_that_names_another_replica_do_not_misl
 #[tokio::test(flavor = "multi_thread")]
 async fn throttling_is_waited_for_and_shown() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
     // So little that a slow machine is throttled too.
@@ -258,7 +263,8 @@ async fn throttling_is_waited_for_and_shown() {
     })
     .await;
     let connections = proxy.connections();
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     wait_for_same_end(&from, &to, &[&topic]).await;
     let took = begin.elapsed();
     set_fetch_quota(source, None).await;
@@ -278,7 +284,8 @@ async fn set_fetch_quota(cluster: &KafkaCluster, bytes_per_second: Option<f64>) 
 #[tokio::test(flavor = "multi_thread")]
 async fn null_records_are_no_data() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
     let nulls = Arc::new(AtomicU64::new(0));
@@ -314,7 +321,8 @@ async fn null_records_are_no_data() {
 #[tokio::test(flavor = "multi_thread")]
 async fn leaders_that_move_all_the_time_are_followed_on_both_sides() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 4, 2, &[]).await;
     destination.create_topic(&topic, 4, 2, &[]).await;
@@ -373,7 +381,8 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn connections_that_brokers_close_for_idleness_are_made_again_without_noise() {
         let turn = plain_pair().await;
-        let (source, destination) = (turn.source, turn.destination);
+        let source = turn.source;
+        let destination = turn.destination;
         let topic = unique("topic");
         source.create_topic(&topic, 1, 1, &[]).await;
         produce(source, &topic, 0, &records(1, 10)).await;
@@ -393,7 +402,8 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_cluster_that_accepts_and_never_answers_is_timed_out_shown_and_resumed() {
         let turn = proxied_pair().await;
-        let (source, destination) = (turn.source, turn.destination);
+        let source = turn.source;
+        let destination = turn.destination;
         let topic = unique("topic");
         source.create_topic(&topic, 2, 2, &[]).await;
         destination.create_topic(&topic, 2, 2, &[]).await;
@@ -443,7 +453,8 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn when_all_known_addresses_are_dead_the_bootstrap_server_is_asked_again() {
         let turn = plain_pair().await;
-        let (source, destination) = (turn.source, turn.destination);
+        let source = turn.source;
+        let destination = turn.destination;
         let topic = unique("topic");
         source.create_topic(&topic, 1, 1, &[]).await;
         produce(source, &topic, 0, &records(1, 10)).await;
@@ -473,7 +484,8 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_broker_that_comes_back_on_another_port_is_found_there() {
         let turn = plain_pair().await;
-        let (source, destination) = (turn.source, turn.destination);
+        let source = turn.source;
+        let destination = turn.destination;
         let topic = unique("topic");
         source.create_topic(&topic, 1, 1, &[]).await;
         source.reassign(&topic, 0, &[2]).await;

@@ -44,7 +44,8 @@ mod long {
     async fn late_reads_of_tiered_storage_lose_no_record() {
         let (_, destination) = shared_pair().await;
         let directory = tempfile::tempdir().unwrap();
-        let (path, version) = (directory.path().display(), default_version());
+        let path = directory.path().display();
+        let version = default_version();
         let maven = tokio::process::Command::new("mvn")
             .args(["-q", "-B", "dependency:copy"])
             .arg(format!(
@@ -114,7 +115,8 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_throttle_of_more_than_a_minute_repeats_no_append() {
         let turn = proxied_pair().await;
-        let (source, destination) = (turn.source, turn.destination);
+        let source = turn.source;
+        let destination = turn.destination;
         let topic = unique("throttled");
         source.create_topic(&topic, 1, 1, &[]).await;
         let mut daemon = start(source, destination, &[&topic]);

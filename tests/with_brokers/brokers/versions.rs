@@ -46,7 +46,9 @@ async fn both_ways(options: ClusterOptions) {
 async fn mirrors(source: &KafkaCluster, destination: &KafkaCluster) {
     let name = unique("version");
     let topic = |kind| format!("{name}-{kind}");
-    let (plain, compacted, decided) = (topic("plain"), topic("compacted"), topic("decided"));
+    let plain = topic("plain");
+    let compacted = topic("compacted");
+    let decided = topic("decided");
     let retention = [("retention.ms", "86400000000")];
     source.create_topic(&plain, 3, 1, &retention).await;
     let compact = [("cleanup.policy", "compact")];
@@ -84,7 +86,8 @@ async fn mirrors(source: &KafkaCluster, destination: &KafkaCluster) {
     wait_in(&mut daemon, &plain, 2, "PAUSED").await;
     write(2).await;
     operate(&mut daemon, "resume", &[]).await;
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     wait_for_same_end(&from, &to, &topics).await;
     assert_equal(&from, &to, &[&plain, &decided], &CheckOptions::default()).await;
     let cleaned = CheckOptions {

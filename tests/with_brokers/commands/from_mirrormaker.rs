@@ -12,10 +12,8 @@ use crate::support::steps::produce;
 /// Runs `init --from` with this text as `mm2.properties`. Returns the configuration's path and all
 /// that the command printed.
 async fn import(directory: &Path, properties: &str) -> (PathBuf, String) {
-    let (from, file) = (
-        directory.join("mm2.properties"),
-        directory.join("truemirror.toml"),
-    );
+    let from = directory.join("mm2.properties");
+    let file = directory.join("truemirror.toml");
     std::fs::write(&from, properties).unwrap();
     let (code, printed) = offline("init", &file, &["--from", from.to_str().unwrap()]).await;
     assert_eq!(code, Some(0), "{printed}");
@@ -41,7 +39,8 @@ async fn settings_without_an_equivalent_and_existing_copies_are_named() {
         destination.create_topic(&copy, 1, 1, &[]).await;
         produce(destination, &copy, 0, copied).await;
     }
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let properties = format!(
         "clusters = eu, us\neu.bootstrap.servers = PLAINTEXT://{from}\nus.bootstrap.servers = {to}\neu->us.enabled = true\n\
          eu->us.topics = {equal}, {shifted}, \\\n  {renamed}\ngroups = {equal}-.*\ntasks.max = 4\n"

@@ -50,10 +50,8 @@ mod long {
             eu.create_topic(topic, 1, 1, &[]).await;
         }
         add_scram_user(&eu, "dummy", "dummy-secret").await;
-        let (source, password) = (
-            format!("--source {}", eu.bootstrap()),
-            secret_file(eu.directory(), "dummy-secret"),
-        );
+        let source = format!("--source {}", eu.bootstrap());
+        let password = secret_file(eu.directory(), "dummy-secret");
         let login = format!(
             "{source} --source-security username=dummy --source-security password_file={}",
             password.display()
@@ -109,10 +107,8 @@ mod long {
             ),
         ];
         for (number, (name, more, wanted)) in cases.into_iter().enumerate() {
-            let (from, file) = (
-                placed(name, [&eu, &us]).display().to_string(),
-                eu.directory().join(format!("{number}.toml")),
-            );
+            let from = placed(name, [&eu, &us]).display().to_string();
+            let file = eu.directory().join(format!("{number}.toml"));
             let arguments = match name.starts_with("client") {
                 true => format!(
                     "--source-security properties_file={from} --destination {} {more}",
@@ -133,7 +129,8 @@ mod long {
     }
 
     async fn write_at_both([eu, us]: [&KafkaCluster; 2]) {
-        let (from, mut daemons) = (placed("both-directions.properties", [eu, us]), Vec::new());
+        let from = placed("both-directions.properties", [eu, us]);
+        let mut daemons = Vec::new();
         us.create_topic("orders", 1, 1, &[]).await;
         for target in ["eu", "us"] {
             let file = eu.directory().join(target);

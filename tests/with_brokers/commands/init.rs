@@ -59,7 +59,8 @@ pub(crate) async fn begin() -> Duration {
 
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("truemirror.toml");
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let ends = ["--source", &from, "--destination", &to];
     let begin = Instant::now();
     let output = init(&file, &[&ends[..], &["--topics", &topic]].concat()).await;
@@ -103,7 +104,8 @@ async fn from_two_addresses_to_an_equal_copy() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_and_logins_are_found_out_and_missing_keys_are_named() {
-    let (secure, login) = (tls_pair().await, login_pair().await);
+    let secure = tls_pair().await;
+    let login = login_pair().await;
     let topic = unique("init-secure");
     secure.source.create_topic(&topic, 1, 1, &[]).await;
     let us = secure.authority.issue("truemirror", &[]);
@@ -112,7 +114,8 @@ async fn tls_and_logins_are_found_out_and_missing_keys_are_named() {
     let key = format!("key_file={}", us.key_file.display());
     let password = secret_file(login.authority.directory(), PASSWORD);
     let password = format!("password_file={}", password.display());
-    let (from, to) = (secure.source.bootstrap(), login.destination.bootstrap());
+    let from = secure.source.bootstrap();
+    let to = login.destination.bootstrap();
 
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("truemirror.toml");
@@ -177,7 +180,8 @@ sys.exit(child.wait())
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_person_is_asked_for_what_the_clusters_want_with_python() {
-    let (secure, login) = (tls_pair().await, login_pair().await);
+    let secure = tls_pair().await;
+    let login = login_pair().await;
     let topic = unique("init-asked");
     secure.source.create_topic(&topic, 1, 1, &[]).await;
     let us = secure.authority.issue("truemirror", &[]);

@@ -88,12 +88,11 @@ async fn a_plan_names_all_that_run_would_do_and_does_nothing() {
     let _turn = TURN.lock().await;
     let (source, destination) = shared_pair().await;
     let prefix = unique("plan");
-    let (new, there, wide) = (
-        format!("{prefix}-new"),
-        format!("{prefix}-there"),
-        format!("{prefix}-wide"),
-    );
-    let (group, user) = (unique("plan-g"), unique("plan-user"));
+    let new = format!("{prefix}-new");
+    let there = format!("{prefix}-there");
+    let wide = format!("{prefix}-wide");
+    let group = unique("plan-g");
+    let user = unique("plan-user");
     let configs = [("retention.ms", "1000000"), ("segment.ms", "123456789")];
     source.create_topic(&new, 3, 1, &configs).await;
     source.create_topic(&there, 2, 1, &[]).await;
@@ -217,7 +216,8 @@ async fn a_plan_names_all_that_run_would_do_and_does_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_run_has_done_is_not_planned_again() {
     let (source, destination) = shared_pair().await;
-    let (topic, group) = (unique("plan-done"), unique("plan-done-g"));
+    let topic = unique("plan-done");
+    let group = unique("plan-done-g");
     source
         .create_topic(&topic, 2, 1, &[("segment.ms", "123456789")])
         .await;
@@ -291,7 +291,8 @@ async fn what_run_has_done_is_not_planned_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plan_that_cannot_be_made_says_why() {
     let (source, destination) = shared_pair().await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let topic = unique("plan-not");
     let dead = format!("127.0.0.1:{}", crate::support::process::free_port());
     let limits = "[destination]\nconnect_timeout = \"10s\"\nrequest_timeout = \"10s\"\n";

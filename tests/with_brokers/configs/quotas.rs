@@ -94,10 +94,14 @@ async fn quotas_of_the_source_are_set_and_those_of_the_destination_stay() {
     let topic = unique("quotas");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 10)).await;
-    let (user, client) = (unique("quota-user"), unique("quota-client"));
-    let (theirs, ours) = (unique("quota-theirs"), unique("quota-mirror"));
-    let (user, client) = (("user", &*user), ("client-id", &*client));
-    let (theirs, ours) = (("user", &*theirs), ("client-id", &*ours));
+    let user = unique("quota-user");
+    let client = unique("quota-client");
+    let theirs = unique("quota-theirs");
+    let ours = unique("quota-mirror");
+    let user = ("user", &*user);
+    let client = ("client-id", &*client);
+    let theirs = ("user", &*theirs);
+    let ours = ("client-id", &*ours);
     set_quota(source, user, "producer_byte_rate", Some(1e9)).await;
     set_quota(source, client, "request_percentage", Some(1234.5)).await;
     set_quota(source, ours, "producer_byte_rate", Some(1e9)).await;
@@ -144,8 +148,10 @@ async fn quotas_are_left_alone_unless_somebody_wants_them_copied_and_after_the_s
     let topic = unique("no-quotas");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 10)).await;
-    let (before, after) = (unique("quota-before"), unique("quota-after"));
-    let (before, after) = (("user", &*before), ("user", &*after));
+    let before = unique("quota-before");
+    let after = unique("quota-after");
+    let before = ("user", &*before);
+    let after = ("user", &*after);
     set_quota(source, before, "producer_byte_rate", Some(1e9)).await;
     let mut daemon = start(source, destination, &[&topic]);
     arrives(source, destination, &[&topic]).await;
@@ -169,7 +175,8 @@ async fn quotas_are_left_alone_unless_somebody_wants_them_copied_and_after_the_s
     poll_until("rounds have ended", async || {
         let now = rounds(&mut daemon).await;
         if now != last {
-            (last, since) = (now, Instant::now());
+            last = now;
+            since = Instant::now();
         }
         (since.elapsed() > quiet)
             .then_some(())
@@ -193,7 +200,8 @@ async fn topics_that_a_quota_holds_back_are_all_created_and_none_fails() {
     const PARTITIONS: i32 = 5;
     let _turn = TURN.lock().await;
     let (source, destination) = shared_pair().await;
-    let (prefix, client) = (unique("topic"), unique("topic-client"));
+    let prefix = unique("topic");
+    let client = unique("topic-client");
     for number in 0..TOPICS {
         let topic = format!("{prefix}-{number}");
         source.create_topic(&topic, PARTITIONS, 1, &[]).await;

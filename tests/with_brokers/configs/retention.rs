@@ -11,7 +11,8 @@ use crate::support::steps::{produce, start, wait_config, wait_in};
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_kept_after_a_stop_as_the_defaults_of_the_source_have_it() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("defaults");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 20)).await;

@@ -112,8 +112,10 @@ async fn operator(daemon: &mut Daemon, command: &str, topic: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_the_destination_does_not_know_blocks_nothing_and_is_said_once() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (odd, plain) = (unique("topic-odd"), unique("topic-plain"));
+    let source = turn.source;
+    let destination = turn.destination;
+    let odd = unique("topic-odd");
+    let plain = unique("topic-plain");
     for topic in [&odd, &plain] {
         let own = [("retention.ms", "1000000"), ("segment.ms", "7654321")];
         source.create_topic(topic, 1, 1, &own).await;
@@ -223,13 +225,15 @@ fn refused_value(topic: &str, value: &'static str) -> Action {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_config_that_is_refused_at_the_end_takes_no_other_back_from_the_topics_owner() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let [topic, group] = ["given-back", "given-back-g"].map(unique);
     let own = [("retention.ms", "98765432"), ("compression.type", "gzip")];
     source.create_topic(&topic, 1, 1, &own).await;
     produce(source, &topic, 0, &records(1, 50)).await;
     let extra = format!("[mirror.groups]\ninterval = \"1h\"\ninclude = [\"{group}\"]\n");
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
     arrives(source, destination, &[&topic]).await;
     commit(source, &group, &[(&topic, 0, 15)], "").await;
@@ -262,7 +266,8 @@ async fn a_config_that_is_refused_at_the_end_takes_no_other_back_from_the_topics
 #[tokio::test(flavor = "multi_thread")]
 async fn an_excluded_config_keeps_the_destinations_own_value() {
     let (source, destination) = shared_pair().await;
-    let (new, old) = (unique("topic-new"), unique("topic-old"));
+    let new = unique("topic-new");
+    let old = unique("topic-old");
     let own = [
         ("max.message.bytes", "2000000"),
         ("retention.ms", "300000"),
@@ -274,7 +279,8 @@ async fn an_excluded_config_keeps_the_destinations_own_value() {
     }
     let kept = [("retention.ms", "123456789"), ("flush.messages", "77")];
     destination.create_topic(&old, 1, 1, &kept).await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let text = config(&from, &to, &[&new, &old], "");
     let excluding = "config_exclude = [\"retention.ms\", \"max.*\", \"flush.*\"]\ninclude = ";
     let mut daemon = Daemon::start(&text.replacen("include = ", excluding, 1));
@@ -411,7 +417,8 @@ async fn a_held_config_that_changes_at_the_source_is_in_force_once_the_topic_is_
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_said_of_a_topic_made_anew_under_the_name_is_not_taken_for_the_mirrored_one() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let [topic, beside, group] = ["anew", "beside", "anew-g"].map(unique);
     let own = [("retention.ms", "86400000"), ("segment.ms", "7654321")];
     for topic in [&topic, &beside] {
@@ -420,14 +427,16 @@ async fn what_is_said_of_a_topic_made_anew_under_the_name_is_not_taken_for_the_m
     produce(source, &topic, 0, &records(1, 20)).await;
     commit(source, &group, &[(&topic, 0, 15)], "").await;
     let extra = format!("[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{group}\"]\n");
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
     arrives(source, destination, &[&topic]).await;
     wait_offset(destination, &group, &topic, 15).await;
 
     // Listings of all topics lag behind: they have the mirrored one as it was.
     let first = Arc::new(OnceLock::new());
-    let (seen, mirrored) = (Arc::clone(&first), topic.clone());
+    let seen = Arc::clone(&first);
+    let mirrored = topic.clone();
     let lag = on_answer(move |answer: &mut MetadataResponse| {
         let place = |name: &str| {
             let mut names = answer.topics.iter().map(|topic| topic.name.as_ref());

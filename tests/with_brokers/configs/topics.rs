@@ -242,7 +242,8 @@ fn of(topic: &str) -> ConfigOf {
 #[tokio::test]
 async fn a_topic_is_created_like_the_sources_and_held_when_asked() {
     let (source, destination) = shared_pair().await;
-    let (topic, other) = (unique("created"), unique("created-not"));
+    let topic = unique("created");
+    let other = unique("created-not");
     let own = [
         ("cleanup.policy", "compact"),
         ("max.message.bytes", "2000000"),
@@ -487,7 +488,8 @@ async fn patterns_mean_whole_names_and_internal_topics_are_never_mirrored() {
 async fn a_source_topic_that_is_deleted_or_another_now_is_failed_for_good() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("lost");
-    let (deleted, recreated) = (format!("{prefix}-deleted"), format!("{prefix}-recreated"));
+    let deleted = format!("{prefix}-deleted");
+    let recreated = format!("{prefix}-recreated");
     for topic in [&deleted, &recreated] {
         source.create_topic(topic, 1, 1, &[]).await;
     }
@@ -565,7 +567,8 @@ async fn check(
 async fn check_finds_nothing_wrong_with_a_good_pair_and_changes_nothing() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("checked");
-    let (there, missing) = (format!("{prefix}-there"), format!("{prefix}-missing"));
+    let there = format!("{prefix}-there");
+    let missing = format!("{prefix}-missing");
     // Neither kind is a hindrance.
     let compacted = [("cleanup.policy", "compact")];
     let stamped = [("message.timestamp.type", "LogAppendTime")];
@@ -574,7 +577,8 @@ async fn check_finds_nothing_wrong_with_a_good_pair_and_changes_nothing() {
     let own = [("retention.ms", "86400000")];
     destination.create_topic(&there, 2, 1, &own).await;
     let include = format!("include = [\"{prefix}-.*\", \"not-there\"]");
-    let (source_servers, destination_servers) = (source.bootstrap(), destination.bootstrap());
+    let source_servers = source.bootstrap();
+    let destination_servers = destination.bootstrap();
     let (code, text) = check(&source_servers, &destination_servers, &include, &[]).await;
     assert_eq!(code, Some(0), "{text}");
     for part in [
@@ -616,11 +620,13 @@ async fn check_finds_nothing_wrong_with_a_good_pair_and_changes_nothing() {
 #[tokio::test]
 async fn check_says_what_makes_a_topic_unfit_for_states_and_a_session_too_long() {
     let (source, destination) = shared_pair().await;
-    let (fit, unfit) = (unique("states"), unique("no-states"));
+    let fit = unique("states");
+    let unfit = unique("no-states");
     let own = [("cleanup.policy", "compact")];
     destination.create_topic(&fit, 3, 1, &own).await;
     destination.create_topic(&unfit, 2, 1, &[]).await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let checked = async |state: &str, session: &str| {
         let topics = format!(
             "include = [\"not-there\"]\n[state]\ntopic = \"{state}\"\npartitions = 3\n[group]\nid = \"{state}\"\n\
@@ -681,7 +687,8 @@ async fn check_names_the_topics_that_cannot_be_mirrored_and_a_cluster_mixed_up()
     let missing = format!("{prefix}-missing");
     source.create_topic(&missing, 1, 1, &[]).await;
     let topics = format!("include = [\"{prefix}-.*\"]\nreplication_factor = 3");
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let (code, text) = check(&from, &to, &topics, &["--json"]).await;
     assert_eq!(code, Some(1), "{text}");
     let report: serde_json::Value = serde_json::from_str(&text).unwrap();
@@ -712,11 +719,9 @@ async fn check_names_the_topics_that_cannot_be_mirrored_and_a_cluster_mixed_up()
 async fn check_says_what_is_filled_in_front_of_logs_that_begin_above_0() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("begins");
-    let (trimmed, copied, whole) = (
-        format!("{prefix}-trimmed"),
-        format!("{prefix}-copied"),
-        format!("{prefix}-whole"),
-    );
+    let trimmed = format!("{prefix}-trimmed");
+    let copied = format!("{prefix}-copied");
+    let whole = format!("{prefix}-whole");
     for topic in [&trimmed, &copied, &whole] {
         source.create_topic(topic, 1, 1, &[]).await;
         produce(source, topic, 0, &records(1, 100)).await;
@@ -732,7 +737,8 @@ async fn check_says_what_is_filled_in_front_of_logs_that_begin_above_0() {
     for (topic, start) in [(&trimmed, 40), (&copied, 90), (&whole, 60)] {
         trim(source, topic, start).await;
     }
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     for (limit, exit, result, words, remedy) in [
         (40, 0, "OK", "40 offsets", ""),
         (
@@ -779,7 +785,8 @@ async fn missing_permissions_are_named_with_the_command_that_grants_them() {
     // Kafka's codes: topic 2, group 3, cluster 4; literal 3, allow 3; Read 3, ClusterAction 9,
     // DescribeConfigs 10. A resource with an ACL is closed to all others. The broker itself needs
     // ClusterAction, and with it alone nobody makes ACLs: it comes last.
-    let (us, other) = ("User:ANONYMOUS", "User:other");
+    let us = "User:ANONYMOUS";
+    let other = "User:other";
     for (kind, name, principal, operation) in [
         (2, &*topic, us, 3),
         (2, &*topic, us, 10),

@@ -13,7 +13,8 @@ use crate::support::steps::{arrives, end_of, produce, start, stop_with_control_r
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_way_back_continues_a_log_that_starts_behind_the_control_record_of_the_stop() {
-    let ((old, new), topic) = (shared_pair().await, unique("expired"));
+    let (old, new) = shared_pair().await;
+    let topic = unique("expired");
     old.create_topic(&topic, 1, 1, &[]).await;
     produce(old, &topic, 0, &records(1, 10)).await;
     let mut forth = start(old, new, &[&topic]);
@@ -36,7 +37,8 @@ async fn a_stopped_topic_is_not_deleted_by_another_mirror_until_an_operator_star
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 20)).await;
     let policy = "[mirror.policy]\non_divergence = \"recreate\"\n";
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let text = config(&from, &to, &[&topic], policy);
     let mirror = text.split("[[mirror]]").nth(1).unwrap();
     let another = mirror.replace("\"test\"", "\"zest\"");
@@ -46,14 +48,16 @@ async fn a_stopped_topic_is_not_deleted_by_another_mirror_until_an_operator_star
     let refused = |mirror: &Value, words: &str| mirror["topic_errors"].to_string().contains(words);
     let status = daemon
         .wait_until("one has it, the other is refused", |status| {
-            let (a, b) = (&status["mirrors"][0], &status["mirrors"][1]);
+            let a = &status["mirrors"][0];
+            let b = &status["mirrors"][1];
             let words = "mirrors this topic";
             (has(a) && refused(b, words)) || (has(b) && refused(a, words))
         })
         .await;
     let is_first = has(&status["mirrors"][0]) && !refused(&status["mirrors"][0], "mirrors this");
     let name = |at: usize| status["mirrors"][at]["name"].as_str().unwrap().to_owned();
-    let (owner, other) = (name(usize::from(!is_first)), name(usize::from(is_first)));
+    let owner = name(usize::from(!is_first));
+    let other = name(usize::from(is_first));
     let stop = ["stop", "--mirror", &owner, "--topics", &topic, "--yes"];
     done(&mut daemon, &stop).await;
     let words = format!("truemirror start --mirror {other} --topics {topic}");
@@ -81,14 +85,16 @@ async fn a_stopped_topic_is_not_deleted_by_another_mirror_until_an_operator_star
 #[tokio::test(flavor = "multi_thread")]
 async fn check_and_plan_name_the_existing_topics_that_would_be_deleted() {
     let (source, destination) = shared_pair().await;
-    let (empty, other) = (unique("existing-empty"), unique("existing-other"));
+    let empty = unique("existing-empty");
+    let other = unique("existing-other");
     for topic in [&empty, &other] {
         source.create_topic(topic, 1, 1, &[]).await;
         destination.create_topic(topic, 1, 1, &[]).await;
         produce(source, topic, 0, &records(1, 20)).await;
     }
     produce(destination, &other, 0, &records(2, 5)).await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     for (policy, wanted, checked) in [
         (
             "recreate",
@@ -108,8 +114,10 @@ async fn check_and_plan_name_the_existing_topics_that_would_be_deleted() {
         let plan = planned(&text).await;
         let existing = plan.iter().filter(|row| row["what"] == "existing topic");
         let actions: Vec<_> = existing.map(|row| (&row["name"], &row["action"])).collect();
-        let (empty, other) = (Value::from(&*empty), Value::from(&*other));
-        let (goes_on, wanted) = (Value::from("continue"), Value::from(wanted));
+        let empty = Value::from(&*empty);
+        let other = Value::from(&*other);
+        let goes_on = Value::from("continue");
+        let wanted = Value::from(wanted);
         assert_eq!(
             actions,
             [(&empty, &goes_on), (&other, &wanted)],

@@ -126,7 +126,8 @@ async fn a_second_failover_keeps_both_logs_until_the_operator_chooses() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_at_the_standby_does_not_turn_an_empty_topic() {
     let (a, b) = shared_pair().await;
-    let (busy, empty) = (unique("busy"), unique("empty"));
+    let busy = unique("busy");
+    let empty = unique("empty");
     for topic in [&busy, &empty] {
         a.create_topic(topic, 1, 1, &[]).await;
     }
@@ -149,7 +150,8 @@ async fn a_record_at_the_standby_does_not_turn_an_empty_topic() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pair_continues_each_stopped_topic_by_itself() {
     let (a, b) = shared_pair().await;
-    let (topic, twin) = (unique("turns"), unique("twin"));
+    let topic = unique("turns");
+    let twin = unique("twin");
     a.create_topic(&topic, 1, 1, &[]).await;
     for cluster in [a, b] {
         cluster.create_topic(&twin, 1, 1, &[]).await;

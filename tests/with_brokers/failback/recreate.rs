@@ -101,8 +101,10 @@ async fn wait_restored(cluster: &KafkaCluster, topic: &str, retention_ms: &str) 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_foreign_record_goes_with_its_topic_and_all_partitions_flow_again_under_load() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (topic, other) = (unique("anew"), unique("beside"));
+    let source = turn.source;
+    let destination = turn.destination;
+    let topic = unique("anew");
+    let other = unique("beside");
     source
         .create_topic(&topic, 3, 1, &[("retention.ms", "86400000")])
         .await;
@@ -365,7 +367,8 @@ async fn a_stopped_topic_that_is_started_again_is_recreated_or_failed_as_configu
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_topic_is_not_recreated_before_it_is_resumed() {
     let (source, destination) = shared_pair().await;
-    let (paused, other) = (unique("paused"), unique("other"));
+    let paused = unique("paused");
+    let other = unique("other");
     for topic in [&paused, &other] {
         source.create_topic(topic, 1, 1, &[]).await;
         produce(source, topic, 0, &records(1, 100)).await;
@@ -401,7 +404,8 @@ async fn a_paused_topic_is_not_recreated_before_it_is_resumed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_could_not_be_mirrored_from_nothing_is_not_deleted() {
     let (source, destination) = shared_pair().await;
-    let (topic, other) = (unique("late"), unique("other"));
+    let topic = unique("late");
+    let other = unique("other");
     for topic in [&topic, &other] {
         source.create_topic(topic, 2, 1, &[]).await;
         produce(source, topic, 0, &records(1, 100)).await;

@@ -60,7 +60,8 @@ async fn nothing_is_deleted_before_every_later_step_is_allowed() {
     const DESCRIBE: i8 = 8;
     const CLUSTER_ACTION: i8 = 9;
     let turn = acls::guarded_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("later-steps");
     for cluster in [source, destination] {
         cluster.create_topic(&topic, 1, 1, &[]).await;
@@ -73,7 +74,8 @@ async fn nothing_is_deleted_before_every_later_step_is_allowed() {
     produce(destination, &topic, 0, &records(2, 3)).await;
     let before = topic_id(destination, &topic).await;
     let allow = |resource, operation| rule(resource, "mirror", "*", operation, ALLOW);
-    let (state, prefix) = (state_topic(&[&topic]), format!("{topic}.diverged."));
+    let state = state_topic(&[&topic]);
+    let prefix = format!("{topic}.diverged.");
     let no_create = rule((TOPIC, &topic, LITERAL), "mirror", "*", CREATE, DENY);
     let rules = [
         allow((TOPIC, &topic, LITERAL), ALL),
@@ -310,7 +312,8 @@ async fn many_small_records_are_rescued_where_a_policy_limits_batches() {
     const CREATE_TOPICS: i16 = 19;
     const COUNT: usize = 15_000;
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("limited");
     for cluster in [source, destination] {
         cluster.create_topic(&topic, 1, 1, &[]).await;

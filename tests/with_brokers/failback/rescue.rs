@@ -54,7 +54,8 @@ pub(crate) async fn restored(cluster: &KafkaCluster, rescue_topic: &str) -> Vec<
     let saved = read_all(&cluster.direct_bootstrap(), rescue_topic, "read_committed").await;
     let saved = saved.iter().map(|line| {
         let found = place.captures(line).unwrap_or_else(|| panic!("{line}"));
-        let (content, headers) = (&found[1], &found[2]);
+        let content = &found[1];
+        let headers = &found[2];
         format!(
             "{}: offset {}, CreateTime({}), {content}headers [{headers}]",
             &found[3], &found[4], &found[5]
@@ -81,7 +82,8 @@ fn recreating(
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_the_destination_survive_the_deletion_of_their_topic_and_a_crash() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("rescue");
     source.create_topic(&topic, 2, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 3_000)).await;

@@ -252,7 +252,8 @@ async fn write_released(a: &KafkaCluster, b: &KafkaCluster, topic: &str, all: &[
     make_state_topic(b, &state, STATE_PARTITIONS, &[]).await;
     let hex = |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
     let text = |text: &str| [&[0, text.len() as u8], text.as_bytes()].concat();
-    let ((cluster, source), (_, destination)) = (ids(a, topic).await, ids(b, topic).await);
+    let (cluster, source) = ids(a, topic).await;
+    let (_, destination) = ids(b, topic).await;
     for (kind, value) in all {
         let value = value
             .replace("CLUSTER", &hex(cluster.as_bytes()))

@@ -130,7 +130,8 @@ async fn by_hand(cluster: &KafkaCluster, group: &str, topic: &str, end: i64) -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn consumers_of_three_clients_go_on_at_the_destination_where_they_had_committed() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("failover");
     let names = ["java", "librdkafka", "hand"];
     let groups = names.map(|name| unique(&format!("failover-g-{name}")));
@@ -138,7 +139,8 @@ async fn consumers_of_three_clients_go_on_at_the_destination_where_they_had_comm
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 100)).await;
     let extra = "[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"failover-g-.*\"]\n";
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &[&topic], extra));
     arrives(source, destination, &[&topic]).await;
 

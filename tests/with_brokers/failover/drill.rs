@@ -30,12 +30,14 @@ async fn left(cluster: &KafkaCluster, canary: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drill_measures_a_failover_and_cleans_up_also_after_an_interrupted_one() {
     let (source, destination) = shared_pair().await;
-    let (topic, mirror) = (unique("beside-drill"), unique("drill"));
+    let topic = unique("beside-drill");
+    let mirror = unique("drill");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 50)).await;
     let canary = format!("truemirror-drill-{mirror}");
     // The running mirror would take the canary topic too, if it were an ordinary one.
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let text = config(&from, &to, &[&topic, &canary], "");
     let text = text.replace("\"test\"", &format!("{mirror:?}"));
     let daemon = Daemon::start(&text);
@@ -83,11 +85,14 @@ async fn a_drill_measures_a_failover_and_cleans_up_also_after_an_interrupted_one
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drill_denies_writes_as_the_mirror_does_and_works_with_log_append_time() {
     let turn = guarded_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (brokers, key) = (ConfigOf::AllBrokers, "log.message.timestamp.type");
+    let source = turn.source;
+    let destination = turn.destination;
+    let brokers = ConfigOf::AllBrokers;
+    let key = "log.message.timestamp.type";
     let stamping = [(key, Some("LogAppendTime"))];
     source.alter_config(&brokers, &stamping).await;
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     let text = config(&from, &to, &["none"], "");
     let text = text.replace("[[mirror]]", "[[mirror]]\nread_only = \"acl\"");
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -111,7 +116,8 @@ async fn a_drill_waits_until_the_source_shows_the_new_topic() {
         answer_metadata(asked, &metadata("c", &[], "other", &[]))
     }))
     .await;
-    let (brokers, mut since_creation) = ([(1, leader.address)], None);
+    let brokers = [(1, leader.address)];
+    let mut since_creation = None;
     let broker = FakeBroker::start(Box::new(move |asked| {
         if asked.is::<CreateTopicsRequest>() {
             since_creation = Some(0);
@@ -128,10 +134,8 @@ async fn a_drill_waits_until_the_source_shows_the_new_topic() {
         answer_metadata(asked, &metadata("c", &brokers, topic, &[1]))
     }))
     .await;
-    let (address, file) = (
-        broker.address.to_string(),
-        tempfile::NamedTempFile::new().unwrap(),
-    );
+    let address = broker.address.to_string();
+    let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(
         &file,
         config(&address, &leader.address.to_string(), &["t"], ""),

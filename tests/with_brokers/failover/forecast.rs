@@ -46,7 +46,8 @@ async fn missing(source: &KafkaCluster, destination: &KafkaCluster, topic: &str)
 #[tokio::test(flavor = "multi_thread")]
 async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let names = ["behind", "held-back", "equal"].map(|name| unique(&format!("forecast-{name}")));
     let [behind, held_back, equal] = &names;
     let group = unique("forecast-g");
@@ -57,7 +58,8 @@ async fn the_forecast_is_the_number_of_records_that_a_dead_source_takes_along() 
     commit(source, &group, &[(behind, 0, 20)], "").await;
     let extra = "[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"forecast-g.*\"]\n";
     let topics: Vec<&str> = names.iter().map(String::as_str).collect();
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &topics, extra));
     arrives(source, destination, &topics).await;
     wait_offset(destination, &group, behind, 20).await;
@@ -164,10 +166,12 @@ mod long {
     async fn status_and_metrics_have_the_figures_and_a_stop_takes_the_estimated_time() {
         for (is_silent, estimate) in [(true, 16), (false, 3)] {
             let turn = proxied_pair().await;
-            let (source, destination) = (turn.source, turn.destination);
+            let source = turn.source;
+            let destination = turn.destination;
             let topic = unique("estimate");
             source.create_topic(&topic, 20, 1, &[]).await;
-            let (from, to) = (source.direct_bootstrap(), destination.bootstrap());
+            let from = source.direct_bootstrap();
+            let to = destination.bootstrap();
             let mut daemon = Daemon::start(&config(&from, &to, &[&topic], ""));
             wait_mirroring(&mut [&mut daemon], 20).await;
             let options = ProducerOptions::default().transactional(&topic);

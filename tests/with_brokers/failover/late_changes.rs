@@ -28,7 +28,8 @@ async fn a_stop_copies_new_partitions_topics_and_configs_also_after_a_kill() {
     let [old, new] = ["minute-old", "minute-new"].map(unique);
     source.create_topic(&old, 1, 1, &[]).await;
     produce(source, &old, 0, &records(1, 5)).await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let rarely =
         config(&from, &to, &[&old, &new], "").replace("interval = \"1s\"", "interval = \"1h\"");
     let mut daemon = Daemon::start(&rarely);
@@ -40,7 +41,8 @@ async fn a_stop_copies_new_partitions_topics_and_configs_also_after_a_kill() {
     produce(source, &new, 0, &records(2, 3)).await;
     grow(source, &old, 2).await;
     produce(source, &old, 1, &records(3, 4)).await;
-    let (of, day) = (ConfigOf::Topic(old.clone()), "86400000");
+    let of = ConfigOf::Topic(old.clone());
+    let day = "86400000";
     source
         .alter_config(&of, &[("retention.ms", Some(day))])
         .await;
@@ -66,7 +68,8 @@ async fn after_a_failover_the_mirror_leaves_a_topic_that_both_clusters_create() 
     let [old, new] = ["minute-stopped", "minute-both"].map(unique);
     source.create_topic(&old, 1, 1, &[]).await;
     let policy = "[mirror.policy]\non_divergence = \"recreate\"\nrescue = false";
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &[&old, &new], policy));
     wait_in(&mut daemon, &old, 0, "MIRRORING").await;
     done(&mut daemon, &STOP).await;
@@ -152,7 +155,8 @@ async fn a_kept_topic_survives_a_typing_error_and_goes_on() {
     let mut daemon = Daemon::start(&keeping);
     arrives(source, destination, &[&topic]).await;
 
-    let (right, wrong) = (format!("[{topic:?}]"), "[\"minute-*\"]");
+    let right = format!("[{topic:?}]");
+    let wrong = "[\"minute-*\"]";
     for (file, action) in [(&stopping, "stop"), (&keeping, "leave")] {
         let rows = planned(&file.replace(&right, wrong)).await;
         let row = rows.iter().find(|row| row["name"] == *topic);
@@ -175,7 +179,8 @@ async fn a_kept_topic_survives_a_typing_error_and_goes_on() {
 async fn the_copy_of_a_held_topic_gets_the_configs_of_the_first_owner() {
     let (first, middle) = shared_pair().await;
     let turn = crate::support::pairs::proxied_pair().await;
-    let (last, topic) = (turn.destination, unique("minute-chain"));
+    let last = turn.destination;
+    let topic = unique("minute-chain");
     let own = [("cleanup.policy", "compact"), ("retention.ms", "5000000")];
     first.create_topic(&topic, 1, 1, &own).await;
     let mut upstream = start(first, middle, &[&topic]);
@@ -196,7 +201,8 @@ async fn the_copy_of_a_held_topic_gets_the_configs_of_the_first_owner() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_topic_keeps_the_configs_that_no_mirror_copies() {
     let (source, destination) = shared_pair().await;
-    let (topic, key) = (unique("minute-own"), "unclean.leader.election.enable");
+    let topic = unique("minute-own");
+    let key = "unclean.leader.election.enable";
     source.create_topic(&topic, 1, 1, &[]).await;
     destination
         .create_topic(&topic, 1, 1, &[(key, "true")])
@@ -204,7 +210,8 @@ async fn a_recreated_topic_keeps_the_configs_that_no_mirror_copies() {
     produce(source, &topic, 0, &records(1, 5)).await;
     produce(destination, &topic, 0, &records(2, 3)).await;
     let policy = "[mirror.policy]\non_divergence = \"recreate\"\nrescue = false";
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &[&topic], policy));
     daemon.wait_logged(&["destination topic recreated"]).await;
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;

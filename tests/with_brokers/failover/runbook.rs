@@ -127,7 +127,8 @@ async fn own_retention(cluster: &KafkaCluster) -> Option<String> {
 async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     let runbook = Runbook::of_docs();
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let directory = directory.path();
     source.write_scripts(
@@ -146,7 +147,8 @@ async fn its_commands_move_fail_over_go_back_and_undo_what_is_held() {
     produce(source, TOPIC, 0, &records(1, 100)).await;
     let group = unique("runbook-g");
     commit(source, &group, &[(TOPIC, 0, 40)], "").await;
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     let groups = "[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"runbook-g.*\"]\n";
     let policy = "[mirror.policy]\non_divergence = \"fail\"\n";
     let extra = format!("{groups}{policy}");
@@ -284,7 +286,8 @@ mod long {
     async fn its_commands_go_back_by_truncation() {
         let runbook = Runbook::of_docs();
         let turn = crate::support::pairs::plain_pair().await;
-        let (old, new) = (turn.source, turn.destination);
+        let old = turn.source;
+        let new = turn.destination;
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let directory = directory.path();
         let program = env!("CARGO_BIN_EXE_truemirror");
@@ -344,7 +347,8 @@ mod long {
             panic!("{commands:#?}");
         };
         let turn = proxied_pair().await;
-        let (eu, us) = (turn.source, turn.destination);
+        let eu = turn.source;
+        let us = turn.destination;
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let directory = directory.path();
         let program = env!("CARGO_BIN_EXE_truemirror");

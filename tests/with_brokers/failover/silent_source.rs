@@ -14,7 +14,8 @@ use crate::support::steps::{arrives, end, produce, start, stop_and_time, wait_in
 #[tokio::test(flavor = "multi_thread")]
 async fn an_answer_without_records_is_not_taken_for_a_hole() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("silence");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 100)).await;
@@ -54,15 +55,14 @@ async fn an_answer_without_records_is_not_taken_for_a_hole() {
 #[tokio::test]
 async fn a_dead_source_is_noticed_before_the_next_listing() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("dead");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 1)).await;
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
-    let (often, seldom) = (
-        "metadata_refresh_interval = \"1s\"",
-        "metadata_refresh_interval = \"1h\"",
-    );
+    let often = "metadata_refresh_interval = \"1s\"";
+    let seldom = "metadata_refresh_interval = \"1h\"";
     assert!(text.contains(often), "{text}");
     let mut daemon = Daemon::start(&text.replace(often, seldom));
     arrives(source, destination, &[&topic]).await;
@@ -81,7 +81,8 @@ async fn a_dead_source_is_noticed_before_the_next_listing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_copies_from_a_source_that_has_just_returned_and_counts_what_it_leaves() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topics = ["returned", "paused", "dead"].map(unique);
     let all @ [returned, paused, dead] = topics.each_ref().map(String::as_str);
     for topic in all {

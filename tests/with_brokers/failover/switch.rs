@@ -19,7 +19,8 @@ async fn a_switch_copies_new_partitions_topics_and_the_last_commits() {
     let [old, new, group] = ["switch-old", "switch-new", "switch-group"].map(unique);
     source.create_topic(&old, 1, 1, &[]).await;
     produce(source, &old, 0, &records(1, 5)).await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let rarely =
         config(&from, &to, &[&old, &new], "").replace("interval = \"1s\"", "interval = \"1h\"");
     let mut daemon = Daemon::start(&rarely);

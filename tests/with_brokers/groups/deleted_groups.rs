@@ -23,11 +23,13 @@ async fn delete_group(cluster: &KafkaCluster, group: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_that_the_destination_forgot_comes_back_and_new_metadata_follows() {
     let (source, destination) = shared_pair().await;
-    let (topic, group) = (unique("forgot"), unique("forgot-g"));
+    let topic = unique("forgot");
+    let group = unique("forgot-g");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 100)).await;
     let extra = format!("[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{group}\"]\n");
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let _daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
     let arrives = async |metadata: &str| {
         let wanted = BTreeMap::from([((topic.clone(), 0), (42, metadata.to_owned()))]);

@@ -10,7 +10,8 @@ use crate::support::steps::{arrives, end, produce, restart_without_source, trim}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_without_a_source_moves_a_group_to_the_start_of_the_log() {
-    let ((source, destination), topic) = (shared_pair().await, unique("overtaken"));
+    let (source, destination) = shared_pair().await;
+    let topic = unique("overtaken");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 20)).await;
     commit(source, &topic, &[(&topic, 0, 5)], "").await;
@@ -42,7 +43,8 @@ async fn a_stop_without_a_source_moves_a_group_to_the_start_of_the_log() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_switch_names_a_gap_and_a_group_that_is_not_copied() {
-    let ((source, destination), topic) = (shared_pair().await, unique("left-out"));
+    let (source, destination) = shared_pair().await;
+    let topic = unique("left-out");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 5)).await;
     let mut daemon = Daemon::start(&config(

@@ -37,18 +37,17 @@ fn start(
     groups: &str,
 ) -> Daemon {
     let extra = format!("[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{groups}.*\"]\n");
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     Daemon::start(&config(&from, &to, topics, &extra))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn groups_without_members_arrive_and_only_for_mirrored_topics() {
     let (source, destination) = shared_pair().await;
-    let (topic, other, group) = (
-        unique("memberless"),
-        unique("unmirrored-other"),
-        unique("memberless-g"),
-    );
+    let topic = unique("memberless");
+    let other = unique("unmirrored-other");
+    let group = unique("memberless-g");
     for topic in [&topic, &other] {
         source.create_topic(topic, 2, 1, &[]).await;
         produce(source, topic, 0, &records(1, 100)).await;
@@ -99,7 +98,8 @@ async fn groups_without_members_arrive_and_only_for_mirrored_topics() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_offset_beyond_the_copy_waits_at_its_end_and_then_goes_on() {
     let (source, destination) = shared_pair().await;
-    let (topic, group) = (unique("beyond-end"), unique("beyond-end-g"));
+    let topic = unique("beyond-end");
+    let group = unique("beyond-end-g");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 50)).await;
     // Records behind an open transaction are not copied.
@@ -195,7 +195,8 @@ async fn groups_of_both_protocols_go_on_where_they_were() {
 #[tokio::test(flavor = "multi_thread")]
 async fn restarts_never_push_an_offset_back() {
     let (source, destination) = shared_pair().await;
-    let (topic, group) = (unique("restarts"), unique("restarts-g"));
+    let topic = unique("restarts");
+    let group = unique("restarts-g");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 100)).await;
     let mut daemon = start(source, destination, &[&topic], "restarts-g");
@@ -217,18 +218,17 @@ async fn restarts_never_push_an_offset_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_others() {
     let (source, destination) = shared_pair().await;
-    let (one, two, group) = (
-        unique("last-round-one"),
-        unique("last-round-two"),
-        unique("last-round-g"),
-    );
+    let one = unique("last-round-one");
+    let two = unique("last-round-two");
+    let group = unique("last-round-g");
     for topic in [&one, &two] {
         source.create_topic(topic, 1, 1, &[]).await;
         produce(source, topic, 0, &records(1, 100)).await;
     }
     // Only the round at the stop comes in time.
     let extra = format!("[mirror.groups]\ninterval = \"1h\"\ninclude = [\"{group}\"]\n");
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &[&one, &two], &extra));
     arrives(source, destination, &[&one, &two]).await;
     for topic in [&one, &two] {
@@ -262,11 +262,9 @@ async fn a_stopped_topic_gets_its_groups_a_last_time_and_then_belongs_to_others(
 #[tokio::test(flavor = "multi_thread")]
 async fn share_groups_are_synced_by_their_own_calls() {
     let (source, destination) = shared_pair().await;
-    let (topic, shares, consumers) = (
-        unique("share-groups"),
-        unique("share-groups-g-sh"),
-        unique("share-groups-g-c"),
-    );
+    let topic = unique("share-groups");
+    let shares = unique("share-groups-g-sh");
+    let consumers = unique("share-groups-g-c");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 100)).await;
     share_group(source, &shares, &topic).await;
@@ -338,7 +336,8 @@ async fn on_the_way_back_the_new_source_replaces_the_old_commits() {
     let (old, new) = shared_pair().await;
     let topic = unique("back");
     let groups = ["reset", "further"].map(|name| format!("{topic}-{name}"));
-    let ([reset, further], beyond) = (&groups, &unique("beyond"));
+    let [reset, further] = &groups;
+    let beyond = &unique("beyond");
     old.create_topic(&topic, 1, 1, &[]).await;
     produce(old, &topic, 0, &records(1, 100)).await;
     // A source that has lost the end of its log has such an offset.
@@ -427,8 +426,10 @@ fn refused_offsets(code: i16) -> Action {
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
     let turn = pairs::proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (topic, group) = (unique("late-offsets"), unique("late-offsets-g"));
+    let source = turn.source;
+    let destination = turn.destination;
+    let topic = unique("late-offsets");
+    let group = unique("late-offsets-g");
     source.create_topic(&topic, 2, 1, &[]).await;
     for partition in 0..2 {
         produce(source, &topic, partition, &records(1, 100)).await;
@@ -497,8 +498,10 @@ async fn offsets_that_are_not_known_now_are_not_taken_for_none() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_is_frozen_at_the_start_is_synced_when_it_is_back() {
     let turn = pairs::proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (topic, group) = (unique("frozen-source"), unique("frozen-source-g"));
+    let source = turn.source;
+    let destination = turn.destination;
+    let topic = unique("frozen-source");
+    let group = unique("frozen-source-g");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 100)).await;
     commit(source, &group, &[(&topic, 0, 70)], "").await;
@@ -534,7 +537,8 @@ mod long {
             start_cluster("group-configs-a"),
             start_cluster("group-configs-b")
         );
-        let (topic, left_out) = (unique("group-configs"), unique("left-out"));
+        let topic = unique("group-configs");
+        let left_out = unique("left-out");
         // The group has never had a member.
         let group = format!("{topic}-g");
         source.create_topic(&topic, 1, 1, &[]).await;
@@ -688,7 +692,8 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn each_group_is_committed_at_its_own_coordinator_which_may_go_and_come_back() {
         let turn = protocol::proxied_pair().await;
-        let (source, destination) = (turn.source, turn.destination);
+        let source = turn.source;
+        let destination = turn.destination;
         let topic = unique("two-coordinators");
         source.create_topic(&topic, 1, 2, &[]).await;
         produce(source, &topic, 0, &records(1, 100)).await;
@@ -713,7 +718,8 @@ mod long {
             }
         };
         wanted(10).await;
-        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        let from = source.bootstrap();
+        let to = destination.bootstrap();
         let extra = "[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"two-coordinators-g.*\"]\n";
         let one_server = to.split(',').next().unwrap();
         let _daemon = Daemon::start(&config(&from, one_server, &[&topic], extra));

@@ -51,7 +51,8 @@ async fn every_partition_counts_for_itself() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_no_longer_mirrored_has_no_series() {
     let (source, destination) = shared_pair().await;
-    let (kept, removed) = (unique("topic-kept"), unique("topic-removed"));
+    let kept = unique("topic-kept");
+    let removed = unique("topic-removed");
     for topic in [&kept, &removed] {
         source.create_topic(topic, 1, 1, &[]).await;
         produce(source, topic, 0, &records(1, 10)).await;
@@ -127,7 +128,8 @@ async fn an_open_transaction_is_undecided_and_no_lag() {
 async fn topics_that_are_created_later_are_found_the_empty_ones_too() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("topic");
-    let (one, two) = (format!("{prefix}-1"), format!("{prefix}-2"));
+    let one = format!("{prefix}-1");
+    let two = format!("{prefix}-2");
     let mut daemon = start(source, destination, &[&format!("{prefix}.*")]);
     daemon
         .wait_until("it runs", |status| status["mirrors"][0].is_object())
@@ -154,15 +156,18 @@ async fn topics_that_are_created_later_are_found_the_empty_ones_too() {
 
 /// Within one refresh (1 s), and what busy cores need besides.
 async fn arrives_soon(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) {
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     wait_for_same_end(&from, &to, &[topic]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_nothing_to_copy_there_are_few_requests_and_little_work() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (idle, deleted) = (unique("topic-idle"), unique("topic-deleted"));
+    let source = turn.source;
+    let destination = turn.destination;
+    let idle = unique("topic-idle");
+    let deleted = unique("topic-deleted");
     for topic in [&idle, &deleted] {
         source.create_topic(topic, 2, 1, &[]).await;
         produce(source, topic, 0, &records(1, 10)).await;
@@ -201,7 +206,8 @@ async fn assert_quiet(
     for proxy in &proxies {
         proxy.reset_counts();
     }
-    let (begin, used) = (Instant::now(), cpu_time(pid).unwrap());
+    let begin = Instant::now();
+    let used = cpu_time(pid).unwrap();
     tokio::time::sleep(scaled(Duration::from_secs(10), Duration::from_secs(60))).await;
     // A few requests come once a minute, so a short time can have more than its share of them.
     let is_above = || {
@@ -211,7 +217,8 @@ async fn assert_quiet(
     while is_above() && begin.elapsed() < Duration::from_secs(120) {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    let (took, used) = (begin.elapsed(), cpu_time(pid).unwrap() - used);
+    let took = begin.elapsed();
+    let used = cpu_time(pid).unwrap() - used;
     for proxy in &proxies {
         let counts = proxy.all_requests();
         let rate = counts.values().sum::<u64>() as f64 / took.as_secs_f64();
@@ -272,7 +279,8 @@ async fn write_one_each(cluster: &KafkaCluster, topics: &[String], partitions: i
     let producer = Producer::new(&cluster.bootstrap(), &ProducerOptions::default()).await;
     let writes = topics.iter().flat_map(|topic| {
         (0..partitions).map(|partition| {
-            let (producer, topic) = (producer.clone(), topic.clone());
+            let producer = producer.clone();
+            let topic = topic.clone();
             async move {
                 let record = TestRecord::new(&topic, &partition.to_string());
                 producer.produce(&topic, partition, &[record]).await
@@ -306,7 +314,8 @@ mod long {
     async fn a_restarted_destination_broker_stops_only_its_own_partitions() {
         const PARTITIONS: i32 = 30;
         let turn = three_destinations().await;
-        let (source, destination) = (turn.source, turn.destination);
+        let source = turn.source;
+        let destination = turn.destination;
         let topic = unique("topic");
         source.create_topic(&topic, PARTITIONS, 1, &[]).await;
         destination.create_topic(&topic, PARTITIONS, 2, &[]).await;

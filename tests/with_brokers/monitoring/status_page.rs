@@ -26,8 +26,10 @@ async fn shows(daemon: &mut Daemon, headline: &str, words: &str) -> String {
 #[tokio::test]
 async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (good, bad) = (unique("page-good"), unique("page-bad"));
+    let source = turn.source;
+    let destination = turn.destination;
+    let good = unique("page-good");
+    let bad = unique("page-bad");
     source.create_topic(&good, 1, 1, &[]).await;
     let mut daemon = start(source, destination, &[&good, &bad]);
     wait_mirrored(&mut daemon, &good, 0).await;
@@ -165,7 +167,8 @@ mod long {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_state_topic_that_takes_no_writes_is_a_task() {
-    let ((source, destination), topic) = (shared_pair().await, unique("unwritable"));
+    let (source, destination) = shared_pair().await;
+    let topic = unique("unwritable");
     source.create_topic(&topic, 1, 1, &[]).await;
     let mut daemon = start(source, destination, &[&topic]);
     wait_mirrored(&mut daemon, &topic, 0).await;

@@ -13,7 +13,8 @@ use crate::support::steps::{arrives, produce, start, wait_in, wait_mirroring};
 #[tokio::test(flavor = "multi_thread")]
 async fn two_deployments_with_different_mirrors_work_in_one_group() {
     let (source, destination) = shared_pair().await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let [red, blue] = ["red", "blue"].map(unique);
     assert_ne!(of_mirror("red", 4), of_mirror("blue", 4));
     let mut daemons = Vec::new();

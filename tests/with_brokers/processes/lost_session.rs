@@ -11,7 +11,8 @@ use crate::support::status::partition;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_partition_learns_its_lag_again() {
-    let ((source, destination), topic) = (shared_pair().await, unique("lost-session"));
+    let (source, destination) = shared_pair().await;
+    let topic = unique("lost-session");
     source.create_topic(&topic, 1, 1, &[]).await;
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
     let mut daemon = Daemon::start(&text.replace("[group]", "[group]\nsession_timeout = \"6s\""));

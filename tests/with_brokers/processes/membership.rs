@@ -418,7 +418,8 @@ async fn who_is_frozen_may_not_decide_any_more_before_another_has_its_work() {
         let lease = frozen.handle.lease();
         assert!(lease.may_decide() && lease.limit() == fleet.session * 2 / 3);
         kafka.proxy().set_mode_of_all(Mode::Mute);
-        let (begin, muted_at) = (Instant::now(), boot_time());
+        let begin = Instant::now();
+        let muted_at = boot_time();
         poll_until("the right runs out", async || {
             let open = lease.may_decide();
             (!open)
@@ -579,7 +580,8 @@ mod long {
         kafka.create_topic(STATE_TOPIC, 6, 1, &[]).await;
         let mut fleet = Fleet::new(kafka, "beside", Duration::from_secs(15));
         let mut following = JoinSet::new();
-        let (names, wanted) = (topic.clone(), fleet.wanted.clone());
+        let names = topic.clone();
+        let wanted = fleet.wanted.clone();
         following.spawn(async move { follow_leaders(kafka, &[&names, STATE_TOPIC], wanted).await });
         let sidecars = [1, 2, 3].map(|id| fleet.start(&format!("beside-{id}"), Some(id)));
         let all: Vec<_> = sidecars.iter().collect();
@@ -694,8 +696,10 @@ mod long {
         for round in 0..scaled(1, 5) {
             for id in ["a", "b", "c"] {
                 let old = sidecars.remove(id).unwrap();
-                let (had, now) = (old.work(), old.now());
-                let (generation, leads) = (now.generation, now.leads);
+                let had = old.work();
+                let now = old.now();
+                let generation = now.generation;
+                let leads = now.leads;
                 let others: Vec<_> = sidecars.values().map(|s| s.handle.clone()).collect();
                 fleet.losses();
                 let mut rights = JoinSet::new();

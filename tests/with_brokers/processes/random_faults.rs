@@ -37,7 +37,8 @@ fn topics_of<'t>(topics: &[&'t str], mirror: usize) -> Vec<&'t str> {
 }
 
 fn sidecar(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str], id: i32) -> Daemon {
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut text = verified(&config(&from, &to, &topics_of(topics, 0), ""));
     for (index, name) in MIRRORS.iter().enumerate().skip(1) {
         text += &another_mirror(name, &from, &topics_of(topics, index));
@@ -161,7 +162,8 @@ mod long {
         let calm_after = calm(&mut sidecars, all).await;
         eprintln!("all MIRRORING {calm_after:?} after the storm");
         load.stop().await;
-        let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+        let from = source.direct_bootstrap();
+        let to = destination.direct_bootstrap();
         wait_for_same_end(&from, &to, &names).await;
         assert_equal(&from, &to, &names, &CheckOptions::default()).await;
         for daemon in &sidecars {

@@ -126,7 +126,8 @@ async fn two_share_the_work_take_over_from_each_other_and_answer_for_each_other(
     wait_shared(&mut [(&mut one, 6), (&mut other, 6)]).await;
 
     load.stop().await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     wait_for_same_end(&from, &to, &[&topic]).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
     for daemon in [&one, &other] {
@@ -236,7 +237,8 @@ async fn a_state_topic_that_is_deleted_or_replaced_is_filled_by_those_who_know_w
     all_flow(destination, &topic).await;
 
     load.stop().await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     wait_for_same_end(&from, &to, &[&topic]).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
     for daemon in [&one, &other] {
@@ -269,13 +271,15 @@ async fn a_second_process_with_the_same_member_id_ends_and_the_first_goes_on() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_starts_although_another_group_has_its_member_id_and_its_old_port() {
     let (source, destination) = shared_pair().await;
-    let (topic, other_topic) = (unique("ours"), unique("theirs"));
+    let topic = unique("ours");
+    let other_topic = unique("theirs");
     source.create_topic(&topic, 1, 1, &[]).await;
     let mut ours = sidecar(source, destination, &topic, "host");
     wait_mirrored(&mut ours, &topic, 0).await;
     let old_address = ours.addr_of("listener ready").await.to_string();
     ours.kill();
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let text = config(&from, &to, &[&other_topic], "").replacen("127.0.0.1:0", &old_address, 1);
     let mut theirs = Daemon::start(&member(&text, "host", SHORT_SESSION));
     theirs.addr_of("listener ready").await;
@@ -322,7 +326,8 @@ mod long {
         wait_shared(&mut [(&mut one, 6), (&mut other, 6)]).await;
         all_flow(destination, &topic).await;
         load.stop().await.assert_nothing_failed();
-        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        let from = source.bootstrap();
+        let to = destination.bootstrap();
         wait_for_same_end(&from, &to, &[&topic]).await;
         assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
         for daemon in [&mut one, &mut other] {

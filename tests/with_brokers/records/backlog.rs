@@ -34,7 +34,8 @@ async fn filled(source: &KafkaCluster, partitions: i32, batches: usize) -> Strin
 #[tokio::test(flavor = "multi_thread")]
 async fn a_distant_backlog_of_several_topics_is_copied_although_answers_are_lost() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topics = [filled(source, 6, 50).await, filled(source, 6, 50).await];
     let topics = topics.each_ref().map(String::as_str);
     source
@@ -43,7 +44,8 @@ async fn a_distant_backlog_of_several_topics_is_copied_although_answers_are_lost
     source
         .proxy()
         .add(Rule::always(Action::DelayAnswer(Duration::from_millis(40))));
-    let (from, to) = (source.bootstrap(), destination.direct_bootstrap());
+    let from = source.bootstrap();
+    let to = destination.direct_bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &topics, "[limits]\nmemory = \"4MiB\""));
     arrives(source, destination, &topics).await;
     // The partitions are back in the long poll.
@@ -60,9 +62,11 @@ async fn a_limit_explains_the_lag_lets_other_partitions_pass_and_ends_with_a_rel
     let (source, destination) = shared_pair().await;
     for table in ["fetch", "append"] {
         // At this limit the backlog takes 500 s.
-        let (behind, current) = (filled(source, 1, 500).await, filled(source, 1, 1).await);
+        let behind = filled(source, 1, 500).await;
+        let current = filled(source, 1, 1).await;
         let limit = format!("[mirror.{table}]\nmax_bytes_per_second = \"10KiB\"");
-        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        let from = source.bootstrap();
+        let to = destination.bootstrap();
         let mut daemon = Daemon::start(&config(&from, &to, &[&behind, &current], &limit));
         let key = format!("mirror.{table}.max_bytes_per_second");
         daemon
@@ -79,10 +83,13 @@ async fn a_limit_explains_the_lag_lets_other_partitions_pass_and_ends_with_a_rel
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_notices_a_producer_at_the_destination() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (behind, own) = (filled(source, 1, 500).await, unique("own"));
+    let source = turn.source;
+    let destination = turn.destination;
+    let behind = filled(source, 1, 500).await;
+    let own = unique("own");
     destination.create_topic(&own, 1, 1, &[]).await;
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     let load = Load::start(&to, 20, &[(own, 0)]);
     // At this limit the backlog takes 500 s.
     let limit = "[mirror.append]\nmax_bytes_per_second = \"10KiB\"";
@@ -101,14 +108,16 @@ async fn a_backlog_notices_a_producer_at_the_destination() {
 async fn the_comparison_after_a_restart_reads_little_of_the_source() {
     const BACKLOG_BYTES: usize = 2_000 * 800;
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("compared");
     source.create_topic(&topic, 1, 1, &[]).await;
     let options = ProducerOptions::default().codec("none").batches_of(10);
     let producer = Producer::new(&source.direct_bootstrap(), &options).await;
     let records = vec![TestRecord::new("", &"x".repeat(800)); 2_000];
     producer.produce(&topic, 0, &records).await;
-    let (from, to) = (source.bootstrap(), destination.direct_bootstrap());
+    let from = source.bootstrap();
+    let to = destination.direct_bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &[&topic], ""));
     arrives(source, destination, &[&topic]).await;
     end(&mut daemon).await;

@@ -100,7 +100,8 @@ pub(crate) async fn refused_fetches(daemon: &mut Daemon) -> f64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_that_was_cut_off_on_the_way_is_fetched_again() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("topic-proxy");
     source.create_topic(&topic, 1, 1, &[]).await;
     // The fixture is one batch and the beginning of the next.
@@ -206,11 +207,9 @@ async fn headers_keep_order_and_repetitions() {
     let topic = raw_fixtures_arrive("topic", &["F06_dup_headers"]).await;
     let (_, destination) = shared_pair().await;
     let found = batches(destination, &topic, 0).await;
-    let (first, second, other) = (
-        position(&found[0].payload, b"tag1"),
-        position(&found[0].payload, b"tag2"),
-        position(&found[0].payload, b"other"),
-    );
+    let first = position(&found[0].payload, b"tag1");
+    let second = position(&found[0].payload, b"tag2");
+    let other = position(&found[0].payload, b"other");
     assert!(
         first.is_some() && first < second && second < other,
         "{first:?} {second:?} {other:?}"
@@ -316,8 +315,10 @@ async fn every_codec_of_java_and_librdkafka_is_kept() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_batch_is_counted_not_appended_and_fetched_until_it_is_whole() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (bad, good) = (unique("topic-bad"), unique("topic-good"));
+    let source = turn.source;
+    let destination = turn.destination;
+    let bad = unique("topic-bad");
+    let good = unique("topic-good");
     for topic in [&bad, &good] {
         source.create_topic(topic, 1, 1, &[]).await;
     }
@@ -356,8 +357,10 @@ async fn a_damaged_batch_is_counted_not_appended_and_fetched_until_it_is_whole()
 #[tokio::test(flavor = "multi_thread")]
 async fn impossible_counts_fail_one_partition_for_a_moment_and_reserve_no_memory() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (bad, good) = (unique("topic-bad"), unique("topic-good"));
+    let source = turn.source;
+    let destination = turn.destination;
+    let bad = unique("topic-bad");
+    let good = unique("topic-good");
     for topic in [&bad, &good] {
         source.create_topic(topic, 1, 1, &[]).await;
     }
@@ -412,7 +415,8 @@ async fn noticed_faults(daemon: &mut Daemon) -> f64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_between_append_and_acknowledgement_every_offset_is_there_once() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("topic");
     source.create_topic(&topic, 2, 1, &[]).await;
     let partitions = [(topic.clone(), 0), (topic.clone(), 1)];
@@ -589,7 +593,8 @@ async fn the_size_limit_comes_over_before_the_records() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_limit_that_is_lowered_later_is_held_again_and_nobody_has_to_raise_it() {
     let (source, destination) = shared_pair().await;
-    let (big, good) = (unique("topic-big"), unique("topic-good"));
+    let big = unique("topic-big");
+    let good = unique("topic-good");
     source
         .create_topic(&big, 1, 1, &[("max.message.bytes", "3000000")])
         .await;
@@ -703,10 +708,8 @@ async fn records_without_keys_from_before_compaction_stop_their_partition_and_no
             partition(status, &topic, 0).is_some_and(|one| one["permanent"] == true)
         })
         .await;
-    let (refusals, code) = (
-        "truemirror_append_errors_total",
-        [("code", "INVALID_RECORD")],
-    );
+    let refusals = "truemirror_append_errors_total";
+    let code = [("code", "INVALID_RECORD")];
     let made = daemon.metric_sum(refusals, &code).await;
     assert!((1.0..=4.0).contains(&made), "{made} attempts");
     // The neighbours go on, in the same topic too.
@@ -834,11 +837,9 @@ async fn a_destination_with_the_same_records_in_other_batches_is_adopted_and_con
 #[tokio::test(flavor = "multi_thread")]
 async fn a_destination_with_other_records_is_refused_and_left_untouched() {
     let (source, destination) = shared_pair().await;
-    let (ahead, differs, good) = (
-        unique("topic-ahead"),
-        unique("topic-differs"),
-        unique("topic-good"),
-    );
+    let ahead = unique("topic-ahead");
+    let differs = unique("topic-differs");
+    let good = unique("topic-good");
     source.create_topic(&good, 1, 1, &[]).await;
     for (topic, count) in [(&ahead, 10), (&differs, 40)] {
         source

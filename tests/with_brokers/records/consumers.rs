@@ -156,7 +156,8 @@ async fn a_librdkafka_consumer_seeks_to_filled_offsets_and_asks_for_times() {
     arrives(source, destination, &[&topic]).await;
     let end = end_of(destination, &topic).await;
     let group = unique("group");
-    let (from, name) = (consumer(source, &group, "read_committed"), topic.clone());
+    let from = consumer(source, &group, "read_committed");
+    let name = topic.clone();
     let to = ["read_committed", "read_uncommitted"]
         .map(|isolation| consumer(destination, &group, isolation));
     let group_of_tools = group.clone();

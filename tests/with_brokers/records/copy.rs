@@ -45,7 +45,8 @@ async fn all_codecs_and_odd_records_before_and_during_mirroring() {
         "",
     ));
     produce(100).await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     wait_for_same_end(&from, &to, &names).await;
     let report = assert_equal(
         &source.bootstrap(),

@@ -15,7 +15,8 @@ async fn records_that_others_remove_from_a_copy_are_missed_while_it_is_idle() {
         source.create_topic(&topic, 1, 1, &[]).await;
         produce(source, &topic, 0, &records(1, 100)).await;
         let extra = format!("[mirror.policy]\non_divergence = \"{policy}\"");
-        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        let from = source.bootstrap();
+        let to = destination.bootstrap();
         let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
         wait_mirrored(&mut daemon, &topic, 0).await;
         trim(destination, &topic, 60).await;

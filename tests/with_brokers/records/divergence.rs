@@ -311,7 +311,8 @@ async fn a_bomb_is_copied_as_it_is_and_not_inflated_where_it_would_have_to_be() 
         produce_raw(source, topic, 0, batch).await.unwrap();
         produce(source, topic, 0, &records(1, 5)).await;
     }
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     wait_for_same_end(&from, &to, &[&topic]).await;
     wait_mirrored(&mut daemon, &topic, 0).await;
     assert_eq!(end_of(destination, &topic).await, 6);
@@ -361,7 +362,8 @@ async fn a_destination_that_forgets_producers_gets_every_record_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn old_records_outlive_the_destinations_retention_and_a_late_start_is_kept() {
     let turn = pair().await;
-    let (old, late) = (unique("topic"), unique("topic-late"));
+    let old = unique("topic");
+    let late = unique("topic-late");
     for topic in [&old, &late] {
         // The segments roll at once, so that there is something to delete.
         let configs = [("retention.ms", "-1"), ("segment.ms", "1000")];
@@ -455,7 +457,8 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_source_that_was_restored_and_has_grown_again_is_found_where_it_differs() {
         let turn = proxied_pair().await;
-        let (source, destination) = (turn.source, turn.destination);
+        let source = turn.source;
+        let destination = turn.destination;
         let topic = unique("topic");
         source.create_topic(&topic, 1, 1, &[]).await;
         produce(source, &topic, 0, &records(1, 90)).await;
@@ -489,8 +492,10 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn leaders_move_without_data_and_an_unclean_one_replaces_records() {
         let turn = three_sources().await;
-        let (source, destination) = (turn.source, turn.destination);
-        let (moved, topic) = (unique("topic"), unique("topic"));
+        let source = turn.source;
+        let destination = turn.destination;
+        let moved = unique("topic");
+        let topic = unique("topic");
         source.create_topic(&moved, 1, 3, &[]).await;
         let configs = [
             ("unclean.leader.election.enable", "true"),

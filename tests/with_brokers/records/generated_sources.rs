@@ -71,7 +71,8 @@ async fn run(seeds: &[u64]) {
     for at in order(&mut dice, &plans, |steps| steps / 2) {
         topics[at].step(source).await;
     }
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut daemon = Daemon::start(&verified(&config(&from, &to, &names, &settings(&mut dice))));
     // Else what comes finds it behind.
     if dice.chance(50) {
@@ -118,7 +119,8 @@ async fn run(seeds: &[u64]) {
             missed_deletions: !missed.is_empty(),
             ..CheckOptions::default()
         };
-        let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+        let from = source.direct_bootstrap();
+        let to = destination.direct_bootstrap();
         compared += assert_equal(&from, &to, &[&topic.name], &options)
             .await
             .records;
@@ -257,7 +259,8 @@ async fn arrived(
         .map(|topic| format!("{topic}: {}", reason(&status, topic, 0)))
         .collect();
     assert!(reasons.is_empty(), "FAILED:\n  {}", reasons.join("\n  "));
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     // A marker follows the answer to a commit: until then its records are not seen.
     for topic in topics {
         poll_until("all is decided", async || {

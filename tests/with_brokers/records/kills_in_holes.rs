@@ -22,7 +22,8 @@ use crate::support::status::{scaled, seed};
 use crate::support::steps::{end_of, produce, start};
 
 async fn equal(source: &KafkaCluster, destination: &KafkaCluster, topics: &[&str]) {
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     wait_for_same_end(&from, &to, topics).await;
     let report = assert_equal(&from, &to, topics, &CheckOptions::default()).await;
     eprintln!("{} records equal", report.records);
@@ -111,10 +112,12 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     async fn destination_leaders_killed_under_transactions() {
         let turn = three_destinations().await;
-        let (source, destination) = (turn.source, turn.destination);
+        let source = turn.source;
+        let destination = turn.destination;
         let topics = [unique("acks-leader"), unique("acks-all")];
         let stop = Arc::new(AtomicBool::new(false));
-        let (mut daemons, mut loads) = (Vec::new(), JoinSet::new());
+        let mut daemons = Vec::new();
+        let mut loads = JoinSet::new();
         for (topic, acks) in topics.iter().zip(["1", "\"all\""]) {
             source.create_topic(topic, 1, 1, &[]).await;
             let text = config(&source.bootstrap(), &destination.bootstrap(), &[topic], "").replace(

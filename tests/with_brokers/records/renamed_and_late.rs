@@ -34,7 +34,9 @@ async fn lines(cluster: &KafkaCluster, topic: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_groups_and_acls_follow_a_prefix_that_cannot_change() {
     let turn = guarded_pair().await;
-    let (source, destination, topic) = (turn.source, turn.destination, unique("renamed"));
+    let source = turn.source;
+    let destination = turn.destination;
+    let topic = unique("renamed");
     let copy = format!("eu.{topic}");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 20)).await;
@@ -86,7 +88,8 @@ async fn records_groups_and_acls_follow_a_prefix_that_cannot_change() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_start_names_its_groups_and_the_way_back_keeps_older_records() {
-    let ((source, destination), topic) = (shared_pair().await, unique("late"));
+    let (source, destination) = shared_pair().await;
+    let topic = unique("late");
     source.create_topic(&topic, 1, 1, &[]).await;
     let mut written = records(1, 20);
     for (second, record) in (0..).zip(&mut written) {
@@ -108,10 +111,8 @@ async fn a_late_start_names_its_groups_and_the_way_back_keeps_older_records() {
         stopped.status.success() && printed.contains("these groups can skip records"),
         "{printed}"
     );
-    let (original, copy) = (
-        lines(source, &topic).await,
-        lines(destination, &topic).await,
-    );
+    let original = lines(source, &topic).await;
+    let copy = lines(destination, &topic).await;
     assert!(
         copy.len() == 8 && copy.iter().all(|line| original.contains(line)),
         "{copy:#?}"

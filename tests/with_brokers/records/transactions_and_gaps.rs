@@ -84,7 +84,8 @@ async fn ends_with_marker(cluster: &KafkaCluster, topic: &str, offset: i64) {
 
 /// Waits for equal ends, and compares every record by the rule for compacted topics.
 async fn arrives_compacted(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) {
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     wait_for_same_end(&from, &to, &[topic]).await;
     let options = CheckOptions {
         compacted: true,
@@ -183,7 +184,8 @@ async fn interleaved_producers_one_of_which_aborts() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
-    let (a, b) = (transactional(source).await, transactional(source).await);
+    let a = transactional(source).await;
+    let b = transactional(source).await;
     a.begin().await;
     b.begin().await;
     a.produce(&topic, 0, &keyed("a")).await;
@@ -355,7 +357,8 @@ async fn a_destination_that_cleans_as_well_is_gone_on_with() {
 #[tokio::test(flavor = "multi_thread")]
 async fn empty_logs_that_end_above_0_and_logs_that_begin_there() {
     let (source, destination) = shared_pair().await;
-    let (empty, begins) = (unique("topic"), unique("begins"));
+    let empty = unique("topic");
+    let begins = unique("begins");
     for topic in [&empty, &begins] {
         source.create_topic(topic, 1, 1, &[]).await;
         produce(source, topic, 0, &records(1, 100)).await;
@@ -458,7 +461,8 @@ async fn records_that_were_removed_before_they_were_copied_are_said_and_filled()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_stops_the_partition_where_the_policy_says_so() {
     let (source, destination) = shared_pair().await;
-    let (topic, good) = (unique("gap-fails"), unique("gap-good"));
+    let topic = unique("gap-fails");
+    let good = unique("gap-good");
     for topic in [&topic, &good] {
         source.create_topic(topic, 1, 1, &[]).await;
         produce(source, topic, 0, &records(1, 50)).await;
@@ -491,10 +495,8 @@ async fn an_added_partition_that_lost_records_before_its_first_copy_has_a_gap() 
     let mut daemon = start(source, destination, &[&topic]);
     wait_mirrored(&mut daemon, &topic, 0).await;
     crate::support::steps::end(&mut daemon).await;
-    let (lenient, strict) = (
-        "[mirror.source]",
-        "policy.on_gap = \"fail\"\n[mirror.source]",
-    );
+    let lenient = "[mirror.source]";
+    let strict = "policy.on_gap = \"fail\"\n[mirror.source]";
     reconfigure(&daemon, lenient, strict);
     grow(source, &topic, 2).await;
     produce(source, &topic, 1, &records(2, 50)).await;
@@ -680,11 +682,9 @@ async fn a_stop_leaves_nothing_undecided_and_keeps_what_others_wrote() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
-    let (open, commits, aborts) = (
-        transactional(source).await,
-        transactional(source).await,
-        transactional(source).await,
-    );
+    let open = transactional(source).await;
+    let commits = transactional(source).await;
+    let aborts = transactional(source).await;
     open.begin().await;
     open.produce(&topic, 0, &keyed("ooooo")).await;
     // 5 to 104, then decided transactions behind the open one.

@@ -43,7 +43,8 @@ pub(crate) fn rule(
     operation: i8,
     permission: i8,
 ) -> Rule {
-    let (name, user) = (name.into(), format!("User:{user}"));
+    let name = name.into();
+    let user = format!("User:{user}");
     (
         kind,
         name,
@@ -213,7 +214,8 @@ async fn mirrored(
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 100)).await;
     let extra = format!("[mirror.acls]\ninclude = [{include}]\n");
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     let text = config(&from, &to, &[&topic], &extra).replace("\"1s\"", "\"200ms\"");
     // The retries' longest pause is not meant.
     let text = text.replace("max = \"200ms\"", "max = \"1s\"");
@@ -226,7 +228,8 @@ async fn mirrored(
 #[tokio::test(flavor = "multi_thread")]
 async fn an_acl_stays_until_the_last_mirror_gives_it_up() {
     let turn = guarded_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let [first, second] = ["acls-first", "acls-second"].map(unique);
     for topic in [&first, &second] {
         source.create_topic(topic, 1, 1, &[]).await;
@@ -299,7 +302,8 @@ async fn an_acl_stays_until_the_last_mirror_gives_it_up() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_of_every_kind_are_copied_unchanged_and_only_those_that_are_meant() {
     let turn = guarded_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let on_t = [
         rule((TOPIC, "t", LITERAL), "u1", "*", ALL, ALLOW),
         rule((TOPIC, "t", LITERAL), "u4", "10.1.2.3", WRITE, DENY),
@@ -355,10 +359,12 @@ async fn rules_of_every_kind_are_copied_unchanged_and_only_those_that_are_meant(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_goes_when_it_goes_at_the_source_and_never_one_of_the_destinations_own() {
     let turn = guarded_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let [one, two, three] = ["one", "two", "three"].map(|topic| read(topic, "u"));
     // The destination has one already that the source has, too.
-    let (both, own) = (read("both", "u"), read("own", "admin"));
+    let both = read("both", "u");
+    let own = read("own", "admin");
     create(
         source,
         &[one.clone(), two.clone(), three.clone(), both.clone()],

@@ -166,7 +166,8 @@ async fn plain_topics_arrive(source: &KafkaCluster, destination: &KafkaCluster, 
     produce(100).await;
     daemon.kill();
     daemon.start_again();
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     wait_for_same_end(&from, &to, &[&topic]).await;
     let report = assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
     assert!(report.records > 2 * 2 * 5 * each, "{report:?}");
@@ -283,7 +284,8 @@ mod long {
         // Two sessions long at least: each broker would end a connection that is not logged in
         // anew.
         sleep(Duration::from_secs(90)).await;
-        let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+        let from = source.direct_bootstrap();
+        let to = destination.direct_bootstrap();
         for (topic, load, mut daemon, ports) in running {
             let now = connected_ports(daemon.pid().unwrap(), &brokers);
             assert!(now.is_superset(&ports), "{ports:?} are {now:?}");
@@ -324,7 +326,8 @@ mod long {
              username = \"mirror\"\npassword_file = {secret:?}\n",
             tls(&authority)
         );
-        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        let from = source.bootstrap();
+        let to = destination.bootstrap();
         let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
         let produce = async |seed: u64| {
             let producer =
@@ -392,7 +395,8 @@ mod long {
         let extra = format!(
             "[mirror.source.security]\nprotocol = \"SASL_PLAINTEXT\"\nusername = \"mirror\"\npassword_file = {secret:?}\n"
         );
-        let (from, to) = (source.bootstrap(), destination.bootstrap());
+        let from = source.bootstrap();
+        let to = destination.bootstrap();
         let begun = Instant::now();
         let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
         let refused = || {
@@ -549,7 +553,8 @@ async fn each_wrong_set_up_says_which_side_which_broker_what_was_seen_and_what_t
     // The ports' own files are looked at as well.
     let ports = "[listener.tls]\ncert_file = \"/nowhere.crt\"\nkey_file = \"/nowhere.key\"\n\
                  [listener.sasl]\nusers_file = \"/nowhere.toml\"\n";
-    let (from, to) = (plain.bootstrap(), plain.direct_bootstrap());
+    let from = plain.bootstrap();
+    let to = plain.direct_bootstrap();
     let (code, printed) = check(&config(&from, &to, &["t"], ports)).await;
     assert_eq!(code, Some(1), "{printed}");
     for file in [
@@ -645,7 +650,8 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
             tls(&authority)
         )
     };
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let member = |member: &str| {
         let listener = format!(
             "[listener]\nbind = \"127.0.0.1:0\"\n[listener.tls]\ncert_file = {:?}\nkey_file = {:?}\n\
@@ -669,7 +675,8 @@ async fn sidecars_log_in_at_each_other_and_operators_do_what_their_roles_allow()
         std::fs::write(&path, client(user)).unwrap();
         path
     };
-    let (alice, olga) = (file("alice"), authority.directory().join("olga.properties"));
+    let alice = file("alice");
+    let olga = authority.directory().join("olga.properties");
     let properties = format!(
         "security.protocol=SASL_SSL\nssl.ca.location={}\nsasl.mechanism=SCRAM-SHA-512\nsasl.username=olga\nsasl.password={PASSWORD}\n",
         authority.ca_file().display()
@@ -753,7 +760,8 @@ async fn no_password_token_or_key_password_is_said_anywhere() {
         us.cert_file,
         us.key_file
     );
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let ours = config(&from, &to, &[&topic], &extra)
         .replace(
             "[listener]\nbind = \"127.0.0.1:0\"\n",
@@ -904,7 +912,8 @@ async fn a_missing_right_stops_what_it_is_for_and_heals_when_it_is_granted() {
     let security = format!("[mirror.source.security]\nprotocol = \"SASL_PLAINTEXT\"\n{keys}");
     let extra = format!("[mirror.quotas]\nsync = true\n\n{security}");
     let topics = [&*all, &*unread, &*unknown];
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let text = config(&from, &to, &topics, &extra);
     let (code, printed) = check(&text).await;
     assert_eq!(code, Some(1), "{printed}");

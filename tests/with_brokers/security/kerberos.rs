@@ -38,10 +38,10 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_mirror_outlives_three_tickets_and_faults_are_named() {
-        let (directory, port) = (tempfile::tempdir().unwrap(), process::free_port());
-        let (mut kdc, path) = (start_kdc(directory.path(), port), |name: &str| {
-            directory.path().join(name).display().to_string()
-        });
+        let directory = tempfile::tempdir().unwrap();
+        let port = process::free_port();
+        let mut kdc = start_kdc(directory.path(), port);
+        let path = |name: &str| directory.path().join(name).display().to_string();
         let module = |name, principal: &str| {
             format!(
                 "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true keyTab={:?} principal={principal:?}",
@@ -76,7 +76,8 @@ mod long {
             ),
         )
         .unwrap();
-        let (client, keytab) = (path("client"), path("mirror"));
+        let client = path("client");
+        let keytab = path("mirror");
         let tables = format!(
             "[mirror.source.security]\nproperties_file = {client:?}\n[destination.security]\nprotocol = 'SASL_PLAINTEXT'\n\
          sasl_mechanism = 'GSSAPI'\nkerberos_principal = 'mirror/host'\nkerberos_keytab_file = {keytab:?}\n\

@@ -140,8 +140,10 @@ async fn wait_until_content(file: &Path) {
 async fn one_pasted_script_is_enough_for_a_source_and_its_way_back() {
     let turn = acls::guarded_pair().await;
     // Only this cluster has a login.
-    let (guarded, open) = (turn.destination, turn.source);
-    let (topic, group) = (unique("pasted"), unique("pasted-group"));
+    let guarded = turn.destination;
+    let open = turn.source;
+    let topic = unique("pasted");
+    let group = unique("pasted-group");
     guarded.create_topic(&topic, 1, 1, &[]).await;
     produce(guarded, &topic, 0, &records(1, 10)).await;
     let password = secret_file(guarded.directory(), PASSWORD);

@@ -22,7 +22,8 @@ async fn mirror(pair: &SecurePair, source: &str, destination: &str) -> Vec<Strin
     pair.source.create_topic(&topic, 1, 1, &[]).await;
     let tables =
         format!("[mirror.source.security]\n{source}\n[destination.security]\n{destination}\n");
-    let (from, to) = (pair.source.bootstrap(), pair.destination.bootstrap());
+    let from = pair.source.bootstrap();
+    let to = pair.destination.bootstrap();
     let text = config(&from, &to, &[&topic], &tables);
     let mut daemon = Daemon::start_with(&text, &[("SECRET", PASSWORD), ("RUST_LOG", "debug")]);
     wait_mirroring(&mut [&mut daemon], 1).await;
@@ -55,7 +56,8 @@ async fn stores_and_pem_inside_a_properties_file_connect_to_brokers() {
     let pair = tls_pair().await;
     let dir = tempfile::tempdir().unwrap();
     let us = pair.authority.issue("truemirror", &[]);
-    let (truststore, keystore) = (dir.path().join("trust.jks"), dir.path().join("key.p12"));
+    let truststore = dir.path().join("trust.jks");
+    let keystore = dir.path().join("key.p12");
     std::fs::write(&keystore, pkcs12(&us)).unwrap();
     let mut keytool = Command::new("keytool");
     keytool.args([

@@ -47,7 +47,8 @@ fn configured(
     read_only: &str,
     extra: &str,
 ) -> String {
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     let often = format!("metadata_refresh_interval = \"500ms\"\nread_only = \"{read_only}\"");
     config(&from, &to, topics, extra).replacen("metadata_refresh_interval = \"1s\"", &often, 1)
 }
@@ -97,7 +98,8 @@ async fn is_shown_denied(daemon: &mut Daemon, topic: &str) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
     let turn = guarded_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("denied");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 100)).await;
@@ -172,7 +174,8 @@ async fn others_are_refused_from_the_hold_to_stopped_and_no_longer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_denied_by_who_would_be_denied_too() {
     let turn = guarded_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("ordinary");
     source.create_topic(&topic, 1, 1, &[]).await;
     let everything = [
@@ -197,7 +200,8 @@ async fn nothing_is_denied_by_who_would_be_denied_too() {
     daemon.kill();
     let directory = tempfile::tempdir().unwrap();
     let file = secret_file(directory.path(), PASSWORD);
-    let (plain, client) = (destination.direct_bootstrap(), destination.bootstrap());
+    let plain = destination.direct_bootstrap();
+    let client = destination.bootstrap();
     reconfigure(&daemon, &plain, &client);
     let login = format!(
         "[destination.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\nusername = \"mirror\"\npassword_file = {file:?}\n\n[listener]"
@@ -254,7 +258,8 @@ async fn nothing_is_denied_by_who_would_be_denied_too() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_kill_leaves_a_rule_and_an_operators_stays() {
     let turn = guarded_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let mut dice = StdRng::seed_from_u64(seed());
     let [free, own] = ["free", "own"].map(unique);
     let operators = deny(&own);
@@ -316,7 +321,8 @@ fn reconfigure_to_recreate(daemon: &mut Daemon) {
 #[tokio::test(flavor = "multi_thread")]
 async fn another_file_lifts_and_denies() {
     let turn = guarded_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let [stays, goes] = ["stays", "goes"].map(unique);
     for topic in [&stays, &goes] {
         source.create_topic(topic, 1, 1, &[]).await;
@@ -350,7 +356,8 @@ async fn another_file_lifts_and_denies() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_plan_and_the_runbook_print_removes_a_rule_by_hand() {
     let turn = guarded_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     // The topic of the runbook.
     let topic = "orders";
     source.create_topic(topic, 1, 1, &[]).await;

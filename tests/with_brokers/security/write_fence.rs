@@ -28,7 +28,8 @@ const SWITCH: [&str; 7] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
     let turn = guarded_pair().await;
-    let (home, standby) = (turn.destination, turn.source);
+    let home = turn.destination;
+    let standby = turn.source;
     let topic = unique("fenced");
     home.create_topic(&topic, 1, 1, &[]).await;
     add_scram_user(home, "copier", PASSWORD).await;
@@ -44,7 +45,8 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
             "[{table}.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"SCRAM-SHA-256\"\nusername = \"copier\"\npassword_file = {file:?}\n"
         )
     };
-    let (secured, plain) = (home.bootstrap(), standby.direct_bootstrap());
+    let secured = home.bootstrap();
+    let plain = standby.direct_bootstrap();
     let writer = stranger(home).await;
     writer.produce(&topic, 0, &records(1, 10)).await;
     let mut forth = Daemon::start(&config(
@@ -111,13 +113,15 @@ async fn a_producer_is_refused_from_the_switch_to_the_switch_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_way_back_of_a_super_user_keeps_the_fence() {
     let turn = guarded_pair().await;
-    let (home, standby) = (turn.destination, turn.source);
+    let home = turn.destination;
+    let standby = turn.source;
     let topic = unique("fenced-super");
     home.create_topic(&topic, 1, 1, &[]).await;
     create(home, &[allow(&topic)]).await;
     let writer = stranger(home).await;
     writer.produce(&topic, 0, &records(1, 10)).await;
-    let (at_home, at_standby) = (home.direct_bootstrap(), standby.direct_bootstrap());
+    let at_home = home.direct_bootstrap();
+    let at_standby = standby.direct_bootstrap();
     let mut forth = Daemon::start(&config(&at_home, &at_standby, &[&topic], ""));
     wait_mirrored(&mut forth, &topic, 0).await;
     done(&mut forth, &SWITCH).await;

@@ -30,7 +30,8 @@ use crate::support::steps::{
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_topic_stands_still_over_restarts_until_it_is_resumed() {
     let (source, destination) = shared_pair().await;
-    let (paused, other) = (unique("paused"), unique("other"));
+    let paused = unique("paused");
+    let other = unique("other");
     for topic in [&paused, &other] {
         source.create_topic(topic, 1, 1, &[]).await;
         produce(source, topic, 0, &records(1, 100)).await;
@@ -75,7 +76,8 @@ async fn a_paused_topic_stands_still_over_restarts_until_it_is_resumed() {
         produce(source, topic, 0, &records(2, 50)).await;
     }
     wait_in(&mut daemon, &paused, 0, "PAUSED").await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     wait_for_same_end(&from, &to, &[&other]).await;
     assert_eq!(end_of(destination, &paused).await, 100);
     let shown = done(&mut daemon, &["describe", "--mirror", "test", "--json"]).await;
@@ -109,7 +111,8 @@ async fn a_stopped_topic_has_everything_is_writable_and_has_its_own_configs_back
     produce(source, &topic, 0, &records(1, 100)).await;
     // A source that is slow for a moment is not taken for one that has died during the stop.
     let patient = "[mirror.fetch]\nmax_wait = \"5s\"\n";
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &[&topic], patient));
     wait_mirrored(&mut daemon, &topic, 0).await;
     let held = destination
@@ -237,7 +240,8 @@ async fn a_failure_and_its_reason_survive_a_restart_and_recover_brings_the_parti
     )
     .await;
     wait_mirrored(&mut daemon, &topic, 0).await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
 }
 
@@ -320,7 +324,8 @@ async fn restart_without_its_mirror(daemon: &mut Daemon, destination: &KafkaClus
     let home = of_mirror("test", STATE_PARTITIONS);
     let mark = [state_record(key, Some(mark))];
     produce(destination, &state_topic(&[topic]), home, &mark).await;
-    let (theirs, nothing) = (format!("include = [{topic:?}]"), "include = [\"nothing\"]");
+    let theirs = format!("include = [{topic:?}]");
+    let nothing = "include = [\"nothing\"]";
     reconfigure(daemon, &theirs, nothing);
     reconfigure(daemon, "[group]\nid = \"", "[group]\nid = \"later-");
     daemon.start_again();
@@ -373,7 +378,8 @@ async fn mirrors_in_a_circle_are_refused_and_the_first_goes_on() {
     let mut second = start(destination, source, &[&topic]);
     wait_failed(&mut second, &topic, 0, &["mirror loop", "test"]).await;
     produce(source, &topic, 0, &records(2, 20)).await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     wait_for_same_end(&from, &to, &[&topic]).await;
     assert_eq!(end_of(source, &topic).await, 40);
     wait_in(&mut first, &topic, 0, "MIRRORING").await;
@@ -418,7 +424,8 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
     })
     .await;
     produce(source, &topic, 0, &records(2, 20)).await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     wait_for_same_end(&from, &to, &[&topic]).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
     // A mirror that is added later does not get the topic, regardless of the mirror's name.
@@ -434,14 +441,16 @@ async fn a_topic_that_two_mirrors_want_is_had_by_one() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_may_come_before_the_first_sight_of_a_new_source_topic() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("started-early");
     source
         .create_topic(&topic, 1, 1, &[("retention.ms", "86400000")])
         .await;
     produce(source, &topic, 0, &records(1, 5)).await;
     let policy = "[mirror.policy]\non_divergence = \"recreate\"\nrescue = false";
-    let (from, to) = (source.bootstrap(), destination.direct_bootstrap());
+    let from = source.bootstrap();
+    let to = destination.direct_bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &[&topic], policy));
     wait_mirrored(&mut daemon, &topic, 0).await;
     done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;

@@ -223,7 +223,8 @@ async fn a_state_batch_larger_than_one_read_is_loaded() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_of_a_deleted_mirror_is_left_for_the_next_of_its_name() {
     let (source, destination) = shared_pair().await;
-    let (old, new) = (unique("topic-old"), unique("topic-new"));
+    let old = unique("topic-old");
+    let new = unique("topic-new");
     for topic in [&old, &new] {
         source.create_topic(topic, 1, 1, &[]).await;
         produce(source, topic, 0, &records(1, 10)).await;
@@ -306,7 +307,8 @@ async fn nothing_of_a_deleted_mirror_is_left_for_the_next_of_its_name() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_state_topic_that_is_deleted_in_use_is_made_anew_from_memory() {
     let (source, destination) = shared_pair().await;
-    let (moving, paused) = (unique("topic-moving"), unique("topic-paused"));
+    let moving = unique("topic-moving");
+    let paused = unique("topic-paused");
     for topic in [&moving, &paused] {
         source.create_topic(topic, 1, 1, &[]).await;
         produce(source, topic, 0, &records(1, 10)).await;
@@ -379,7 +381,8 @@ async fn a_destination_that_was_made_anew_is_copied_from_the_beginning() {
 async fn topics_deleted_or_made_anew_at_the_source_fail_for_good() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("topic");
-    let (deleted, anew) = (format!("{prefix}-deleted"), format!("{prefix}-anew"));
+    let deleted = format!("{prefix}-deleted");
+    let anew = format!("{prefix}-anew");
     for (topic, count) in [(&deleted, 20), (&anew, 100)] {
         let retention = [("retention.bytes", "1000000000")];
         source.create_topic(topic, 1, 1, &retention).await;
@@ -442,11 +445,9 @@ async fn topics_deleted_or_made_anew_at_the_source_fail_for_good() {
 async fn a_destination_topic_that_an_operator_has_deleted_or_replaced_is_left_to_them() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("theirs");
-    let (gone, theirs, group) = (
-        format!("{prefix}-gone"),
-        format!("{prefix}-own"),
-        format!("{prefix}-group"),
-    );
+    let gone = format!("{prefix}-gone");
+    let theirs = format!("{prefix}-own");
+    let group = format!("{prefix}-group");
     for topic in [&gone, &theirs] {
         source.create_topic(topic, 2, 1, &[]).await;
         produce(source, topic, 0, &records(1, 20)).await;
@@ -513,7 +514,8 @@ async fn wait_given_back(cluster: &KafkaCluster, topic: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn another_cluster_under_the_sources_address_halts_the_mirror() {
     let turn = proxied_pair().await;
-    let (source, (other, destination)) = (turn.source, shared_pair().await);
+    let source = turn.source;
+    let (other, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 50)).await;
@@ -525,7 +527,8 @@ async fn another_cluster_under_the_sources_address_halts_the_mirror() {
         source.proxy().set_upstream(1, port);
         source.proxy().cut_connections(None);
     };
-    let (ours, theirs) = (source.cluster_id(), other.cluster_id());
+    let ours = source.cluster_id();
+    let theirs = other.cluster_id();
 
     // A running one knows its source: it waits until that is back.
     lead_to(other.client_port(1));
@@ -582,7 +585,8 @@ async fn another_cluster_under_the_sources_address_halts_the_mirror() {
 async fn new_partitions_are_followed_and_a_wider_destination_is_left_untouched() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("topic");
-    let (grown, wider) = (format!("{prefix}-grown"), format!("{prefix}-wider"));
+    let grown = format!("{prefix}-grown");
+    let wider = format!("{prefix}-wider");
     for topic in [&grown, &wider] {
         source.create_topic(topic, 3, 1, &[]).await;
         for partition in 0..3 {
@@ -698,7 +702,8 @@ async fn wait_attempt(
 #[tokio::test(flavor = "multi_thread")]
 async fn attempts_are_counted_over_restarts_until_they_are_used_up() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let prefix = unique("topic");
     let topic = format!("{prefix}-damaged");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -789,7 +794,8 @@ where
 async fn null_where_a_list_belongs_is_an_error_of_that_call_only() {
     const COUNTED_FOR: Duration = Duration::from_secs(3);
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let prefix = unique("topic");
     let answers: [(i16, Replace); 2] = [
         (
@@ -837,7 +843,8 @@ async fn null_where_a_list_belongs_is_an_error_of_that_call_only() {
 async fn partitions_that_are_stopped_together_write_their_fences_together() {
     const PARTITIONS: i32 = 40;
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("together");
     source.create_topic(&topic, PARTITIONS, 1, &[]).await;
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
@@ -954,7 +961,8 @@ mod long {
     async fn a_source_that_is_away_for_a_while_fails_nothing() {
         const PARTITIONS: i32 = 4;
         let turn = proxied_pair().await;
-        let (source, destination) = (turn.source, turn.destination);
+        let source = turn.source;
+        let destination = turn.destination;
         let topics = [unique("away-one"), unique("away-other")];
         let names: Vec<&str> = topics.iter().map(String::as_str).collect();
         for topic in &names {

@@ -125,7 +125,8 @@ async fn an_order_is_neither_confirmed_nor_followed_before_its_record_is_written
 #[tokio::test(flavor = "multi_thread")]
 async fn a_state_topic_that_takes_no_writes_is_named_and_its_states_move_to_another_name() {
     let (source, destination) = shared_pair().await;
-    let (copied, stopped) = (unique("moved"), unique("moved-stopped"));
+    let copied = unique("moved");
+    let stopped = unique("moved-stopped");
     let topics = [copied.as_str(), stopped.as_str()];
     for topic in topics {
         source.create_topic(topic, 1, 1, &[]).await;
@@ -134,11 +135,9 @@ async fn a_state_topic_that_takes_no_writes_is_named_and_its_states_move_to_anot
     let mut daemon = start(source, destination, &topics);
     arrives(source, destination, &topics).await;
     stop_and_time(&mut daemon, &stopped, 1).await;
-    let (old, new, file) = (
-        state_topic(&topics),
-        unique("__moved"),
-        daemon.config_file(),
-    );
+    let old = state_topic(&topics);
+    let new = unique("__moved");
+    let file = daemon.config_file();
     destination
         .alter_config(
             &ConfigOf::Topic(old.clone()),

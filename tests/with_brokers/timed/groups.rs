@@ -36,7 +36,8 @@ async fn offsets_of_a_thousand_groups_are_synced_in_seconds_and_cost_little_afte
         })
         .await;
     let extra = format!("[mirror.groups]\ninterval = \"2s\"\ninclude = [\"{prefix}-g-.*\"]\n");
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let pattern = format!("{prefix}-[0-9]+");
     let text = config(&from, &to, &[&pattern], &extra);
     let mut daemon =

@@ -73,10 +73,8 @@ async fn assert_flowed(when: &str, seen: [Stillness; 3], limit: Duration) {
     let [mirrored, plain, source] = seen;
     let mirrored = mirrored.longest().await;
     let longest = |still: &BTreeMap<i32, Duration>| *still.values().max().unwrap();
-    let (kafka, source) = (
-        longest(&plain.longest().await),
-        longest(&source.longest().await),
-    );
+    let kafka = longest(&plain.longest().await);
+    let source = longest(&source.longest().await);
     let longest = longest(&mirrored);
     hold_to(limit + kafka + source, &format!("still {when}"), longest);
 }
@@ -84,8 +82,11 @@ async fn assert_flowed(when: &str, seen: [Stillness; 3], limit: Duration) {
 #[tokio::test(flavor = "multi_thread")]
 async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
     let turn = three_destinations().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (topic, single, plain) = (unique("hosts"), unique("single"), unique("plain"));
+    let source = turn.source;
+    let destination = turn.destination;
+    let topic = unique("hosts");
+    let single = unique("single");
+    let plain = unique("plain");
     source.create_topic(&topic, PARTITIONS, 1, &[]).await;
     source.create_topic(&single, 1, 1, &[]).await;
     produce(source, &single, 0, &records(1, 10)).await;
@@ -199,7 +200,8 @@ async fn restarts_an_absence_and_a_lost_host_are_seen_by_nobody_for_long() {
         lost.elapsed()
     );
     all_flow(destination, &topic).await;
-    let (mirrored, baseline) = (mirrored.longest().await, baseline.longest().await);
+    let mirrored = mirrored.longest().await;
+    let baseline = baseline.longest().await;
     let led_by =
         |leaders: &BTreeMap<i32, crate::support::kafka::PartitionView>, lost: bool| -> Vec<i32> {
             let led = leaders

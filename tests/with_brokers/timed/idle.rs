@@ -32,7 +32,8 @@ async fn a_thousand_idle_partitions_cost_next_to_nothing() {
         .await;
     sleep(Duration::from_secs(3)).await;
     let pid = daemon.pid().unwrap();
-    let (cpu, since) = (cpu_time(pid).unwrap(), Instant::now());
+    let cpu = cpu_time(pid).unwrap();
+    let since = Instant::now();
     // Whole rounds of the refresh: one of them is most of what there is to do.
     sleep(Duration::from_secs(60)).await;
     let used = (cpu_time(pid).unwrap() - cpu).as_secs_f64() / since.elapsed().as_secs_f64();

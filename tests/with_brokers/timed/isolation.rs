@@ -121,7 +121,8 @@ async fn freeze(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_source_broker_delays_only_its_own_partitions() {
     let turn = three_sources().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic: &'static str = Box::leak(unique("frozen").into_boxed_str());
     // One replica each: nobody takes over.
     source.create_topic(topic, PARTITIONS, 1, &[]).await;
@@ -131,7 +132,8 @@ async fn a_frozen_source_broker_delays_only_its_own_partitions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_destination_broker_starves_no_other() {
     let turn = three_destinations().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic: &'static str = Box::leak(unique("frozen").into_boxed_str());
     source.create_topic(topic, PARTITIONS, 1, &[]).await;
     freeze(source, destination, destination, topic).await;
@@ -170,7 +172,8 @@ async fn a_second_signal_ends_it_at_once(
         .await;
     signal(daemon.pid().unwrap(), "TERM");
     daemon.wait_logged(&["stopping"]).await;
-    let (asked, status) = (Instant::now(), daemon.terminate().await);
+    let asked = Instant::now();
+    let status = daemon.terminate().await;
     destination.resume(frozen);
     // Without the second one it waits for more than eight.
     hold_to(
@@ -257,7 +260,8 @@ async fn the_backlog_of_one_mirror_holds_up_no_other() {
     std::fs::write(daemon.config_file(), two).unwrap();
     signal(daemon.pid().unwrap(), "HUP");
     let since = Instant::now();
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     wait_for_same_end(&from, &to, &[&backlog]).await;
     let took = since.elapsed();
     let longest = |still: BTreeMap<i32, Duration>| still.into_values().max().unwrap();

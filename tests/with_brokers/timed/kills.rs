@@ -49,7 +49,8 @@ pub(crate) async fn finish(
     load: Load,
 ) -> LoadCounts {
     let counts = load.stop().await;
-    let (from, to) = (source.direct_bootstrap(), destination.direct_bootstrap());
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
     wait_for_same_end(&from, &to, &[topic]).await;
     let report = assert_equal(&from, &to, &[topic], &CheckOptions::default()).await;
     let delivered: u64 = counts.delivered.values().sum();
@@ -149,7 +150,8 @@ async fn end_of(cluster: &KafkaCluster, topic: &'static str, partition: i32) -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn destination_leaders_killed_and_moved() {
     let turn = three_destinations().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = topic("leaders");
     source.create_topic(topic, PARTITIONS, 1, &[]).await;
     kill_leaders(source, destination, destination, topic).await;
@@ -159,7 +161,8 @@ async fn destination_leaders_killed_and_moved() {
 #[tokio::test(flavor = "multi_thread")]
 async fn source_leaders_killed_and_moved() {
     let turn = three_sources().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = topic("leaders");
     source.create_topic(topic, PARTITIONS, 3, &[]).await;
     kill_leaders(source, destination, source, topic).await;

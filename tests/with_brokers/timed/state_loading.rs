@@ -56,7 +56,8 @@ async fn nobody_is_told_that_a_state_is_unknown_before_it_is_loaded() {
     let indexes: Vec<i32> = (0..OF_TOPIC as i32).step_by(20).collect();
     let request = read_request("old", "topic-199", &indexes);
     let peers = Peers::default();
-    let (mut not_yet, mut nobody) = (0, 0);
+    let mut not_yet = 0;
+    let mut nobody = 0;
     let mut loading_since = None;
     let took = poll_until("all states are loaded", async || {
         let answer = peers
@@ -73,7 +74,8 @@ async fn nobody_is_told_that_a_state_is_unknown_before_it_is_loaded() {
                 }
                 14 => {
                     loading_since.get_or_insert_with(Instant::now);
-                    (not_yet, missing) = (not_yet + 1, missing + 1);
+                    not_yet = not_yet + 1;
+                    missing = missing + 1;
                 }
                 16 => (nobody, missing) = (nobody + 1, missing + 1),
                 code => panic!("code {code}: {one:?}"),

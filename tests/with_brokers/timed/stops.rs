@@ -18,7 +18,8 @@ use crate::support::steps::{all_ends, produce, restart, stop_and_time};
 async fn stops_under_load_are_quick_with_a_live_source_and_with_a_dead_one() {
     let width: i32 = scaled(40, 200);
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topics: Vec<String> = ["live", "dead", "restarted"]
         .iter()
         .map(|name| unique(name))
@@ -32,7 +33,8 @@ async fn stops_under_load_are_quick_with_a_live_source_and_with_a_dead_one() {
         .flat_map(|topic| (0..width).map(move |p| (topic.clone(), p)))
         .collect();
     let load = Load::start(&source.direct_bootstrap(), 1_000, &all);
-    let (from, to) = (source.bootstrap(), destination.direct_bootstrap());
+    let from = source.bootstrap();
+    let to = destination.direct_bootstrap();
     let mut daemon = Daemon::start_with(
         &config(&from, &to, &names, ""),
         crate::support::daemon::ALL_LINES,

@@ -40,8 +40,10 @@ async fn switch_within(limit: Duration, topics: usize, width: i32) {
     writer.produce("warm", 0, &record).await;
 
     let part = async |pair: &mut Pair| {
-        let (from, to) = (&pair.active.kafka, &pair.passive.kafka);
-        let (from, to) = (from.direct_bootstrap(), to.direct_bootstrap());
+        let from = &pair.active.kafka;
+        let to = &pair.passive.kafka;
+        let from = from.direct_bootstrap();
+        let to = to.direct_bootstrap();
         let source = pair.active.kafka.application_bootstrap();
         let load = Load::start_with(&source, 1_000, &all, &application());
         while load.delivered() < 2_000 + all.len() as u64 {
@@ -49,11 +51,13 @@ async fn switch_within(limit: Duration, topics: usize, width: i32) {
         }
         let mut switch = pair.switch(&[]).await;
         let begun = Instant::now();
-        let (mut delivered, mut last_write) = (load.delivered(), begun);
+        let mut delivered = load.delivered();
+        let mut last_write = begun;
         // Like an application, the load ends when the fence refuses it.
         while load.failed() == 0 && switch.outcome().is_none() {
             if load.delivered() > delivered {
-                (delivered, last_write) = (load.delivered(), Instant::now());
+                delivered = load.delivered();
+                last_write = Instant::now();
             }
             sleep(Duration::from_millis(2)).await;
         }

@@ -31,11 +31,13 @@ fn alter(mut batches: &mut [u8], text: &[u8]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copied_record_that_is_another_than_the_sources_is_found() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("verified");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 2_500)).await;
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut daemon = Daemon::start(&verified(&config(&from, &to, &[&topic], "")));
     daemon
         .wait_until("all is compared", |status| {

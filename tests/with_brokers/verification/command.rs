@@ -63,7 +63,8 @@ async fn verify_both_ways(
     include: &str,
     args: &[&str],
 ) -> (i32, String, Value) {
-    let (source, destination) = (source.bootstrap(), destination.bootstrap());
+    let source = source.bootstrap();
+    let destination = destination.bootstrap();
     let with_json = [args, &["--json"]].concat();
     let (text, json) = tokio::join!(
         verify(&source, &destination, include, args),
@@ -591,7 +592,8 @@ async fn a_batch_above_the_fetch_size_is_read_and_the_tail_gets_shorter_for_it()
 #[tokio::test]
 async fn whoever_cannot_be_compared_is_told_why_in_one_line() {
     let pair = shared_pair().await;
-    let (source, destination) = (pair.0.bootstrap(), pair.1.bootstrap());
+    let source = pair.0.bootstrap();
+    let destination = pair.1.bootstrap();
     let gone = "127.0.0.1:1";
     for (from, to, args, code, words) in [
         (

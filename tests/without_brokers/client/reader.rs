@@ -83,8 +83,10 @@ async fn read(script: Vec<Said>, topic_id: TopicId) -> (Result<Vec<i64>, ReadErr
     let addresses = Arc::new(Mutex::new(Vec::new()));
     let mut brokers = Vec::new();
     for id in [1, 2] {
-        let (log, script) = (Arc::clone(&log), Arc::clone(&script));
-        let (leader, addresses) = (Arc::clone(&leader), Arc::clone(&addresses));
+        let log = Arc::clone(&log);
+        let script = Arc::clone(&script);
+        let leader = Arc::clone(&leader);
+        let addresses = Arc::clone(&addresses);
         let known = Arc::clone(&addresses);
         let broker = FakeBroker::start(Box::new(move |asked| {
             if asked.is::<FetchRequest>() {

@@ -137,7 +137,8 @@ async fn a_request_at_the_end_of_a_connection_gets_the_reason_of_the_end() {
     };
     let (read, write) = tokio::io::split(ours);
     let stream = tokio::io::join(Watched(read, Box::new(ask)), write);
-    let (options, tasks) = (ConnectionOptions::default(), TaskTracker::new());
+    let options = ConnectionOptions::default();
+    let tasks = TaskTracker::new();
     let connection = Connection::establish(stream, "test", options, &tasks, PATIENCE).await;
     established.set(connection.unwrap()).unwrap();
     broker.abort_all();
@@ -156,7 +157,8 @@ async fn a_missed_deadline_poisons_the_connection_and_wakes_everybody() {
     let short = connection.enqueue(&DescribeClusterRequest::default(), 3 * SECOND);
     let (long, short) = tokio::join!(long, short);
     assert_eq!(started.elapsed().as_secs(), 3);
-    let (long, short) = (long.unwrap_err(), short.unwrap_err());
+    let long = long.unwrap_err();
+    let short = short.unwrap_err();
     assert!(matches!(short, RequestError::TimedOut { after, .. } if after == 3 * SECOND));
     assert!(
         matches!(&long, RequestError::Lost { reason, .. } if matches!(**reason, LostReason::TimedOut { .. })),
@@ -583,7 +585,8 @@ async fn a_lost_fetch_session_is_no_answer_and_a_new_one_is_begun() {
     let mut fetcher = Fetcher::default();
     let mut answers = Vec::new();
     for _ in 0..3 {
-        let (cluster, wanted) = (cluster.clone(), vec![wanted.clone()]);
+        let cluster = cluster.clone();
+        let wanted = vec![wanted.clone()];
         let lane = Lane::Fetch(0);
         let asked = fetcher.fetch(cluster, BrokerId(1), lane, wanted, limits, PATIENCE);
         let (back, outcome) = asked.await;
@@ -600,7 +603,8 @@ async fn a_lost_fetch_session_is_no_answer_and_a_new_one_is_begun() {
 #[tokio::test]
 async fn a_new_address_of_a_broker_replaces_the_old_connection() {
     let answer = Arc::new(Mutex::new(MetadataResponse::default()));
-    let (old, new) = (scripted(&answer).await, scripted(&answer).await);
+    let old = scripted(&answer).await;
+    let new = scripted(&answer).await;
     *answer.lock().unwrap() = metadata("c", &[(1, old.address)], "t", &[1]);
     let cluster = Cluster::new(options(&[old.address])).unwrap();
     cluster.refresh(Topics::All).await.unwrap();
@@ -859,7 +863,8 @@ fn refusing_once(asked: &Asked, refused: &mut bool) -> Option<Reply> {
 #[tokio::test]
 async fn what_was_refused_once_is_appended_when_it_is_allowed() {
     let answer = Arc::new(Mutex::new(MetadataResponse::default()));
-    let (known, mut refused) = (Arc::clone(&answer), false);
+    let known = Arc::clone(&answer);
+    let mut refused = false;
     let broker = FakeBroker::start(Box::new(move |asked| {
         refusing_once(asked, &mut refused)
             .or_else(|| answer_metadata(asked, &known.lock().unwrap()))

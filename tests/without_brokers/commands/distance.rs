@@ -49,7 +49,8 @@ async fn check_names_the_memory_that_a_distant_source_needs() {
 
     let row = distance_row(source, "48MiB").await.unwrap();
     assert_eq!(row["result"], "WARN", "{row}");
-    let (found, remedy) = (row["found"].as_str(), row["what_to_do"].as_str());
+    let found = row["found"].as_str();
+    let remedy = row["what_to_do"].as_str();
     assert!(found.unwrap().starts_with("limits.memory = \"48MiB\""));
     assert!(remedy.unwrap().contains("needs limits.memory = \""));
     assert_eq!(distance_row(source, "4GiB").await, None);

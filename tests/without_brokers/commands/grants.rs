@@ -11,7 +11,8 @@ use crate::support::process::free_port;
 /// Runs `check --grants` for two clusters that refuse connections. `security` are keys for the
 /// source.
 fn grants(security: &str, groups: &str, arguments: &[&str]) -> Output {
-    let (source, destination) = (free_port(), free_port());
+    let source = free_port();
+    let destination = free_port();
     let config = format!(
         "[destination]\nbootstrap_servers = [\"127.0.0.1:{destination}\"]\n[[mirror]]\nname = \"m\"\n\
          [mirror.source]\nbootstrap_servers = [\"127.0.0.1:{source}\"]\n[mirror.source.security]\n{security}\n\

@@ -829,7 +829,8 @@ async fn a_repeated_switch_learns_that_the_running_switch_has_just_ended() {
         json!({ "mirror": "east", "destination": { "answers": true }, "topics": topics, "findings": findings })
     };
     let running = verdict(&["orders"], &["switch-runs"]);
-    let (moved, due) = (verdict(&[], &[]), verdict(&["orders"], &[]));
+    let moved = verdict(&[], &[]);
+    let due = verdict(&["orders"], &[]);
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
     service.0.lock().unwrap().switch = SwitchResult {

@@ -77,7 +77,8 @@ fn a_pipe_is_refused_because_the_password_is_read_again() {
 #[test]
 fn a_changed_password_is_read_without_a_reload() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, secrets) = (dir.path().join("mm2"), dir.path().join("secrets"));
+    let file = dir.path().join("mm2");
+    let secrets = dir.path().join("secrets");
     let placeholder = format!("${{file:{}:password}}", secrets.display());
     let client = CLIENT.replace("grün", &placeholder);
     std::fs::write(&file, client.replace("sasl.", "a.sasl.")).unwrap();

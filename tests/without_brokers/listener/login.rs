@@ -149,7 +149,8 @@ impl Listening {
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (service, metrics) = (Counting::default(), Metrics::new("0").unwrap());
+        let service = Counting::default();
+        let metrics = Metrics::new("0").unwrap();
         let mut serving = JoinSet::new();
         serving.spawn(serve(
             listener,
@@ -654,7 +655,8 @@ async fn fake_broker(message: Vec<u8>, session: Duration) -> (SocketAddr, JoinSe
                 stream.read_exact(&mut frame).await.unwrap();
                 let mut r = Reader::new(frame.into());
                 let header = RequestHeader::decode(&mut r).unwrap();
-                let (version, id) = (header.version, header.correlation_id);
+                let version = header.version;
+                let id = header.correlation_id;
                 let answer = match header.api_key {
                     18 => {
                         let range = |api_key, max_version| ApiVersion {

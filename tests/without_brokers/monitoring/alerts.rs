@@ -95,7 +95,8 @@ fn healthy() -> Metrics {
     let metrics = Metrics::new("1").unwrap();
     metrics.count_partitions("m", [PartitionState::Mirroring, PartitionState::Stopped]);
     let partition = |index| metrics.partition("m", &TopicPartition::new("t", index));
-    let (mirrored, stopped) = (partition(0), partition(1));
+    let mirrored = partition(0);
+    let stopped = partition(1);
     mirrored.set_state(PartitionState::Mirroring);
     mirrored.lag_seconds.set(60.0);
     stopped.set_state(PartitionState::Stopped);
@@ -268,7 +269,8 @@ const FAULT: usize = 30;
 /// Series with a value for each minute: first those of one scrape, then those of another. Counters
 /// go on growing if `again` is true.
 fn series(before: &str, after: &str, again: bool) -> Vec<Value> {
-    let (first, then) = (parse(before), parse(after));
+    let first = parse(before);
+    let then = parse(after);
     let counts = |series: &str| {
         let name = series.split('{').next().unwrap();
         after.contains(&format!("# TYPE {name} counter\n"))

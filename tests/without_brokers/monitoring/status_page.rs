@@ -289,7 +289,8 @@ async fn a_reason_stands_once_and_its_commands_are_complete() {
         )
     };
     for one in &mut status.mirrors[0].partitions {
-        let (topic, offset) = (&*one.topic, one.partition);
+        let topic = &*one.topic;
+        let offset = one.partition;
         let reason = match topic {
             "orders-0" | "orders-1" => format!(
                 "the source removed offsets 0 to {offset}; then run truemirror recover --mirror eu-to-us --topics {topic}"

@@ -89,7 +89,8 @@ impl Script {
 impl fmt::Display for Script {
     /// A heading that a shell takes for a comment, and the commands.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (side, server) = (&self.side, quoted(&self.bootstrap_server));
+        let side = &self.side;
+        let server = quoted(&self.bootstrap_server);
         write!(f, "# Paste this to grant all rights at the {side} {server}")?;
         if let Some(file) = self.command_config.as_deref().map(quoted) {
             write!(
@@ -164,7 +165,8 @@ fn policy_note(cluster: &str, rights: &[String]) -> String {
 /// The complete scripts. Needs no response of a cluster, so it also works before truemirror can log
 /// in.
 pub async fn grants(config: &Config, flags: &GrantFlags) -> Grants {
-    let (mut reached, mut notes) = (Vec::new(), Vec::new());
+    let mut reached = Vec::new();
+    let mut notes = Vec::new();
     let all = accounts(config, Extras::default(), &[]);
     let tried = join_all(all.iter().map(|account| survey::connect(account.endpoint))).await;
     for (account, outcome) in all.iter().zip(tried) {
@@ -185,15 +187,14 @@ pub async fn grants(config: &Config, flags: &GrantFlags) -> Grants {
 
 /// The script or a note for each cluster.
 async fn printed(config: &Config, flags: &GrantFlags, reached: &Reached<'_>) -> Grants {
-    let (mut scripts, mut notes) = (Vec::new(), Vec::new());
+    let mut scripts = Vec::new();
+    let mut notes = Vec::new();
     for account in accounts(config, flags.extras, reached) {
         if flags.side.is_some_and(|side| side != account.endpoint.side) {
             continue;
         }
-        let (cluster, commands) = (
-            account.cluster(),
-            Script::new(config, &account, flags).commands,
-        );
+        let cluster = account.cluster();
+        let commands = Script::new(config, &account, flags).commands;
         if account.tools().has_iam() {
             notes.push(policy_note(&cluster, &commands));
             continue;

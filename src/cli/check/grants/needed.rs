@@ -84,7 +84,8 @@ pub(super) fn needed<'c>(
     extras: Extras,
     version_of: impl Fn(&[Address]) -> Version,
 ) -> Vec<Account<'c>> {
-    let (mut accounts, mut at_destination) = (Vec::<Account<'c>>::new(), Rights::default());
+    let mut accounts = Vec::<Account<'c>>::new();
+    let mut at_destination = Rights::default();
     for mirror in &config.mirrors {
         let endpoint = Endpoint::source(config, mirror);
         let known = accounts.iter().position(|account| {
@@ -453,7 +454,8 @@ mod tests {
                  [mirror.topics]\ninclude = [\"{name}\"]\n"
             )
         };
-        let (same, other) = (mirror("u", "s:9092"), mirror("v", "o:9092"));
+        let same = mirror("u", "s:9092");
+        let other = mirror("v", "o:9092");
         let more = format!("{NO_GROUPS}{same}{other}");
         let found = short(&more, Extras::default(), Version::Current);
         let first: Vec<&str> = found.iter().map(|script| script[0].as_str()).collect();

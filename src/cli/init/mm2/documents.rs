@@ -65,7 +65,8 @@ impl Converted {
                 .filter(|alias| !alias.is_empty())
                 .unwrap_or_else(|| side.to_owned())
         };
-        let (source, target) = (alias("source"), alias("target"));
+        let source = alias("source");
+        let target = alias("target");
         let flow = format!("{source}->{target}");
         if copies_records {
             self.enable(&source, &target)?;

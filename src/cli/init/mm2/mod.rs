@@ -105,7 +105,8 @@ pub(super) fn import(
             .iter()
             .find(|(key, value)| is_flow(key) && value.eq_ignore_ascii_case("true"))
     {
-        let (line, found) = (line_of(key).unwrap_or(0), aliases.join(" and "));
+        let line = line_of(key).unwrap_or(0);
+        let found = aliases.join(" and ");
         return Err(format!(
             "line {line} has {key}, but the aliases in clusters are {found}"
         ));

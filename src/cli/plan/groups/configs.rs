@@ -21,7 +21,8 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
 }
 
 async fn changes(pair: &Pair<'_>) -> Result<Vec<Row>, String> {
-    let (source, destination) = (pair.source, pair.destination);
+    let source = pair.source;
+    let destination = pair.destination;
     let records = (pair.states).group_records(&pair.mirror.name.as_str().into(), |_| true);
     let copied = copied_configs(&records);
     let wanted = |group: &str| pair.mirror.groups.filter.matches(group);

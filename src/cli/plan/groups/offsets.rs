@@ -284,7 +284,9 @@ fn group_row(
         .iter()
         .filter(|(name, found)| commits.goes_back(group, name, found.offset));
     let back: BTreeSet<&TopicPartition> = back.map(|(name, _)| name).collect();
-    let (mut committed, mut cut, mut ahead) = (back.len(), 0_usize, 0_usize);
+    let mut committed = back.len();
+    let mut cut = 0_usize;
+    let mut ahead = 0_usize;
     for (name, wanted) in source.iter().filter(|(name, _)| !back.contains(name)) {
         let copy = commits.logs.get(name).cloned();
         let log = copy.unwrap_or(wanted.offset..=wanted.offset);

@@ -306,7 +306,8 @@ fn first_start(snapshot: &Snapshot, topics: &[Topic<'_>]) -> Direction {
 
     // Two files are alike. If only one cluster has originals with records, clients use it. An empty
     // topic says nothing.
-    let (mut is_source_written, mut is_destination_written) = (false, false);
+    let mut is_source_written = false;
+    let mut is_destination_written = false;
     for topic in first_turns().filter(|topic| topic.facts.is_selected) {
         let Some((at_source, at_destination)) = topic.are_logs_written() else {
             return Direction::Open;

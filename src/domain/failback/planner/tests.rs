@@ -116,12 +116,10 @@ fn the_turns_of_a_version_without_commands_give_the_act() {
         stop_adds: Some(Addition::Topic),
         ..TopicValue::default()
     };
-    let (running, first, second, third) = (
-        copying(0),
-        stopped_here(1),
-        stopped_there(2),
-        stopped_here(3),
-    );
+    let running = copying(0);
+    let first = stopped_here(1);
+    let second = stopped_there(2);
+    let third = stopped_here(3);
     let both = [log(SOURCE, true), log(DESTINATION, true)];
     let only_source = [log(SOURCE, true), Log::Absent];
     let new_source = [log(NEW, true), Log::Absent];
@@ -383,7 +381,8 @@ fn a_record_at_the_standby_does_not_turn_an_empty_topic() {
 
 #[test]
 fn a_new_topic_follows_the_last_command_for_all_topics() {
-    let (empty, written) = (log(NEW, false), log(NEW, true));
+    let empty = log(NEW, false);
+    let written = log(NEW, true);
     // The act while new topics belong to the source, to the destination, and to neither.
     for (source, destination, wanted) in [
         (

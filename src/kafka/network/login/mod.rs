@@ -153,7 +153,8 @@ impl Login {
         secret: Secret,
         timeout: Duration,
     ) -> Result<Option<Duration>, LoginError> {
-        let (broker, tried) = (connection.peer(), self.remembered(&secret));
+        let broker = connection.peer();
+        let tried = self.remembered(&secret);
         if let Some(paused) = self.paused(broker, &tried) {
             return Err(paused);
         }
@@ -173,7 +174,8 @@ impl Login {
         match &outcome {
             Ok(_) => self.refusals().taken(broker, &tried),
             Err(error) if error.is_refusal() => {
-                let (now, share) = (Instant::now(), rand::random());
+                let now = Instant::now();
+                let share = rand::random();
                 self.refusals().refused(broker, &tried, error, now, share);
                 if let Secrets::Token(tokens) = &self.secrets {
                     tokens.forget();

@@ -208,7 +208,8 @@ impl Endpoint {
     /// RFC 6749 wants id and secret URL-encoded, and Java sends them as they are. Endpoints follow
     /// either.
     async fn obtain(&self, secret: &Secret) -> Result<(Secret, Duration), TokenError> {
-        let (id, secret) = (&self.client.client_id, secret.expose());
+        let id = &self.client.client_id;
+        let secret = secret.expose();
         let mut forms = [
             format!("{}:{}", *encoded(id), *encoded(secret)),
             format!("{id}:{secret}"),
@@ -240,7 +241,8 @@ impl Endpoint {
             FORM,
             ("authorization", basic.as_str()),
         ];
-        let (url, body) = (&self.client.token_url, form(&fields));
+        let url = &self.client.token_url;
+        let body = form(&fields);
         read_token(&self.http.send(Method::POST, url, &headers, &body).await?)
     }
 }

@@ -144,7 +144,8 @@ mod tests {
 
     #[test]
     fn a_wrong_secret_waits_at_every_broker_and_another_one_does_not() {
-        let (now, wrong) = (Instant::now(), secret("wrong"));
+        let now = Instant::now();
+        let wrong = secret("wrong");
         let mut refusals = Refusals::default();
         refusals.refused("a:1", &wrong, &refusal(), now, 0.0);
         let first = refusals.pause("b:1", &wrong, now).unwrap().0;
@@ -159,7 +160,8 @@ mod tests {
 
     #[test]
     fn a_broker_that_refuses_an_accepted_secret_pauses_alone() {
-        let (now, right) = (Instant::now(), secret("right"));
+        let now = Instant::now();
+        let right = secret("right");
         let mut refusals = Refusals::default();
         refusals.taken("a:1", &right);
         refusals.refused("b:1", &right, &refusal(), now, 0.0);
@@ -176,7 +178,8 @@ mod tests {
 
     #[test]
     fn a_broker_without_logins_proves_nothing_about_the_secret() {
-        let (now, untried) = (Instant::now(), secret("untried"));
+        let now = Instant::now();
+        let untried = secret("untried");
         let mut refusals = Refusals::default();
         refusals.refused("a:1", &untried, &LoginError::NotAsked, now, 0.0);
         assert!(refusals.pause("a:1", &untried, now).is_some());

@@ -15,7 +15,8 @@ use crate::network::{
 impl<'w> Operator<'w> {
     pub(in crate::journey) async fn lose_paths(world: &'w World) {
         network::start();
-        let (mut operator, mirror) = (Self::new(world), &world.mirrors[0]);
+        let mut operator = Self::new(world);
+        let mirror = &world.mirrors[0];
         let mut hosts = mirror.borrow_mut().use_three_hosts();
         hosts.rotate_left(below(3));
         operator.begin();
@@ -52,7 +53,8 @@ impl<'w> Operator<'w> {
 /// The first host keeps its paths.
 fn cut(world: &World, hosts: [u16; 3]) {
     let brokers = |at: usize| world.clusters[at].ports();
-    let (host, kind) = (one_of(&hosts[1..]), one_of(&[Cut::Silent, Cut::Refused]));
+    let host = one_of(&hosts[1..]);
+    let kind = one_of(&[Cut::Silent, Cut::Refused]);
     let paths: Vec<_> = match below(4) {
         0 => brokers(0).into_iter().map(|port| (host, port)).collect(),
         1 => vec![(host, one_of(&brokers(below(2))))],

@@ -104,7 +104,8 @@ impl<'w> Operator<'w> {
     /// Repeats a check until it passes. Kills can keep a step from ending, so they stop after a
     /// while.
     async fn until<T>(&self, mut check: impl AsyncFnMut() -> Result<T, String>) -> T {
-        let (begun, events) = (Instant::now(), self.world.events.get());
+        let begun = Instant::now();
+        let events = self.world.events.get();
         loop {
             match check().await {
                 Ok(found) => {

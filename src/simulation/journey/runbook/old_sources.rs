@@ -39,7 +39,8 @@ pub(crate) type Ways = BTreeSet<(Phase, Fill)>;
 
 impl<'w> Operator<'w> {
     pub(crate) async fn copy_old_sources(world: &'w World) -> Ways {
-        let (mut operator, mut ways) = (Self::new(world), Ways::new());
+        let mut operator = Self::new(world);
+        let mut ways = Ways::new();
         operator.begin_old().await;
         let planning = operator.first().borrow().plan();
         planning.await;
@@ -121,7 +122,9 @@ impl<'w> Operator<'w> {
     async fn write_past(&self, partition: &TopicPartition) {
         let applications = &self.world.applications;
         let source = &self.world.clusters[0];
-        let (count, times, begun_ms) = (one_of(&[1, 4, 8, 12]), below(8), source.state().now_ms());
+        let count = one_of(&[1, 4, 8, 12]);
+        let times = below(8);
+        let begun_ms = source.state().now_ms();
         for left in (0..count).rev() {
             let time = match times {
                 0 => begun_ms,
@@ -173,7 +176,8 @@ impl<'w> Operator<'w> {
     /// Starts the processes, and waits until they have passed all offsets. False if the operator
     /// has stopped the mirror in the middle.
     async fn fill(&mut self) -> bool {
-        let (world, mirror) = (self.world, self.first());
+        let world = self.world;
+        let mirror = self.first();
         let destination = &world.clusters[1];
         let ends = self.check(mirror, |pair| pair.source_ends());
         world.events.set(one_of(&[Events::Kills, Events::All]));
@@ -204,7 +208,8 @@ impl<'w> Operator<'w> {
 
     async fn stop_in_the_middle(&mut self) {
         info!("the operator stops the mirror in the middle of a fill");
-        let (mirror, destination) = (self.first(), &self.world.clusters[1]);
+        let mirror = self.first();
+        let destination = &self.world.clusters[1];
         self.world.applications.borrow_mut().stop(false);
         if chance(40) {
             self.lose_sources(&[mirror]).await;
@@ -222,7 +227,8 @@ impl<'w> Operator<'w> {
     /// The cleaner stands still for a while. After a long time, a WARN and the reason of each
     /// partition with fillers name it.
     async fn repair_cleaner(&self) {
-        let (world, destination) = (self.world, &self.world.clusters[1]);
+        let world = self.world;
+        let destination = &self.world.clusters[1];
         sleep(Duration::from_secs(30)).await;
         // The source can die at any moment of a fill.
         let committed = world.clusters[0].state().group(GROUPS[0]).offsets.clone();
@@ -260,7 +266,8 @@ impl<'w> Operator<'w> {
 
     /// Each method takes only its own ways.
     fn assert_allowed(&self, phase: Phase, fill: Fill, has_reader: bool) {
-        let (method, cleaner) = (self.method(), self.world.clusters[1].state().cleaner);
+        let method = self.method();
+        let cleaner = self.world.clusters[1].state().cleaner;
         let is_allowed = match fill {
             Fill::Jump | Fill::ServedHole => method == "takeover",
             Fill::RecordsWithoutKey => {

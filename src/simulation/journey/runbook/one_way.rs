@@ -28,7 +28,9 @@ fn log_of(cluster: &Kafka, topic: &str, index: i32) -> Result<(i64, i64, Vec<Rec
 impl<'w> Operator<'w> {
     pub(in crate::journey) async fn copy_one_way(world: &'w World) {
         let operator = Self::new(world);
-        let (mirror, source, copy) = (&world.mirrors[0], &world.clusters[0], &world.clusters[1]);
+        let mirror = &world.mirrors[0];
+        let source = &world.clusters[0];
+        let copy = &world.clusters[1];
         let (prefix, start) = one_of(&[("a.", "earliest"), ("a.", "latest"), ("", "latest")]);
         let named = if prefix.is_empty() {
             String::new()

@@ -117,10 +117,8 @@ impl Operator<'_> {
     }
 
     fn accept_cluster(&self, id: &str) {
-        let (mut mirror, keys) = (
-            self.world.mirrors[usize::from(id.starts_with('b'))].borrow_mut(),
-            format!("{KEYS}\nsource.cluster_id = '{id}'"),
-        );
+        let mut mirror = self.world.mirrors[usize::from(id.starts_with('b'))].borrow_mut();
+        let keys = format!("{KEYS}\nsource.cluster_id = '{id}'");
         if mirror.keys != keys {
             mirror.keys = keys;
             mirror.configure(|_| {});

@@ -82,7 +82,8 @@ impl<'w> Operator<'w> {
 
     /// For each topic of the applications: an ACL denies Write to this principal.
     fn denials(&self, cluster: &Kafka, principal: &str) -> Vec<bool> {
-        let (applications, state) = (self.world.applications.borrow(), cluster.state());
+        let applications = self.world.applications.borrow();
+        let state = cluster.state();
         let topics = applications.topics().keys();
         topics
             .map(|topic| state.denies_write(topic, principal))
@@ -100,7 +101,8 @@ impl<'w> Operator<'w> {
 
     /// The mirror whose turn it is not leaves the active cluster alone, and has raised no alarm.
     async fn check_standby(&self) {
-        let (standby, active) = (self.standby(), self.clusters().0);
+        let standby = self.standby();
+        let active = self.clusters().0;
         for row in self.describe(standby).await {
             assert!(
                 row["state"] != "FAILED" && row["state"] != "MIRRORING",
@@ -188,7 +190,8 @@ impl<'w> Operator<'w> {
 
     /// A producer writes until the applications stop, at most for `time`.
     async fn write_steadily(&self, time: Duration) {
-        let (begun, applications) = (Instant::now(), &self.world.applications);
+        let begun = Instant::now();
+        let applications = &self.world.applications;
         while begun.elapsed() < time && applications.borrow().is_running() {
             applications.borrow_mut().write_to_first_partition();
             sleep(STEADY).await;
@@ -240,7 +243,8 @@ impl<'w> Operator<'w> {
 
     /// A planned failover. The operator repeats the same command until it ends with 0.
     pub(super) async fn switch(&mut self) {
-        let (world, (source, destination)) = (self.world, self.clusters());
+        let world = self.world;
+        let (source, destination) = self.clusters();
         let fences = source.state().has_authorizer && chance(70);
         let victim =
             chance(50).then(|| one_of(&[Victim::Command, Victim::Process, Victim::Source]));
@@ -323,7 +327,8 @@ impl<'w> Operator<'w> {
 
     /// Runs the command once. `None` if it is killed.
     async fn switch_and_kill(&self, words: &str, victim: Option<Victim>) -> Option<Outcome> {
-        let (mirror, (source, destination)) = (self.copying(), self.clusters());
+        let mirror = self.copying();
+        let (source, destination) = self.clusters();
         let logged = self.world.story.len();
         let mut running = Box::pin(mirror.borrow().command(words));
         let Some(victim) = victim else {
@@ -355,7 +360,8 @@ impl<'w> Operator<'w> {
             }
             Victim::Source => {
                 self.world.applications.borrow_mut().stop(true);
-                let (mirrors, is_brief) = ([mirror], chance(40));
+                let mirrors = [mirror];
+                let is_brief = chance(40);
                 let outage = async {
                     self.lose_sources(&mirrors).await;
                     if is_brief {
@@ -401,7 +407,9 @@ impl<'w> Operator<'w> {
     /// A producer writes to the old cluster, where the way back has nothing to append. `describe`
     /// must name it.
     async fn forget_producer(&self) {
-        let (world, old, stopped) = (self.world, self.clusters().1, self.standby());
+        let world = self.world;
+        let old = self.clusters().1;
+        let stopped = self.standby();
         let partition = TopicPartition::new("t0", 0);
         if old.state().denies_write(&partition.topic, APPLICATIONS) {
             return;

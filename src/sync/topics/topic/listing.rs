@@ -213,7 +213,8 @@ impl Topic {
         if let Some(mirror) = context.rival(name) {
             return self.refuse_rival(context, &mirror, effects);
         }
-        let (model, policy) = (context.states.model(), context.settings.on_divergence);
+        let model = context.states.model();
+        let policy = context.settings.on_divergence;
         if let Some(there) = there
             && let Some(other) = model.owned_since(&context.mirror, name, there.topic_id, policy)
         {

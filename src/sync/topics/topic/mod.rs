@@ -177,7 +177,8 @@ impl Topic {
     /// that record, this mirror would stop or restore the topic of the other.
     fn refuse_rival(&mut self, context: &Arc<Context>, mirror: &str, effects: &mut Effects) {
         if context.record(&self.name).is_some() && context.coordinates() {
-            let (context, name) = (Arc::clone(context), Arc::clone(&self.name));
+            let context = Arc::clone(context);
+            let name = Arc::clone(&self.name);
             effects.push(Effect::run(async move {
                 Event::Written(context.remove_record(&name).await.is_ok())
             }));
@@ -235,9 +236,11 @@ impl Topic {
         if !self.is_new_reason(reason) {
             return;
         }
-        let (mirror, topic) = (&context.mirror, &self.name);
+        let mirror = &context.mirror;
+        let topic = &self.name;
         let stored = Reason::read(reason);
-        let (code, reason) = (stored.name(), stored.text);
+        let code = stored.name();
+        let reason = stored.text;
         if permanent {
             error!(%mirror, %topic, code, %reason, "topic is not mirrored any more");
         } else {

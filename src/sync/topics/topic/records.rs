@@ -88,7 +88,8 @@ impl Topic {
         mut states: impl Iterator<Item = &'s PartitionValue>,
         effects: &mut Effects,
     ) {
-        let (name, id) = (&self.name, self.entry.destination_topic_id);
+        let name = &self.name;
+        let id = self.entry.destination_topic_id;
         let is_due = |value: &PartitionValue| {
             let is_wanted = || {
                 context.settings.on_divergence != OnDivergence::Fail

@@ -106,14 +106,16 @@ async fn an_offset_in_records_that_replace_a_lost_tail_is_not_copied() {
     let (_, destination) = shared_pair().await;
     let turn = three_sources().await;
     let source = turn.source;
-    let (topic, group) = (unique("lost-tail"), unique("lost-tail-g"));
+    let topic = unique("lost-tail");
+    let group = unique("lost-tail-g");
     source.create_topic(&topic, 1, 3, &[]).await;
     for seed in [1, 2] {
         produce(source, &topic, 0, &records(seed, 50)).await;
     }
     commit(source, &group, &[(&topic, 0, 40)], "").await;
     let extra = format!("[mirror.groups]\ninterval = \"200ms\"\ninclude = [\"{group}\"]\n");
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &[&topic], &extra));
     arrives(source, destination, &[&topic]).await;
     wait_offset(destination, &group, &topic, 40).await;

@@ -165,7 +165,8 @@ async fn a_transaction_goes_as_a_whole() {
         });
         timed.collect()
     };
-    let (before, inside) = (timed(1, 10), timed(2, 5));
+    let before = timed(1, 10);
+    let inside = timed(2, 5);
     for records in [&before, &inside, &timed(3, 20)] {
         produce(source, &topic, 0, records).await;
     }

@@ -45,7 +45,8 @@ pub(super) struct Memory {
 
 impl Memory {
     fn counts(&self) -> Vec<usize> {
-        let (acknowledged, read) = (self.acknowledged.lock().unwrap(), self.read.lock().unwrap());
+        let acknowledged = self.acknowledged.lock().unwrap();
+        let read = self.read.lock().unwrap();
         let written = [false, true].map(|kind| acknowledged.get(&kind));
         let read = GROUPS.map(|(group, _)| read.get(group));
         let all = written.into_iter().chain(read);
@@ -94,7 +95,8 @@ impl Applications {
         let ends = Arc::new(Ends::default());
         let threads = kinds.map(|kind| {
             let config = client.clone();
-            let (memory, ends) = (Arc::clone(memory), Arc::clone(&ends));
+            let memory = Arc::clone(memory);
+            let ends = Arc::clone(&ends);
             std::thread::spawn(move || run(config, kind, &memory, &ends))
         });
         let threads = threads.into();
@@ -183,7 +185,8 @@ fn write(
     }
     let sent = (0..PARTITIONS).cycle().take(ROUND).map(|partition| {
         let number = memory.next.fetch_add(1, Ordering::Relaxed);
-        let (key, value) = (key(partition, number), format!("record {number}"));
+        let key = key(partition, number);
+        let value = format!("record {number}");
         let record = FutureRecord::to(TOPIC)
             .key(&key)
             .partition(partition)

@@ -97,7 +97,8 @@ async fn both_read(
                 seen.extend(label(&String::from_utf8_lossy(record.payload().unwrap())));
             }
         }
-        let (of_java, last) = (java.seen(), expected.last());
+        let of_java = java.seen();
+        let last = expected.last();
         let have_it = of_java.last() == last && seen.last() == last;
         have_it
             .then_some(())
@@ -149,7 +150,8 @@ async fn running_consumers_that_are_ahead_of_the_copy_skip_and_repeat_nothing() 
     let mut expected = Vec::new();
     write(&source, 1, 50, &mut expected).await;
     let topics = [TOPIC, "single"];
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &topics, ""));
     arrives(&source, &destination, &[TOPIC]).await;
     wait_in(&mut daemon, "single", 0, "MIRRORING").await;

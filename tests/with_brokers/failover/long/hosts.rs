@@ -25,13 +25,12 @@ async fn three_hosts() {
     let (tables, _) = guide[guide.find("[listener]\n").unwrap()..]
         .split_once("```")
         .unwrap();
-    let (authority, mut hosts) = (Authority::new("hosts"), Vec::new());
+    let authority = Authority::new("hosts");
+    let mut hosts = Vec::new();
     for id in 1..=3 {
         let host = Host::new(id).await;
-        let (own, mut tables) = (
-            authority.issue("host", &[&host.address]),
-            tables.replace("kafka-1.us.example.org", &host.address),
-        );
+        let own = authority.issue("host", &[&host.address]);
+        let mut tables = tables.replace("kafka-1.us.example.org", &host.address);
         for (name, path) in [
             ("tls.crt", own.cert_file),
             ("tls.key", own.key_file),
@@ -39,11 +38,9 @@ async fn three_hosts() {
         ] {
             tables = tables.replace(&format!("/etc/truemirror/{name}"), path.to_str().unwrap());
         }
-        let (file, servers, mirror) = (
-            destination.directory().join(format!("host-{id}.toml")),
-            destination.bootstrap(),
-            another_mirror("m", &source.bootstrap(), &["orders"]),
-        );
+        let file = destination.directory().join(format!("host-{id}.toml"));
+        let servers = destination.bootstrap();
+        let mirror = another_mirror("m", &source.bootstrap(), &["orders"]);
         let head = format!(
             "http.bind = '127.0.0.2:9495'\n[destination]\nbootstrap_servers = {servers:?}\nbroker_id = {id}\n"
         );

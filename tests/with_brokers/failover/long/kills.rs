@@ -87,7 +87,8 @@ async fn hold_at(pair: &mut Pair, step: Step) -> (Switch, Option<Producer>) {
     writer.produce(TOPIC, 0, &records(1, 20)).await;
     let direct = pair.active.kafka.direct_bootstrap();
     let holder = Producer::new(&direct, &ProducerOptions::default().transactional("holder")).await;
-    let (source, destination) = (pair.active.kafka.proxy(), pair.passive.kafka.proxy());
+    let source = pair.active.kafka.proxy();
+    let destination = pair.passive.kafka.proxy();
     source.add(Rule::on(CREATE_ACLS, Action::DelayAnswer(HOLD)));
     let mut switch = pair.switch(&["--timeout", "30s"]).await;
     let record = records(2, 1);
@@ -185,7 +186,8 @@ async fn kill_at(pair: &mut Pair, step: Step, victim: Victim) {
         assert_ne!(victim, Victim::Command, "the same command goes on");
         sleep(Duration::from_secs(1)).await;
     }
-    let (old, new) = (&pair.active.kafka, &pair.passive.kafka);
+    let old = &pair.active.kafka;
+    let new = &pair.passive.kafka;
     assert_eq!(
         offset(new, GROUP, TOPIC, 0).await,
         offset(old, GROUP, TOPIC, 0).await
@@ -221,7 +223,8 @@ async fn no_kill_during_a_switch_leaves_two_writable_sides_or_a_silent_fence() {
     let files = files.map(|file| member(&file, "only", SHORT_SESSION));
     pair.mirror(&files, 1).await;
     for (step, victim) in scaled(few, all.collect()) {
-        let (what, begun) = (format!("kill of {victim:?} at {step:?}"), Instant::now());
+        let what = format!("kill of {victim:?} at {step:?}");
+        let begun = Instant::now();
         eprintln!("{what}");
         let part = async |pair: &mut Pair| kill_at(pair, step, victim).await;
         pair.explained(&what, part).await;

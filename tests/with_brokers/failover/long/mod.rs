@@ -205,7 +205,8 @@ async fn fail_over_as_planned(
 async fn wait_for_offsets(from: &Site, to: &Site) {
     for (group, _) in GROUPS {
         poll_until("the offsets arrive", async || {
-            let (wanted, found) = (from.offsets(group).await, to.offsets(group).await);
+            let wanted = from.offsets(group).await;
+            let found = to.offsets(group).await;
             (found == wanted)
                 .then_some(())
                 .ok_or_else(|| format!("{group}: {found:?}, not {wanted:?}"))
@@ -362,7 +363,8 @@ async fn six_failovers_lose_no_record_and_misplace_no_group() {
         client.set("bootstrap.servers", site.kafka.direct_bootstrap());
         [Applications::producers, Applications::consumers].map(|start| start(&client, &memory))
     };
-    let (mut active, mut passive) = (&mut eu, &mut us);
+    let mut active = &mut eu;
+    let mut passive = &mut us;
     let mut applications = start(active);
     let mut before_way_back = BTreeSet::new();
     for failover in 1..=6 {
@@ -407,10 +409,8 @@ async fn six_failovers_lose_no_record_and_misplace_no_group() {
 
     let [producers, consumers] = applications;
     producers.end().await;
-    let (from, to) = (
-        active.kafka.direct_bootstrap(),
-        passive.kafka.direct_bootstrap(),
-    );
+    let from = active.kafka.direct_bootstrap();
+    let to = passive.kafka.direct_bootstrap();
     wait_for_same_end(&from, &to, &[TOPIC]).await;
     let committed = active.records("read_committed").await;
     assert_eq!(passive.records("read_committed").await, committed);

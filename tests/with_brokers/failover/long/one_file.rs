@@ -154,11 +154,9 @@ async fn live() {
     clusters[0].create_topic("orders", 2, 3, &[]).await;
     produce(&clusters[0], "orders", 0, &records(0, 10)).await;
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let (directory, mut topics, right) = (
-        directory.path(),
-        BTreeSet::from(["orders"]),
-        read("orders", "app"),
-    );
+    let directory = directory.path();
+    let mut topics = BTreeSet::from(["orders"]);
+    let right = read("orders", "app");
     let _daemons = Box::pin(set_up(directory, &clusters)).await;
     for step in 0..10 {
         let [(from, active), (to, standby)] =

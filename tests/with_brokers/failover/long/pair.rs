@@ -196,7 +196,8 @@ impl Pair {
     /// The files of the mirror from the active cluster and of its pair. A command finds a restarted
     /// process at the same port.
     pub(crate) fn files(&self, include: &[&str], keys: &str) -> [String; 2] {
-        let (active, passive) = (&self.active, &self.passive);
+        let active = &self.active;
+        let passive = &self.passive;
         [(active, passive), (passive, active)].map(|(from, to)| {
             let names = format!("name = {:?}\npair = {:?}", to.mirror, from.mirror);
             let listener = format!("[listener]\nbind = \"127.0.0.1:{}\"", free_port());

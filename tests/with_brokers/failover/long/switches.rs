@@ -126,7 +126,8 @@ fn options(name: &str, authority: &Authority) -> ClusterOptions {
 
 /// Creates the topics, grants the rights that `check` prints, and starts both mirrors.
 async fn prepare(pair: &mut Pair, authority: &Authority) {
-    let (eu, us) = (&pair.active.kafka, &pair.passive.kafka);
+    let eu = &pair.active.kafka;
+    let us = &pair.passive.kafka;
     for cluster in [eu, us] {
         add_scram_user(cluster, "mirror", PASSWORD).await;
     }
@@ -135,7 +136,8 @@ async fn prepare(pair: &mut Pair, authority: &Authority) {
         ("segment.ms", "5000"),
         ("min.cleanable.dirty.ratio", "0.01"),
     ];
-    let (mut names, mut partitions) = (Vec::new(), 0);
+    let mut names = Vec::new();
+    let mut partitions = 0;
     for (topics, configs) in [(PLAIN, &[][..]), (COMPACTED, &compacted[..])] {
         for (topic, count) in topics {
             eu.create_topic(topic, count, 3, configs).await;
@@ -236,7 +238,8 @@ async fn assert_equal_clusters(pair: &Pair) {
                 .into_iter()
                 .collect()
         };
-        let (wanted, found) = (read(&from).await, read(&to).await);
+        let wanted = read(&from).await;
+        let found = read(&to).await;
         assert_eq!(&wanted ^ &found, BTreeSet::new(), "{topic}");
     }
     let compacted = CheckOptions {

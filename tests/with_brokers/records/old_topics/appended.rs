@@ -8,7 +8,8 @@ use crate::support::steps::{trim, wait_config};
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cleaner_removes_all_fillers_before_mirroring() {
     let turn = plain_pair().await;
-    let (topic, log) = (unique("old-bulk"), OldLog::changelog(600));
+    let topic = unique("old-bulk");
+    let log = OldLog::changelog(600);
     turn.source.create_topic(&topic, 2, 1, COMPACTED).await;
     age(turn.source, &[(&topic, log)]).await;
 

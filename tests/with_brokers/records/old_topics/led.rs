@@ -7,10 +7,12 @@ use crate::support::producer::{Producer, ProducerOptions};
 #[tokio::test(flavor = "multi_thread")]
 async fn logs_jump_to_their_start_and_keep_their_holes() {
     let turn = plain_pair().await;
-    let (events, changelog) = (unique("old-events"), unique("old-changelog"));
+    let events = unique("old-events");
+    let changelog = unique("old-changelog");
     turn.source.create_topic(&events, 3, 1, &[]).await;
     turn.source.create_topic(&changelog, 2, 1, COMPACTED).await;
-    let (far, holes) = (OldLog::starting_at(FAR), OldLog::changelog(3_000));
+    let far = OldLog::starting_at(FAR);
+    let holes = OldLog::changelog(3_000);
     age(turn.source, &[(&events, far), (&changelog, holes)]).await;
 
     let topics = [events.as_str(), changelog.as_str()];
@@ -26,7 +28,8 @@ async fn logs_jump_to_their_start_and_keep_their_holes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_jumps_over_a_gap() {
     let turn = plain_pair().await;
-    let (topic, log) = (unique("old-gap"), OldLog::starting_at(5_000_000_000));
+    let topic = unique("old-gap");
+    let log = OldLog::starting_at(5_000_000_000);
     let mut daemon = outage(&turn, &topic, "takeover", log).await;
     daemon.start_again();
     assert_copied(&turn, &topic, log).await;
@@ -41,7 +44,8 @@ async fn a_log_jumps_over_a_gap() {
 #[tokio::test(flavor = "multi_thread")]
 async fn markers_and_aborted_records_stay_holes() {
     let turn = plain_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("old-transactions");
     source.create_topic(&topic, 1, 1, &[]).await;
     let options = ProducerOptions::default().transactional(&unique("id"));

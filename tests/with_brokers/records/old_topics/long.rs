@@ -47,11 +47,14 @@ async fn wait_begun(destination: &KafkaCluster, topics: &[&str]) {
 /// With full counts 25 kills hit truemirror, and 5 hit a broker or the controller.
 async fn copy_with_kills(method: &str, prefix: i64, window_ms: u64) {
     let turn = three_destinations().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (far, holes) = (OldLog::starting_at(prefix), OldLog::changelog(400));
+    let source = turn.source;
+    let destination = turn.destination;
+    let far = OldLog::starting_at(prefix);
+    let holes = OldLog::changelog(400);
     let mut rounds = Vec::new();
     for _ in 0..scaled(5, 30) {
-        let (events, changelog) = (unique("old-events"), unique("old-changelog"));
+        let events = unique("old-events");
+        let changelog = unique("old-changelog");
         source.create_topic(&events, 2, 1, &[]).await;
         source.create_topic(&changelog, 2, 1, COMPACTED).await;
         rounds.push((events, changelog));
@@ -108,15 +111,14 @@ async fn kills_during_bulk_fills_lose_nothing_and_show_no_filler() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_in_a_bulk_fill_leaves_no_filler() {
     let turn = three_destinations().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     // The stop comes long before the end of this log, and mostly in the middle of a hole.
-    let (topic, log) = (
-        unique("old-stopped"),
-        OldLog {
-            stride: 1_000_000,
-            ..OldLog::changelog(1_000)
-        },
-    );
+    let topic = unique("old-stopped");
+    let log = OldLog {
+        stride: 1_000_000,
+        ..OldLog::changelog(1_000)
+    };
     source.create_topic(&topic, 1, 1, COMPACTED).await;
     age(source, &[(&topic, log)]).await;
     let mut daemon = start(source, destination, &[&topic], "append");
@@ -154,7 +156,8 @@ async fn a_cleaner_that_is_off_is_named_and_control_records_take_over() {
     let source = turn.source;
     let options = ClusterOptions::new("old-no-cleaner").with("log.cleaner.enable", "false");
     let destination = &KafkaCluster::start(options).await;
-    let (topic, log) = (unique("old-uncleaned"), OldLog::changelog(400));
+    let topic = unique("old-uncleaned");
+    let log = OldLog::changelog(400);
     source.create_topic(&topic, 1, 1, COMPACTED).await;
     age(source, &[(&topic, log)]).await;
 
@@ -169,7 +172,8 @@ async fn a_cleaner_that_is_off_is_named_and_control_records_take_over() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_gets_control_records_until_its_reader_leaves() {
     let turn = plain_pair().await;
-    let (topic, group) = (unique("old-read"), unique("reader"));
+    let topic = unique("old-read");
+    let group = unique("reader");
     // Control records would take longer than the test waits.
     let log = OldLog::starting_at(100_000_000);
     let mut daemon = outage(&turn, &topic, "append", log).await;
@@ -191,7 +195,8 @@ async fn a_gap_gets_control_records_until_its_reader_leaves() {
 /// Kills truemirror and stops broker 3 while truemirror leads a partition of these `brokers`, and
 /// starts truemirror again.
 async fn lose_a_broker_in_a_turn(turn: &Turn, topic: &str, brokers: &[i32]) -> Daemon {
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     source.create_topic(topic, 1, 1, COMPACTED).await;
     let log = OldLog {
         stride: 20,
@@ -223,7 +228,8 @@ async fn lose_a_broker_in_a_turn(turn: &Turn, topic: &str, brokers: &[i32]) -> D
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_died_in_a_turn_halts_no_copy_and_is_not_elected() {
-    let (turn, topic) = (three_destinations().await, unique("old-stale"));
+    let turn = three_destinations().await;
+    let topic = unique("old-stale");
     let destination = turn.destination;
     let mut daemon = lose_a_broker_in_a_turn(&turn, &topic, &[2, 3]).await;
     arrives(turn.source, destination, &[&topic]).await;
@@ -251,8 +257,10 @@ async fn a_broker_that_died_in_a_turn_halts_no_copy_and_is_not_elected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_stays_down_halts_neither_a_bulk_fill_nor_its_stop() {
     let turn = three_destinations().await;
-    let (source, destination) = (turn.source, turn.destination);
-    let (topic, log) = (unique("old-absent"), OldLog::changelog(5_000));
+    let source = turn.source;
+    let destination = turn.destination;
+    let topic = unique("old-absent");
+    let log = OldLog::changelog(5_000);
     source.create_topic(&topic, 1, 1, COMPACTED).await;
     age(source, &[(&topic, log)]).await;
     let mut daemon = start(source, destination, &[&topic], "append");
@@ -274,7 +282,8 @@ async fn a_broker_that_stays_down_halts_neither_a_bulk_fill_nor_its_stop() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_that_had_only_truemirror_in_sync_gets_a_leader() {
-    let (turn, topic) = (three_destinations().await, unique("old-alone"));
+    let turn = three_destinations().await;
+    let topic = unique("old-alone");
     let daemon = lose_a_broker_in_a_turn(&turn, &topic, &[3]).await;
     turn.destination.start_again(3);
     wait_given_back(turn.destination, &topic).await;
@@ -286,8 +295,10 @@ async fn a_partition_that_had_only_truemirror_in_sync_gets_a_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_that_reads_a_copy_waits_for_its_bulk_fill() {
-    let (turn, (_, third)) = (plain_pair().await, shared_pair().await);
-    let (topic, log) = (unique("old-chain"), OldLog::changelog(3_000));
+    let turn = plain_pair().await;
+    let (_, third) = shared_pair().await;
+    let topic = unique("old-chain");
+    let log = OldLog::changelog(3_000);
     turn.source.create_topic(&topic, 1, 1, COMPACTED).await;
     age(turn.source, &[(&topic, log)]).await;
     let _first = start(turn.source, turn.destination, &[&topic], "append");

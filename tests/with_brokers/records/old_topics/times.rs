@@ -22,7 +22,8 @@ fn timed(numbers: Range<i64>) -> Vec<TestRecord> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn times_are_found_behind_a_prefix_and_behind_a_short_gap() {
-    let ((source, destination), topic) = (shared_pair().await, unique("timed"));
+    let (source, destination) = shared_pair().await;
+    let topic = unique("timed");
     source.create_topic(&topic, 1, 1, SMALL_SEGMENTS).await;
     for first in [0, 3_000] {
         produce(source, &topic, 0, &timed(first..first + 3_000)).await;
@@ -43,7 +44,8 @@ async fn times_are_found_behind_a_prefix_and_behind_a_short_gap() {
 #[tokio::test(flavor = "multi_thread")]
 async fn verify_names_the_copies_that_earlier_versions_made() {
     let (source, destination) = shared_pair().await;
-    let (events, store) = (unique("timed-prefix"), unique("timed-store"));
+    let events = unique("timed-prefix");
+    let store = unique("timed-store");
     let versions = ["1", "2", "3"].map(|value| TestRecord {
         timestamp: Some(truemirror::app::wall_clock_ms() - 1_000),
         ..TestRecord::new("key", value)
@@ -113,7 +115,8 @@ async fn verify_names_the_copies_that_earlier_versions_made() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bulk_fill_keeps_the_versions_of_the_compaction_lag_and_needs_only_gzip() {
     let turn = plain_pair().await;
-    let (topic, log) = (unique("old-versions"), OldLog::changelog(100));
+    let topic = unique("old-versions");
+    let log = OldLog::changelog(100);
     turn.source
         .create_topic(
             &topic,

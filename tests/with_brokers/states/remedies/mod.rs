@@ -86,7 +86,8 @@ async fn a_deleted_mirror_begins_anew_and_leaves_stopped_topics_to_their_owner()
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 5)).await;
     let policy = "[mirror.policy]\non_divergence = \"recreate\"\n";
-    let (from, to) = (source.bootstrap(), destination.bootstrap());
+    let from = source.bootstrap();
+    let to = destination.bootstrap();
     let mut daemon = Daemon::start(&config(&from, &to, &[&topic], policy));
     wait_mirrored(&mut daemon, &topic, 0).await;
     done(&mut daemon, &["stop", "--mirror", "test", "--all", "--yes"]).await;
@@ -114,7 +115,8 @@ async fn a_deleted_mirror_begins_anew_and_leaves_stopped_topics_to_their_owner()
 #[tokio::test]
 async fn what_a_silent_source_holds_is_not_known_and_a_silent_destination_holds_up_no_stop() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     let topic = unique("silent");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 5)).await;
@@ -158,7 +160,8 @@ fn without_control_records() -> Rule {
 #[tokio::test]
 async fn a_destination_without_control_records_fails_at_the_first_transaction() {
     let turn = proxied_pair().await;
-    let (source, destination) = (turn.source, turn.destination);
+    let source = turn.source;
+    let destination = turn.destination;
     destination.proxy().add(without_control_records());
     let mut case = Case::healthy((source, destination), "").await;
     let options = ProducerOptions::default().transactional(&case.topic);

@@ -169,7 +169,8 @@ async fn of_file(
 fn signed(mut token: String, pem: &Secret) -> Option<Secret> {
     let key = Zeroizing::new(PrivatePkcs8KeyDer::from_pem_slice(pem.expose().as_bytes()).ok()?);
     let key = RsaKeyPair::from_pkcs8(key.secret_pkcs8_der()).ok()?;
-    let (random, mut signature) = (SystemRandom::new(), vec![0; key.public().modulus_len()]);
+    let random = SystemRandom::new();
+    let mut signature = vec![0; key.public().modulus_len()];
     key.sign(&RSA_PKCS1_SHA256, &random, token.as_bytes(), &mut signature)
         .ok()?;
     token.push('.');

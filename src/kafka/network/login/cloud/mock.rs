@@ -64,7 +64,8 @@ impl Mock {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let requests = Arc::new(Mutex::new(Vec::new()));
-        let (mut server, seen) = (JoinSet::new(), Arc::clone(&requests));
+        let mut server = JoinSet::new();
+        let seen = Arc::clone(&requests);
         server.spawn(async move {
             for response in responses {
                 let mut stream = BufReader::new(listener.accept().await.unwrap().0);

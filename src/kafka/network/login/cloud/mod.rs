@@ -40,7 +40,8 @@ impl Cloud {
         broker: &str,
         now: SystemTime,
     ) -> Result<(Secret, Duration), TokenError> {
-        let (environment, http) = (&self.environment, &self.http);
+        let environment = &self.environment;
+        let http = &self.http;
         match self.provider.aws_login() {
             Some(login) => aws::token(login, broker, environment, http, now).await,
             None => google::token(environment, http, now).await,

@@ -23,7 +23,8 @@ pub(super) fn configured(realm: &str) -> Vec<String> {
 }
 
 fn listed(text: &str, realm: &str) -> Vec<String> {
-    let (mut open, mut found) = (Vec::new(), Vec::new());
+    let mut open = Vec::new();
+    let mut found = Vec::new();
     for line in text
         .lines()
         .map(str::trim)
@@ -74,7 +75,8 @@ async fn exchange(kdc: &str, message: &[u8]) -> io::Result<Vec<u8>> {
     stream
         .write_all(&[&length.to_be_bytes(), message].concat())
         .await?;
-    let (length, mut response) = (stream.read_u32().await?, Vec::new());
+    let length = stream.read_u32().await?;
+    let mut response = Vec::new();
     if !usize::try_from(length).is_ok_and(|length| length <= LARGEST_BYTES) {
         return Err(io::Error::other("it is no KDC"));
     }

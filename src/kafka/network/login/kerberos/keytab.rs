@@ -21,13 +21,12 @@ fn counted<'b>(bytes: &mut &'b [u8]) -> Option<&'b [u8]> {
 fn entry(mut bytes: &[u8]) -> Option<Entry> {
     let count = bytes.try_get_u16().ok()?;
     let mut text = || counted(&mut bytes).map(String::from_utf8_lossy);
-    let (realm, parts) = (
-        text()?,
-        (0..count).map(|_| text()).collect::<Option<Vec<_>>>()?,
-    );
+    let realm = text()?;
+    let parts = (0..count).map(|_| text()).collect::<Option<Vec<_>>>()?;
     // The type of the name, and a time.
     bytes.split_off(..8)?;
-    let (short_version, kind) = (bytes.try_get_u8().ok()?, bytes.try_get_u16().ok()?);
+    let short_version = bytes.try_get_u8().ok()?;
+    let kind = bytes.try_get_u16().ok()?;
     let key = Key::new(kind.try_into().unwrap_or(0), counted(&mut bytes)?);
     let version = bytes.try_get_u32().unwrap_or(0).max(short_version.into());
     Some(Entry {
@@ -38,7 +37,8 @@ fn entry(mut bytes: &[u8]) -> Option<Entry> {
 }
 
 fn entries(bytes: &[u8]) -> Option<Vec<Entry>> {
-    let (mut rest, mut all) = (bytes.strip_prefix(&[5, 2])?, Vec::new());
+    let mut rest = bytes.strip_prefix(&[5, 2])?;
+    let mut all = Vec::new();
     while let Ok(size) = rest.try_get_i32() {
         let bytes = rest.split_off(..usize::try_from(size.unsigned_abs()).ok()?)?;
         // A negative size marks a removed entry.

@@ -323,7 +323,8 @@ impl TicketRequest {
         granting: Ticket,
         now: SystemTime,
     ) -> Result<Self> {
-        let (body, key) = (body(service, realm, &granting.key, now)?, &granting.key);
+        let body = body(service, realm, &granting.key, now)?;
+        let key = &granting.key;
         let checksum = (
             key.suite.cipher().checksum_type().into(),
             key.checksum(

@@ -92,8 +92,10 @@ impl Kerberos {
     /// gives none.
     #[truemirror_host::boxed]
     pub(super) async fn prepare(&self, broker: &str) -> Result<(), LoginError> {
-        let (service, mut all) = (self.service(broker), self.tickets.lock().await);
-        let (kept, now) = (all.entry(service.clone()).or_default(), Instant::now());
+        let service = self.service(broker);
+        let mut all = self.tickets.lock().await;
+        let kept = all.entry(service.clone()).or_default();
+        let now = Instant::now();
         let is_fresh = kept
             .ticket
             .as_ref()
@@ -127,7 +129,8 @@ impl Kerberos {
     }
 
     async fn obtain(&self, service: &str) -> Result<Ticket, String> {
-        let (Keytab { file, kdcs, .. }, principal) = (self.keytab.clone(), self.principal.clone());
+        let Keytab { file, kdcs, .. } = self.keytab.clone();
+        let principal = self.principal.clone();
         let read = tokio::task::spawn_blocking(move || {
             let bytes = read_limited(&file, kdc::LARGEST_BYTES)
                 .map_err(|error| format!("cannot be read: {error}"));

@@ -61,7 +61,8 @@ impl Life<'_> {
     /// The last resort of the runbook: the active cluster is dead, and no process runs beside the
     /// standby.
     pub(super) async fn release_by_hand(&mut self) {
-        let (dead, to) = (self.main, 1 - self.main);
+        let dead = self.main;
+        let to = 1 - self.main;
         self.settle().await;
         // The processes read the end of the last hold.
         sleep(millis_below(1_000) + super::super::POLL * 4).await;

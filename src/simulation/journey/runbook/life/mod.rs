@@ -158,7 +158,8 @@ impl Life<'_> {
     }
 
     async fn create(&mut self, name: &'static str) {
-        let (side, clusters) = (self.main, &self.world.clusters);
+        let side = self.main;
+        let clusters = &self.world.clusters;
         if clusters[side].state().topics.contains_key(name) {
             return;
         }
@@ -218,7 +219,8 @@ impl Life<'_> {
     /// Only the standby may refuse. At the active side, the group with the name of the topic reads
     /// the record.
     fn write(&self, name: &str, side: usize) {
-        let (cluster, partition) = (&self.world.clusters[side], TopicPartition::new(name, 0));
+        let cluster = &self.world.clusters[side];
+        let partition = TopicPartition::new(name, 0);
         let is_active = self.used[name].side == side;
         if cluster.state().denies_write(name, APPLICATIONS) {
             assert!(!is_active, "a fence locks the applications of {name} out");

@@ -42,7 +42,8 @@ async fn wait_cleaned(cluster: &KafkaCluster, topic: &str, partition: i32, recor
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_partition_that_has_lost_a_value_is_copied_again() {
     let turn = three_sources().await;
-    let (old, new) = (turn.source, turn.destination);
+    let old = turn.source;
+    let new = turn.destination;
     let topic = unique("cut-compacted");
     let configs = [
         ("cleanup.policy", "compact"),
@@ -103,7 +104,8 @@ async fn only_a_partition_that_has_lost_a_value_is_copied_again() {
     }
     let mut back = Daemon::start(&text);
     wait_mirroring(&mut [&mut back], 3).await;
-    let (from, to) = (new.direct_bootstrap(), old.direct_bootstrap());
+    let from = new.direct_bootstrap();
+    let to = old.direct_bootstrap();
     wait_for_same_end(&from, &to, &[&topic]).await;
     let options = CheckOptions {
         compacted: true,

@@ -100,8 +100,10 @@ async fn assert_rescued(brokers: &KafkaCluster, topic: &str, values: &[String]) 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_partition_is_left_behind_and_no_acknowledged_record_is_lost() {
     let turn = three_sources().await;
-    let (source, brokers) = (turn.destination, turn.source);
-    let (topic, other) = (unique("killed"), unique("killed-beside"));
+    let source = turn.destination;
+    let brokers = turn.source;
+    let topic = unique("killed");
+    let other = unique("killed-beside");
     source.create_topic(&topic, PARTITIONS, 1, &[]).await;
     brokers.create_topic(&other, 3, 3, &[]).await;
     let options = ProducerOptions::default();

@@ -37,7 +37,8 @@ async fn the_source_sends_the_difference_and_at_most_two_percent_of_the_topic() 
     old.create_topic(&topic, partitions, 3, &[]).await;
     fill(old, &topic, partitions, 10_000, 200).await;
     let new = &KafkaCluster::start(options("large-new").proxied()).await;
-    let (at_old, at_new) = (old.direct_bootstrap(), new.direct_bootstrap());
+    let at_old = old.direct_bootstrap();
+    let at_new = new.direct_bootstrap();
     let mut forth = Daemon::start(&daemon_config(&at_old, &at_new, &[&topic], ""));
     wait_for_same_end(&at_old, &at_new, &[&topic]).await;
 
@@ -98,10 +99,12 @@ async fn the_source_sends_the_difference_and_at_most_two_percent_of_the_topic() 
     back.wait_until("all partitions are MIRRORING", all_mirror)
         .await;
     wait_for_same_end(&at_new, &at_old, &[&topic]).await;
-    let (sent, took) = (sent.load(Ordering::Relaxed), begun.elapsed());
+    let sent = sent.load(Ordering::Relaxed);
+    let took = begun.elapsed();
     back.kill();
 
-    let (mut whole, mut difference) = (0, 0);
+    let mut whole = 0;
+    let mut difference = 0;
     for partition in 0..partitions {
         for batch in batches(new, &topic, partition).await {
             whole += batch.bytes;

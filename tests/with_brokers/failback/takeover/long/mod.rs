@@ -47,7 +47,8 @@ async fn hold_at(
 ) -> mpsc::Sender<()> {
     let arrived = Arc::new(Notify::new());
     let (release, released) = mpsc::channel();
-    let (signal, released) = (Arc::clone(&arrived), Mutex::new(released));
+    let signal = Arc::clone(&arrived);
+    let released = Mutex::new(released);
     let hold = Action::AnswerItself(Arc::new(move |_: &[u8]| {
         signal.notify_one();
         released.lock().unwrap().recv().unwrap_err();
@@ -84,7 +85,8 @@ async fn brokers_that_cannot_cordon_directories_do_it_too() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_way_back_after_a_failover_copies_only_the_difference() {
     let turn = three_sources().await;
-    let (old, new) = (turn.source, turn.destination);
+    let old = turn.source;
+    let new = turn.destination;
     let topic = unique("way-back");
     old.create_topic(&topic, 3, 3, &[]).await;
     let options = ProducerOptions::default().batches_of(50);

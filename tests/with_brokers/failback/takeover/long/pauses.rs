@@ -67,11 +67,11 @@ async fn clients_wait_for_a_moment_and_miss_no_new_record() {
     let topic = unique("pauses");
     brokers.create_topic(&topic, 2, 3, &[]).await;
     let (cluster, takeover) = takeover(brokers);
-    let (of_cut, of_other) = (
-        Clients::new(brokers, &topic, 0).await,
-        Clients::new(brokers, &topic, 1).await,
-    );
-    let (mut calm, mut beside, mut cut) = (Vec::new(), Vec::new(), Vec::new());
+    let of_cut = Clients::new(brokers, &topic, 0).await;
+    let of_other = Clients::new(brokers, &topic, 1).await;
+    let mut calm = Vec::new();
+    let mut beside = Vec::new();
+    let mut cut = Vec::new();
     for _ in 0..scaled(3, 10) {
         let from = all_ends(brokers, &topic).await[&0];
         for _ in 0..20 {
@@ -80,7 +80,8 @@ async fn clients_wait_for_a_moment_and_miss_no_new_record() {
         }
         let cuts = cuts(&cluster, &topic, &[(from, from + 20)]).await;
         let epoch = async || brokers.partitions(&topic).await.unwrap()[&0].leader_epoch;
-        let (before, is_over) = (epoch().await, Cell::new(false));
+        let before = epoch().await;
+        let is_over = Cell::new(false);
         let at_the_election = async {
             // An earlier record would end the takeover.
             let mut looks = interval(Duration::from_millis(10));

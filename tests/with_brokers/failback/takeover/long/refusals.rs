@@ -107,7 +107,8 @@ async fn a_user_who_cannot_describe_all_topics() {
 async fn an_offline_replica_and_a_reassignment() {
     let turn = three_sources().await;
     let brokers = turn.source;
-    let (offline, moving) = (unique("cut-offline"), unique("cut-moving"));
+    let offline = unique("cut-offline");
+    let moving = unique("cut-moving");
     for topic in [&offline, &moving] {
         brokers.create_topic(topic, 1, 3, &[]).await;
         produce(brokers, topic, 0, &records(1, 5)).await;

@@ -49,7 +49,8 @@ async fn only_records_behind_the_last_upload_are_removed() {
         .with("log.retention.check.interval.ms", "500");
     let brokers = &KafkaCluster::start(options).await;
     let (source, _) = shared_pair().await;
-    let (uploaded, local) = (unique("cut-uploaded"), unique("cut-local"));
+    let uploaded = unique("cut-uploaded");
+    let local = unique("cut-local");
     let common = records(1, 10).into_iter().map(|record| TestRecord {
         timestamp: Some(1_700_000_000_000),
         ..record

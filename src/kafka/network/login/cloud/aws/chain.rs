@@ -140,7 +140,9 @@ fn of_profile(
     environment: &Environment,
     profiles: &Profiles,
 ) -> Result<Option<Chain>, String> {
-    let (mut name, mut seen, mut roles) = (first, Vec::new(), Vec::new());
+    let mut name = first;
+    let mut seen = Vec::new();
+    let mut roles = Vec::new();
     let origin = loop {
         let profile = profiles.get(name).ok_or_else(|| {
             format!("the AWS profile {name:?} is in neither ~/.aws/config (AWS_CONFIG_FILE) nor ~/.aws/credentials (AWS_SHARED_CREDENTIALS_FILE)")

@@ -186,7 +186,8 @@ fn time(text: &str) -> Option<SystemTime> {
     }
     let (local, zone) = text.rsplit_once(['+', '-'])?;
     let (hours, minutes) = zone.split_once(':')?;
-    let (hours, minutes) = (hours.parse::<u8>().ok()?, minutes.parse::<u8>().ok()?);
+    let hours = hours.parse::<u8>().ok()?;
+    let minutes = minutes.parse::<u8>().ok()?;
     let offset = Duration::from_secs(u64::from(hours) * 3_600 + u64::from(minutes) * 60);
     let local = humantime::parse_rfc3339_weak(local).ok()?;
     if text.contains('+') {

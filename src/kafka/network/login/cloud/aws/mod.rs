@@ -141,7 +141,8 @@ mod tests {
 
     /// The URL in the token and its lifetime in seconds, or the error.
     async fn signed(mock: &Mock, variables: &[(&str, &str)]) -> Result<(String, u64), String> {
-        let (login, environment) = (AwsLogin::default(), environment(&mock.url, variables));
+        let login = AwsLogin::default();
+        let environment = environment(&mock.url, variables);
         let made = token(&login, BROKER, &environment, &http(), now()).await;
         let (token, lifetime) = made.map_err(|error| error_chain::chain(&error).to_string())?;
         let url = BASE64_URL_SAFE_NO_PAD.decode(token.expose()).unwrap();
@@ -165,7 +166,8 @@ mod tests {
 
     #[test]
     fn the_region_is_that_of_the_key_the_broker_or_the_environment() {
-        let (set, unset) = (&[("AWS_REGION", "us-west-2")][..], &[][..]);
+        let set = &[("AWS_REGION", "us-west-2")][..];
+        let unset = &[][..];
         for (key, broker, variables, wanted) in [
             (Some("us-east-1"), BROKER, set, Some("us-east-1")),
             (None, BROKER, set, Some("eu-west-1")),
@@ -272,7 +274,8 @@ mod tests {
         let mock = Mock::start(&[(200, JSON), (200, JSON)]).await;
         let ecs = [("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/v2/task")];
         assert_signed(&mock, &ecs, "ASIAJSON", 300).await;
-        let (url, identity) = (format!("{}/pod", mock.url), file("a.b.c\n"));
+        let url = format!("{}/pod", mock.url);
+        let identity = file("a.b.c\n");
         let eks = [
             ("AWS_CONTAINER_CREDENTIALS_FULL_URI", url.as_str()),
             (
@@ -361,7 +364,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_role_has_its_session_name_external_id_and_region() {
-        let (mock, mut login) = (Mock::start(&[(200, XML)]).await, AwsLogin::default());
+        let mock = Mock::start(&[(200, XML)]).await;
+        let mut login = AwsLogin::default();
         [
             login.role_arn,
             login.role_session_name,

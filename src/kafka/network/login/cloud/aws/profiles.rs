@@ -31,7 +31,8 @@ impl Profiles {
 
     /// `name_of` returns the name of the profile that a section header begins.
     fn add(&mut self, text: &str, name_of: fn(&str) -> Option<&str>) {
-        let (mut name, mut key_indent) = (None, usize::MAX);
+        let mut name = None;
+        let mut key_indent = usize::MAX;
         for whole in text.lines() {
             let line = whole.trim();
             let indent = whole.chars().take_while(|c| c.is_whitespace()).count();

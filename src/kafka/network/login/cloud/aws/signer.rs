@@ -75,7 +75,8 @@ impl Signer<'_> {
 
         let mut sorted = fields.clone();
         sorted.sort_unstable();
-        let (query, body) = (form(&sorted), sha256(""));
+        let query = form(&sorted);
+        let body = sha256("");
         let request = format!("GET\n{path}\n{}\nhost:{host}\n\nhost\n{body}", *query);
         let request = Zeroizing::new(request);
         let signed = format!("{ALGORITHM}\n{time}\n{scope}\n{}", sha256(&request));
