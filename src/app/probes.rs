@@ -257,7 +257,8 @@ fn log_changes(before: &Paths, now: &Paths) {
         };
         match now.withdrawn.contains(duty) {
             true => warn!(
-                "this process leaves {work} to processes with better paths; truemirror status names the broken path"
+                "this process leaves {work} to processes with better paths; truemirror status \
+                 names the broken path"
             ),
             false => info!("this process takes its share of {work} again"),
         }

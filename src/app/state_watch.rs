@@ -51,12 +51,20 @@ impl StateWatch {
             let is_repeated = std::mem::replace(&mut had_cause, matches!(found, Ok(Some(_))));
             match found {
                 // A silent destination has its own alert.
-Err(error) => { ready_at = checked_at; debug!(%topic, error, "the state topic is checked later"); }
+                Err(error) => {
+                    ready_at = checked_at;
+                    debug!(%topic, error, "the state topic is checked later");
+                }
                 Ok(Some(_)) if !is_repeated => {}
-                Ok(Some(cause)) => self.show(Some(format!("{}; {}", cause.words(topic), cause.remedy(&self.cluster, topic)))),
+                Ok(Some(cause)) => self.show(Some(format!(
+                    "{}; {}",
+                    cause.words(topic),
+                    cause.remedy(&self.cluster, topic)
+                ))),
                 Ok(None) if ready_at.elapsed() <= READY_LIMIT => self.show(None),
                 Ok(None) => self.show(Some(format!(
-                    "truemirror cannot load or write the state topic {topic}, so a stop or a switch would fail; its log has the cause"
+                    "truemirror cannot load or write the state topic {topic}, so a stop or a \
+                     switch would fail; its log has the cause"
                 ))),
             }
         }

@@ -85,7 +85,8 @@ pub enum AnyCommand {
 /// topic stays as it is.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  truemirror move-states --config truemirror.toml --to __truemirror_state"
+    after_help = "Examples:\n  truemirror move-states --config truemirror.toml --to \
+                  __truemirror_state"
 )]
 pub struct MoveStatesArgs {
     #[command(flatten)]
@@ -381,7 +382,8 @@ Examples:
   truemirror init --config truemirror.toml --from mm2.properties
   truemirror init --source kafka.eu:9092 --destination kafka.us:9092 --pair eu,us
   truemirror init --source kafka.eu.example.org:9093 --source-security username=truemirror \\
-    --source-security password_file=/etc/truemirror/eu-password --destination kafka.us.example.org:9092 \\
+    --source-security password_file=/etc/truemirror/eu-password --destination \
+                         kafka.us.example.org:9092 \\
     --topics 'orders,payments-.*' --mirror eu-to-us";
 
 const CHECK_HELP: &str = "\
@@ -434,8 +436,10 @@ Example:
 
 const STOP_HELP: &str = "\
 Examples:
-  truemirror stop --mirror eu-to-us --topics orders --dry-run     # shows the effect, changes nothing
-  truemirror failover --mirror eu-to-us --all --dry-run --max-loss 1000 --max-lag 30s     # for schedulers
+  truemirror stop --mirror eu-to-us --topics orders --dry-run     # shows the effect, changes \
+                         nothing
+  truemirror failover --mirror eu-to-us --all --dry-run --max-loss 1000 --max-lag 30s     # for \
+                         schedulers
   truemirror stop --mirror eu-to-us --topics orders
   truemirror failover --to us --yes --wait                        # for scripts";
 
@@ -455,7 +459,8 @@ Example:
 
 const USER_HELP: &str = "\
 Examples:
-  install -m 0600 -o truemirror /dev/null /etc/truemirror/users.toml     # once: creates an empty, private file
+  install -m 0600 -o truemirror /dev/null /etc/truemirror/users.toml     # once: creates an empty, \
+                         private file
   truemirror user alice --role operator >> /etc/truemirror/users.toml
   truemirror user scripts --role observer < password >> /etc/truemirror/users.toml
   truemirror user broker-1.example.org --role peer --certificate >> /etc/truemirror/users.toml

@@ -46,14 +46,22 @@ pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
         .get(from)
         .filter(|topic| topic.error.is_none())
     else {
-        return Err(format!("the destination does not show the state topic {from}; state.topic must still have the old name").into());
+        return Err(format!(
+            "the destination does not show the state topic {from}; state.topic must still have \
+             the old name"
+        )
+        .into());
     };
     if metadata
         .topics
         .get(to)
         .is_some_and(|topic| topic.error.is_none() || topic.is_internal)
     {
-        return Err(format!("topic {to} exists or is reserved; choose another name, or delete the remains of an interrupted move").into());
+        return Err(format!(
+            "topic {to} exists or is reserved; choose another name, or delete the remains of an \
+             interrupted move"
+        )
+        .into());
     }
     wait_for_empty_group(&cluster, config).await?;
     let new = NewTopic {
@@ -85,8 +93,9 @@ pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
         )
     })?;
     Ok(format!(
-        "copied {records} records from {from} to {to}\nSet topic = \"{to}\" in [state] of each process, and then start the processes. \
-         Mirrors that read this cluster need the same state.topic: move their states too."
+        "copied {records} records from {from} to {to}\nSet topic = \"{to}\" in [state] of each \
+         process, and then start the processes. Mirrors that read this cluster need the same \
+         state.topic: move their states too."
     ))
 }
 
@@ -104,7 +113,11 @@ async fn wait_for_empty_group(cluster: &Cluster, config: &Config) -> Result<()> 
                 break;
             }
             if Instant::now() > deadline {
-                return Err(format!("group {group} still has members; end all truemirror processes of this destination first").into());
+                return Err(format!(
+                    "group {group} still has members; end all truemirror processes of this \
+                     destination first"
+                )
+                .into());
             }
             sleep(POLL_PAUSE).await;
         }

@@ -148,7 +148,8 @@ fn run(args: &ConfigArgs, daemon: Daemon) -> Result<u8, u8> {
         return Err(fail(
             exit::USAGE,
             format_args!(
-                "the file is that of a pair: name the cluster beside this host with --site {one} or --site {other}, or in TRUEMIRROR_SITE"
+                "the file is that of a pair: name the cluster beside this host with --site {one} \
+                 or --site {other}, or in TRUEMIRROR_SITE"
             ),
         ));
     }

@@ -45,7 +45,8 @@ const FILL_IN: [(&str, &str, &str); 3] = [
     (
         "listener",
         "advertised",
-        "# advertised = \"HOST:PORT\"     # FILL IN with several processes: the address of this host that the others reach",
+        "# advertised = \"HOST:PORT\"     # FILL IN with several processes: the address of this \
+         host that the others reach",
     ),
     (
         "group",
@@ -58,22 +59,26 @@ const FILL_IN: [(&str, &str, &str); 3] = [
 const NOTES: [(&str, &str); 4] = [
     (
         "destination.security",
-        "# CHECK: this login came from the old source. It now needs the rights of a destination (docs/reference/permissions.md).\n\
-         # Copy the files that it names to this host.",
+        "# CHECK: this login came from the old source. It now needs the rights of a destination \
+         (docs/reference/permissions.md).\n# Copy the files that it names to this host.",
     ),
     (
         "mirror.source.security",
-        "# CHECK: this login came from the old destination. Copy the files that it names to this host.",
+        "# CHECK: this login came from the old destination. Copy the files that it names to this \
+         host.",
     ),
     (
         "mirror.topics",
-        "# CHECK: include must match every topic that you stopped. New records of other topics never go back.",
+        "# CHECK: include must match every topic that you stopped. New records of other topics \
+         never go back.",
     ),
     (
         "mirror.policy",
-        "# A topic here continues if the source has all of its records, as after a planned failover. \"recreate\" DELETES each other topic,\n\
-         # and copies it from the beginning. Records that only this cluster has go to a topic NAME.diverged.TIME first.\n\
-         # truemirror plan shows which topics continue. \"truncate\" removes only these records (docs/runbook/way-back.md).",
+        "# A topic here continues if the source has all of its records, as after a planned \
+         failover. \"recreate\" DELETES each other topic,\n# and copies it from the beginning. \
+         Records that only this cluster has go to a topic NAME.diverged.TIME first.\n# truemirror \
+         plan shows which topics continue. \"truncate\" removes only these records \
+         (docs/runbook/way-back.md).",
     ),
 ];
 
@@ -85,7 +90,9 @@ pub fn reverse(args: &ReverseArgs) -> Result<String, ReverseError> {
     let (config, tables) = Config::load_tables(&args.config.config)?;
     let mirror = only(&config, args.mirror.as_deref())?;
     if !mirror.topics.filter.prefix().is_empty() {
-        let message = "a mirror with a prefix has no way back, because its copies have other names than their originals".to_owned();
+        let message = "a mirror with a prefix has no way back, because its copies have other \
+                       names than their originals"
+            .to_owned();
         let fault = ConfigError {
             file: args.config.config.display().to_string(),
             place: None,
@@ -126,14 +133,16 @@ fn reversed(tables: &Table, name: &str) -> Result<String, ConfigErrors> {
         .or_insert_with(|| "keep".into());
     mirror.insert("topics".to_owned(), Value::Table(topics));
     let mut out = format!(
-        "# The way back of mirror {name}. Run truemirror with this file beside the brokers of the old source.\n\
-         # Look at the lines with FILL IN and CHECK. Then run truemirror check with this file: it says what is missing.\n\
-         # Both mirrors run all the time. When either has stopped a topic, the other continues it.\n"
+        "# The way back of mirror {name}. Run truemirror with this file beside the brokers of the \
+         old source.\n# Look at the lines with FILL IN and CHECK. Then run truemirror check with \
+         this file: it says what is missing.\n# Both mirrors run all the time. When either has \
+         stopped a topic, the other continues it.\n"
     );
     if named.is_none() {
         out.push_str(&format!(
-            "# CHECK: the [[mirror]] table of {name} needs the line pair = \"{back}\" too. Without it only the first failback begins\n\
-             # by itself, and each later one needs: truemirror start --mirror {back} --all\n"
+            "# CHECK: the [[mirror]] table of {name} needs the line pair = \"{back}\" too. \
+             Without it only the first failback begins\n# by itself, and each later one needs: \
+             truemirror start --mirror {back} --all\n"
         ));
     }
     if taken(&mut forth, "policy")
@@ -142,9 +151,10 @@ fn reversed(tables: &Table, name: &str) -> Result<String, ConfigErrors> {
     {
         let policy = if can_truncate { "truncate" } else { "recreate" };
         out.push_str(&format!(
-            "# CHECK: [mirror.policy] of {name} needs on_divergence = \"{policy}\" and fence_standby = true. Without them only this\n\
-             # direction recovers from a failover. Then grant the rights of: truemirror check --grants --for drill,failback,switch\n"
-));
+            "# CHECK: [mirror.policy] of {name} needs on_divergence = \"{policy}\" and \
+             fence_standby = true. Without them only this\n# direction recovers from a failover. \
+             Then grant the rights of: truemirror check --grants --for drill,failback,switch\n"
+        ));
     }
     move_ports(&mut tables);
     let marks = Marks {
@@ -171,7 +181,8 @@ fn after_late_start(name: &str, mut tables: Table, mut mirror: Table) -> String 
         },
     );
     format!(
-        "# The way back of mirror {name}, whose copies began late. Run it beside the old source after the stop of {name}.\n{text}"
+        "# The way back of mirror {name}, whose copies began late. Run it beside the old source \
+         after the stop of {name}.\n{text}"
     )
 }
 

@@ -93,8 +93,8 @@ mod tests {
 
     fn mirror(name: &str, topics: &str) -> String {
         format!(
-            "[[mirror]]\nname = \"{name}\"\n[mirror.source]\nbootstrap_servers = [\"{name}:9092\"]\n\
-             [mirror.topics]\ninclude = [\"{topics}\"]\n"
+            "[[mirror]]\nname = \"{name}\"\n[mirror.source]\nbootstrap_servers = \
+             [\"{name}:9092\"]\n[mirror.topics]\ninclude = [\"{topics}\"]\n"
         )
     }
 

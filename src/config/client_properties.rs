@@ -102,8 +102,9 @@ pub(super) fn read(
 
 /// Refuses the settings that are left and would change this security. Returns the others.
 fn refuse_unsupported(settings: &mut Settings<'_>, security: &Security) -> Vec<String> {
-    const UNSUPPORTED: &str = "would change TLS or the login, but truemirror does not support it; remove it, or use the keys of the \
-                               security table in place of the file";
+    const UNSUPPORTED: &str = "would change TLS or the login, but truemirror does not support it; \
+                               remove it, or use the keys of the security table in place of the \
+                               file";
     let has_token = matches!(security.sasl, Some(Sasl::OauthBearer(_)));
     let matters = |name: &str| {
         let starts = |starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
@@ -179,10 +180,12 @@ fn protocol_remedy(key: &str) -> Option<String> {
     let is_alike = dotted == "protocol" || dotted.ends_with(PROTOCOL);
     (is_alike && is_name(key)).then(|| match key.strip_suffix(PROTOCOL) {
         Some(prefix) => format!(
-            "the file has {key}: to use these keys, set properties_prefix = {prefix:?} in the security table"
+            "the file has {key}: to use these keys, set properties_prefix = {prefix:?} in the \
+             security table"
         ),
         None => format!(
-            "the file has {key}, which is no key of Kafka, allowed: only Kafka's keys in a properties file, and none of them in TOML"
+            "the file has {key}, which is no key of Kafka, allowed: only Kafka's keys in a \
+             properties file, and none of them in TOML"
         ),
     })
 }
@@ -397,8 +400,8 @@ fn read_login(settings: &mut Settings<'_>) -> Option<Login> {
     }
     let mut require = |name: &str| {
         let remedy = format!(
-            "set it, or the option {name} in sasl.jaas.config. truemirror reads no JAAS file of its own: for such a login set \
-             username and password_file beside properties_file"
+            "set it, or the option {name} in sasl.jaas.config. truemirror reads no JAAS file of \
+             its own: for such a login set username and password_file beside properties_file"
         );
         let key = format!("sasl.{name}");
         let option = format!("{OPTION}{name}");
@@ -429,8 +432,9 @@ fn read_oauth(settings: &mut Settings<'_>, mut is_aws: bool) -> Option<Oauth> {
             "GcpLoginCallbackHandler" => is_google = true,
             other if CLIENT_CREDENTIALS.contains(&other) => {}
             _ => {
-                let allowed = "Kafka's or Strimzi's class for client credentials, or that of Amazon MSK or Google; for other tokens use \
-                               oauth_token_file or oauth_token_command in place of the file";
+                let allowed = "Kafka's or Strimzi's class for client credentials, or that of \
+                               Amazon MSK or Google; for other tokens use oauth_token_file or \
+                               oauth_token_command in place of the file";
                 settings.refuse_value(&class, allowed);
                 is_supported = false;
             }
@@ -492,7 +496,8 @@ fn read_oauth_client(settings: &mut Settings<'_>) -> Option<OauthClient> {
         .take(&["jaas:oauth.refresh.token"])
         .or_else(|| settings.take(&["jaas:oauth.access.token"]))
     {
-        let message = "is not supported; use oauth_token_command or oauth_token_file in place of the properties file";
+        let message = "is not supported; use oauth_token_command or oauth_token_file in place of \
+                       the properties file";
         settings.refuse(&token, message);
     }
     let url = settings.require(URL, REMEDY);
@@ -500,7 +505,8 @@ fn read_oauth_client(settings: &mut Settings<'_>) -> Option<OauthClient> {
         && !url.text.starts_with("http://")
         && !url.text.starts_with("https://")
     {
-        let message = "is no http or https URL; for a token in a file use oauth_token_file in place of the properties file";
+        let message = "is no http or https URL; for a token in a file use oauth_token_file in \
+                       place of the properties file";
         settings.refuse(url, message);
         return None;
     }
@@ -544,7 +550,8 @@ fn read_extensions(settings: &mut Settings<'_>) -> Vec<(String, String)> {
             match pair.filter(|(name, value)| Oauth::is_extension(name, value)) {
                 Some((name, value)) => extensions.push((name.to_owned(), value.to_owned())),
                 None => {
-                    let allowed = "extensions with a name of ASCII letters that is not auth, and a value of printable ASCII";
+                    let allowed = "extensions with a name of ASCII letters that is not auth, and \
+                                   a value of printable ASCII";
                     settings.refuse(&setting, &format!("is not valid, allowed: {allowed}"));
                 }
             }
@@ -738,7 +745,8 @@ mod tests {
             ),
             (
                 sasl,
-                "sasl.mechanism=AWS_MSK_IAM\nsasl.jaas.config=a.IAMLoginModule required awsRoleSecretAccessKey=hunter2;",
+                "sasl.mechanism=AWS_MSK_IAM\nsasl.jaas.config=a.IAMLoginModule required \
+                 awsRoleSecretAccessKey=hunter2;",
                 "(option awsRoleSecretAccessKey): would change",
             ),
             (
@@ -764,7 +772,8 @@ mod tests {
             ),
             (
                 SCRAM,
-                "sasl.jaas.config=ScramLoginModule required username=u password=hunter2 tokenauth=true;",
+                "sasl.jaas.config=ScramLoginModule required username=u password=hunter2 \
+                 tokenauth=true;",
                 "sasl.jaas.config (option tokenauth): would change",
             ),
             (OAUTH, "", "sasl.oauthbearer.token.endpoint.url: is missing"),
@@ -790,8 +799,9 @@ mod tests {
         });
         for (text, wanted) in [
             (
-                "sasl.mechanism=AWS_MSK_IAM\nsasl.client.callback.handler.class=a.IAMClientCallbackHandler\n\
-                 sasl.jaas.config=a.IAMLoginModule required awsProfileName=eu awsRoleArn='arn:aws:iam::1:role/r';",
+                "sasl.mechanism=AWS_MSK_IAM\nsasl.client.callback.handler.class=a.\
+                 IAMClientCallbackHandler\nsasl.jaas.config=a.IAMLoginModule required \
+                 awsProfileName=eu awsRoleArn='arn:aws:iam::1:role/r';",
                 with_role,
             ),
             (
@@ -814,10 +824,11 @@ mod tests {
 
     #[test]
     fn a_prefix_selects_a_cluster_as_mirrormaker_does() {
-        let text = "clusters=a,b,c,d\nsecurity.protocol=SSL\nssl.truststore.location=all\na->b.enabled=true\n\
-                    a.bootstrap.servers=a:1\nb.ssl.truststore.location=b\nb.consumer.ssl.truststore.location=b\n\
-                    b.producer.ssl.keystore.location=k\nc.security.protocol=PLAINTEXT\nc.ssl.cipher.suites=x\n\
-                    d.producer.ssl.truststore.location=d";
+        let text = "clusters=a,b,c,d\nsecurity.protocol=SSL\nssl.truststore.location=all\na->b.\
+                    enabled=true\na.bootstrap.servers=a:1\nb.ssl.truststore.location=b\nb.\
+                    consumer.ssl.truststore.location=b\nb.producer.ssl.keystore.location=k\nc.\
+                    security.protocol=PLAINTEXT\nc.ssl.cipher.suites=x\nd.producer.ssl.truststore.\
+                    location=d";
         assert_eq!(summary(text, "a.").as_deref(), Ok("SSL all"));
         assert_eq!(summary(text, "b.").as_deref(), Ok("SSL b k k"));
         assert_eq!(summary(text, "c.").as_deref(), Ok("PLAINTEXT"));

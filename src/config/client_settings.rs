@@ -101,7 +101,8 @@ impl<'p> Settings<'p> {
         let prefix = self.prefix;
         if !properties.iter().any(|(key, _)| key.starts_with(prefix)) {
             let message = format!(
-                "no key begins with {prefix:?}, allowed as properties_prefix: an alias of the key clusters, with a dot"
+                "no key begins with {prefix:?}, allowed as properties_prefix: an alias of the key \
+                 clusters, with a dot"
             );
             self.report(String::new(), &message);
         }
@@ -129,7 +130,8 @@ impl<'p> Settings<'p> {
             let value = properties.get(first);
             if let Some(other) = keys.iter().find(|key| properties.get(key) != value) {
                 let message = format!(
-                    "differs from {first}, allowed: one value, because truemirror has one login for all requests to a cluster"
+                    "differs from {first}, allowed: one value, because truemirror has one login \
+                     for all requests to a cluster"
                 );
                 self.report(other.clone(), &message);
             } else if name == HOST_NAMES
@@ -137,7 +139,8 @@ impl<'p> Settings<'p> {
                 && !value.is_some_and(|value| value.eq_ignore_ascii_case("https"))
             {
                 let message = format!(
-                    "switches off the check of host names only for some clients, allowed: {prefix}{name} for all, or no such key"
+                    "switches off the check of host names only for some clients, allowed: \
+                     {prefix}{name} for all, or no such key"
                 );
                 self.report(first.clone(), &message);
             }

@@ -58,7 +58,8 @@ impl AwsLogin {
 /// Reads the provider, if the table names one.
 pub(super) fn read_provider(section: &Section<'_>) -> Option<CloudProvider> {
     const PROVIDERS: [(&str, bool); 2] = [("\"aws\"", true), ("\"google\"", false)];
-    const NEEDS_AWS: &str = "has no effect without oauth_provider = \"aws\", allowed: set that provider, or remove the key";
+    const NEEDS_AWS: &str = "has no effect without oauth_provider = \"aws\", allowed: set that \
+                             provider, or remove the key";
     let is_aws = section.choice("oauth_provider", false, &PROVIDERS);
     let aws = section.only_if(is_aws, NEEDS_AWS, || read_aws(section));
     let provider = aws.map_or(CloudProvider::Google, CloudProvider::Aws);
@@ -122,7 +123,8 @@ mod tests {
         assert_eq!(read("oauth_provider = 'google'"), Ok(CloudProvider::Google));
         let plain = CloudProvider::Aws(AwsLogin::default());
         assert_eq!(read("oauth_provider = 'aws'"), Ok(plain));
-        let keys = "oauth_provider = 'aws'\naws_region = 'eu-west-1'\naws_profile = 'eu'\naws_role_arn = 'arn:aws:iam::1:role/r'";
+        let keys = "oauth_provider = 'aws'\naws_region = 'eu-west-1'\naws_profile = \
+                    'eu'\naws_role_arn = 'arn:aws:iam::1:role/r'";
         let login = AwsLogin {
             region: Some("eu-west-1".to_owned()),
             profile: Some("eu".to_owned()),

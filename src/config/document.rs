@@ -303,8 +303,8 @@ impl<'d> Section<'d> {
             .text
             .contains(['"', '\'', '\\', '|', '<', '>', ';', '&', '`', '$'])
         {
-            let message = "has characters of a shell, but no shell runs it, allowed: a list with one text for each word, such as \
-                           [\"sh\", \"-c\", \"a | b\"]";
+            let message = "has characters of a shell, but no shell runs it, allowed: a list with \
+                           one text for each word, such as [\"sh\", \"-c\", \"a | b\"]";
             self.report(key, one.at, message);
         }
         one.parts(one.text.split_whitespace())

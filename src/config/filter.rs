@@ -211,7 +211,8 @@ fn reason(error: &regex::Error) -> String {
     let hint = if reason.contains("look-ahead") {
         "; list the names to leave out under exclude"
     } else if reason.contains("repetition operator missing expression") {
-        "; this is a regular expression: \".*\" matches everything, and \"orders-.*\" matches names that begin with orders-"
+        "; this is a regular expression: \".*\" matches everything, and \"orders-.*\" matches \
+         names that begin with orders-"
     } else {
         ""
     };

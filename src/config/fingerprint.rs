@@ -113,7 +113,8 @@ mod tests {
 
     fn config(keys: &str) -> FullConfig {
         let text = format!(
-            "destination.bootstrap_servers = ['d:1']\n[[mirror]]\nname = 'm'\nsource.bootstrap_servers = ['s:1']\ntopics.include = ['t']\n{keys}"
+            "destination.bootstrap_servers = ['d:1']\n[[mirror]]\nname = \
+             'm'\nsource.bootstrap_servers = ['s:1']\ntopics.include = ['t']\n{keys}"
         );
         FullConfig::parse("test", &text).unwrap()
     }

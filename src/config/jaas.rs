@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use zeroize::Zeroizing;
 
-const MALFORMED: &str = "cannot be understood, allowed: one login module, such as MODULE required username=\"a\" password=\"b\";";
+const MALFORMED: &str = "cannot be understood, allowed: one login module, such as MODULE required \
+                         username=\"a\" password=\"b\";";
 
 /// A login module.
 pub(super) struct Jaas {

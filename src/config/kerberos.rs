@@ -64,7 +64,8 @@ pub(crate) fn from_table(section: &Section<'_>, is_chosen: bool) -> Option<Sasl>
 }
 
 pub(crate) fn from_properties(settings: &mut Settings<'_>) -> Option<Sasl> {
-    const REMEDY: &str = "Kerberos needs keyTab and principal in sasl.jaas.config; truemirror reads no ticket cache and no JAAS file";
+    const REMEDY: &str = "Kerberos needs keyTab and principal in sasl.jaas.config; truemirror \
+                          reads no ticket cache and no JAAS file";
     for option in [
         "useKeyTab",
         "storeKey",

@@ -76,8 +76,8 @@ pub(super) fn read(root: &Section<'_>) -> FullConfig {
     }
     if memory_bytes < largest_fetch_bytes {
         let message = format!(
-            "{memory_bytes} bytes are less than a mirror.fetch.max_bytes of {largest_fetch_bytes}, allowed: at least that, \
-             because an answer must fit"
+            "{memory_bytes} bytes are less than a mirror.fetch.max_bytes of \
+             {largest_fetch_bytes}, allowed: at least that, because an answer must fit"
         );
         limits.report_at_value("memory", &message);
     }
@@ -219,8 +219,8 @@ fn read_bind(
     });
     if !bind.ip().is_loopback() && !may_expose {
         let message = format!(
-            "other machines can reach {bind} without TLS and login, allowed: a loopback address, or this address together with {remedy}, or \
-             with insecure = true"
+            "other machines can reach {bind} without TLS and login, allowed: a loopback address, \
+             or this address together with {remedy}, or with insecure = true"
         );
         section.report("bind", text.at, &message);
     }
@@ -255,8 +255,8 @@ fn read_log(section: &Section<'_>) -> Log {
     let level = section.text("level", "info");
     if let Err(reason) = check_level(&level.text) {
         let message = format!(
-            "found {:?} ({reason}), allowed: off, error, warn, info, debug or trace, or directives such as \
-             \"info,truemirror::kafka=debug\"",
+            "found {:?} ({reason}), allowed: off, error, warn, info, debug or trace, or \
+             directives such as \"info,truemirror::kafka=debug\"",
             level.text
         );
         section.report("level", level.at, &message);
@@ -370,7 +370,8 @@ fn check_name(section: &Section<'_>, name: &Text, earlier: &[Mirror]) {
     let text = name.text.as_str();
     if !is_topic_name(text) {
         let message = format!(
-            "found {text:?}, allowed: 1 to {LONGEST_NAME} of the characters a-z A-Z 0-9 . _ - but not \".\" or \"..\""
+            "found {text:?}, allowed: 1 to {LONGEST_NAME} of the characters a-z A-Z 0-9 . _ - but \
+             not \".\" or \"..\""
         );
         section.report("name", name.at, &message);
     }
@@ -388,7 +389,8 @@ fn read_pair(section: &Section<'_>, name: Option<&Text>) -> Option<String> {
     let pair = section.optional_text("pair")?;
     if !is_topic_name(&pair.text) || name.is_some_and(|name| name.text == pair.text) {
         let message = format!(
-            "found {:?}, allowed: the name of the mirror in the other direction, which differs from the name of this mirror",
+            "found {:?}, allowed: the name of the mirror in the other direction, which differs \
+             from the name of this mirror",
             pair.text
         );
         section.report("pair", pair.at, &message);
@@ -402,8 +404,8 @@ fn read_source(section: &Section<'_>, destination: &Destination) -> Source {
     for (server, at) in &servers {
         if destination.bootstrap_servers.contains(server) {
             let message = format!(
-                "{server} is also a bootstrap server of [destination], allowed: another cluster, because the copy has the same topic \
-                 names"
+                "{server} is also a bootstrap server of [destination], allowed: another cluster, \
+                 because the copy has the same topic names"
             );
             section.report(SERVERS, *at, &message);
         }
@@ -435,9 +437,10 @@ fn read_acls(section: &Section<'_>) -> AclFilter {
                 reason.push_str("; a principal with commas needs a list in brackets");
             }
             let message = format!(
-                "found {:?} ({reason}), allowed: resourceType;resourceName;operation;permissionType;principal, where * matches \
-                 everything, fields at the end can be omitted, and name and principal are regular expressions for the whole text, such as \
-                 \"TOPIC;orders-.*;READ;ALLOW;User:.*\"",
+                "found {:?} ({reason}), allowed: \
+                 resourceType;resourceName;operation;permissionType;principal, where * matches \
+                 everything, fields at the end can be omitted, and name and principal are regular \
+                 expressions for the whole text, such as \"TOPIC;orders-.*;READ;ALLOW;User:.*\"",
                 text.text
             );
             section.report(KEY, text.at, &message);
@@ -482,7 +485,8 @@ fn read_fetch(section: &Section<'_>, request_timeout: Duration) -> Fetch {
     }
     if fetch.max_wait >= request_timeout {
         let message = format!(
-            "{} is not below destination.request_timeout ({}), allowed: less, because an idle source would seem dead",
+            "{} is not below destination.request_timeout ({}), allowed: less, because an idle \
+             source would seem dead",
             humantime::format_duration(fetch.max_wait),
             humantime::format_duration(request_timeout)
         );
@@ -535,7 +539,8 @@ fn read_fill(section: &Section<'_>, destination: &Destination) -> Fill {
     if fill.method == Method::Takeover && destination.takeover.is_none() {
         section.report_at_value(
             "method",
-            "\"takeover\" needs the table [destination.takeover], because truemirror must join the brokers of the destination to do it",
+            "\"takeover\" needs the table [destination.takeover], because truemirror must join \
+             the brokers of the destination to do it",
         );
     }
     fill
@@ -562,7 +567,8 @@ fn read_policy(section: &Section<'_>, destination: &Destination) -> Policy {
     if policy.on_divergence == OnDivergence::Truncate && destination.takeover.is_none() {
         section.report_at_value(
             "on_divergence",
-            "\"truncate\" needs the table [destination.takeover], because truemirror must join the brokers of the destination to do it",
+            "\"truncate\" needs the table [destination.takeover], because truemirror must join \
+             the brokers of the destination to do it",
         );
     }
     policy

@@ -79,8 +79,9 @@ fn append(inner: &str, properties: &Properties, resolved: &mut Resolved) -> Resu
         }
         (Some(_), _) => {
             return Err(format!(
-                "needs config.providers.{provider}.class, which truemirror does not support, allowed: Kafka's EnvVarConfigProvider, \
-                 FileConfigProvider or DirectoryConfigProvider"
+                "needs config.providers.{provider}.class, which truemirror does not support, \
+                 allowed: Kafka's EnvVarConfigProvider, FileConfigProvider or \
+                 DirectoryConfigProvider"
             ));
         }
         (None, _) => return Ok(false),
@@ -97,8 +98,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("other"), "key = ${env:PATH}\n").unwrap();
         std::fs::write(dir.path().join("password"), "hunter2\n").unwrap();
-        let declared = "config.providers.secrets.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
-                        config.providers.vault.class=com.example.VaultProvider";
+        let declared = "config.providers.secrets.class=org.apache.kafka.common.config.provider.\
+                        FileConfigProvider\nconfig.providers.vault.class=com.example.VaultProvider";
         let properties = Properties::parse(declared.as_bytes()).unwrap();
         let path = std::env::var("PATH").unwrap();
         for (value, wanted) in [

@@ -262,7 +262,8 @@ fn read_keys(section: &Section<'_>) -> Security {
     let (tls, sasl) = section.choice("protocol", (false, false), &PROTOCOLS);
     let needs = |wanted: &str| {
         format!(
-            "has no effect without protocol = {wanted}, allowed: set that protocol, or remove the key"
+            "has no effect without protocol = {wanted}, allowed: set that protocol, or remove the \
+             key"
         )
     };
     let tls = section.only_if(tls, &needs("\"SSL\" or \"SASL_SSL\""), || ClientTls {
@@ -388,7 +389,8 @@ fn read_fetched_token(section: &Section<'_>) -> Option<TokenOrigin> {
         section.report_at_value(second, &message);
     }
     if section.has("oauth_token_command") && command.first().is_none_or(|one| one.text.is_empty()) {
-        let message = "has no program, allowed: a program and its arguments, such as [\"/usr/local/bin/kafka-token\", \"eu-west-1\"]";
+        let message = "has no program, allowed: a program and its arguments, such as \
+                       [\"/usr/local/bin/kafka-token\", \"eu-west-1\"]";
         section.report_at_value("oauth_token_command", message);
     }
     let text = command.into_iter().map(|one| one.text).collect();
@@ -410,7 +412,8 @@ fn read_extensions(section: &Section<'_>) -> Vec<(String, String)> {
             Some((name, value)) => extensions.push((name.to_owned(), value.to_owned())),
             None => {
                 let message = format!(
-                    "found {:?}, allowed: name=value, the name of ASCII letters and not \"auth\", such as \"logicalCluster=lkc-1234\"",
+                    "found {:?}, allowed: name=value, the name of ASCII letters and not \"auth\", \
+                     such as \"logicalCluster=lkc-1234\"",
                     one.text
                 );
                 section.report(KEY, one.at, &message);

@@ -115,13 +115,16 @@ pub(crate) fn resolve(
     let Some(mut sites) = root.remove("site") else {
         return match site.filter(|site| to.as_deref() != Some(site)) {
             Some(site) => Err(format!(
-                "the file has no table [site.{site}]; add it, or leave out --site and TRUEMIRROR_SITE"
+                "the file has no table [site.{site}]; add it, or leave out --site and \
+                 TRUEMIRROR_SITE"
             )),
             None => Ok(None),
         };
     };
     let needs = || {
-        "the file of a pair needs one named [[mirror]], and different names in [destination] and [mirror.source]".to_owned()
+        "the file of a pair needs one named [[mirror]], and different names in [destination] and \
+         [mirror.source]"
+            .to_owned()
     };
     let from = source_name(root);
     let (from, to) = from

@@ -54,11 +54,15 @@ pub(super) fn read_takeover(section: &Section<'_>) -> Option<Takeover> {
     let host = std::env::var(HOST).ok().filter(|host| !host.is_empty());
     let bind = section.required_text("bind", BIND).map(|text| {
         let bind = text.text.parse::<SocketAddr>().ok();
-        let bind = bind.filter(|bind| bind.port() > 0 && (!bind.ip().is_unspecified() || advertised.is_some() || host.is_some()));
+        let bind = bind.filter(|bind| {
+            bind.port() > 0
+                && (!bind.ip().is_unspecified() || advertised.is_some() || host.is_some())
+        });
         if bind.is_none() {
             let message = format!(
-                "found {:?}, allowed: an IP address of this host that the brokers reach, with a port, such as {BIND}; or 0.0.0.0 with a \
-                 port, if the key advertised or the variable {HOST} names this host",
+                "found {:?}, allowed: an IP address of this host that the brokers reach, with a \
+                 port, such as {BIND}; or 0.0.0.0 with a port, if the key advertised or the \
+                 variable {HOST} names this host",
                 text.text
             );
             section.report("bind", text.at, &message);

@@ -92,7 +92,8 @@ fn read_prefix(section: &Section<'_>) -> String {
         || !text.ends_with(['.', '_', '-'])
     {
         let message = format!(
-            "found {text:?}, allowed: the start of a topic name that ends with one of . _ - such as \"eu.\""
+            "found {text:?}, allowed: the start of a topic name that ends with one of . _ - such \
+             as \"eu.\""
         );
         section.report("prefix", found.at, &message);
     }

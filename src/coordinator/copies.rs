@@ -98,7 +98,8 @@ impl ReadModel {
                     .is_some_and(|now| *now != name)
         })?;
         Some(format!(
-            "mirror.topics.prefix is {:?}, but this mirror has made the copy {copy} with another prefix",
+            "mirror.topics.prefix is {:?}, but this mirror has made the copy {copy} with another \
+             prefix",
             prefix.text()
         ))
     }

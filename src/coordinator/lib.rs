@@ -503,7 +503,8 @@ async fn until_ended(
     loaded.send_if_modified(|loaded| loaded.remove(&index));
     error!(
         partition = index,
-        "the coordinator of a state partition panicked; it restarts in {} s, and commands for its mirrors fail until then",
+        "the coordinator of a state partition panicked; it restarts in {} s, and commands for its \
+         mirrors fail until then",
         PANIC_PAUSE.as_secs()
     );
     tokio::select! {

@@ -110,8 +110,9 @@ pub enum StateTopicError {
     },
     /// It has another number of partitions than the configuration says.
     #[error(
-        "the state topic {name} has {found} partitions, but state.partitions is {wanted}; the number never changes after the \
-         first start: set state.partitions = {found}, or choose another name with state.topic"
+        "the state topic {name} has {found} partitions, but state.partitions is {wanted}; the \
+         number never changes after the first start: set state.partitions = {found}, or choose \
+         another name with state.topic"
     )]
     Partitions {
         /// Its name.
@@ -123,8 +124,8 @@ pub enum StateTopicError {
     },
     /// A topic of that name exists for something else.
     #[error(
-        "topic {name} exists with {key}={found}, but the state topic needs {key}={wanted}; if no other program uses the topic, \
-         set that config, else choose another name with state.topic"
+        "topic {name} exists with {key}={found}, but the state topic needs {key}={wanted}; if no \
+         other program uses the topic, set that config, else choose another name with state.topic"
     )]
     Config {
         /// Its name.

@@ -103,15 +103,16 @@ impl Unwritable {
 
     pub fn words(&self, name: &str) -> String {
         format!(
-            "truemirror cannot write to the state topic {name}, so a stop or a switch would fail: {self}"
+            "truemirror cannot write to the state topic {name}, so a stop or a switch would fail: \
+             {self}"
         )
     }
 
     pub fn remedy(&self, cluster: &Cluster, name: &str) -> String {
         let tools = cluster.tools();
         match self {
-            Self::Internal => "choose another state.topic, and take the states along with truemirror move-states: \
-                 docs/runbook/state-topic.md#move-the-states"
+            Self::Internal => "choose another state.topic, and take the states along with \
+                               truemirror move-states: docs/runbook/state-topic.md#move-the-states"
                 .to_owned(),
             Self::Denied => tools.remedy(&["Write"], &["--topic", name]),
             Self::NoLeader(_) | Self::FewReplicas(_) => format!(
@@ -119,7 +120,8 @@ impl Unwritable {
                 tools.describe_topic(name)
             ),
             Self::SmallBatches => format!(
-                "{} --alter --entity-type topics --entity-name {name} --add-config max.message.bytes=1048588",
+                "{} --alter --entity-type topics --entity-name {name} --add-config \
+                 max.message.bytes=1048588",
                 tools.command("kafka-configs.sh")
             ),
         }

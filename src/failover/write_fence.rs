@@ -42,8 +42,8 @@ impl From<AclError> for WriteFenceError {
     fn from(error: AclError) -> Self {
         Self(match error {
             AclError::NoAuthorizer(side) => format!(
-                "the {side} has no authorizer and cannot deny writes: set authorizer.class.name there, or stop the producers and \
-                 switch without --fence"
+                "the {side} has no authorizer and cannot deny writes: set authorizer.class.name \
+                 there, or stop the producers and switch without --fence"
             ),
             AclError::Round(
                 RoundError::Unreached(message)
@@ -117,8 +117,8 @@ impl WriteFence {
         let tools = self.context.source.tools();
         if tools.has_iam() {
             return Err(WriteFenceError(
-                "ACLs have no effect on clients of the source that log in with IAM: deny kafka-cluster:WriteData in their policy, and \
-                 switch without --fence"
+                "ACLs have no effect on clients of the source that log in with IAM: deny \
+                 kafka-cluster:WriteData in their policy, and switch without --fence"
                     .to_owned(),
             ));
         }
@@ -137,9 +137,10 @@ impl WriteFence {
         bare.retain(|topic| acls.on_topic(topic).is_empty());
         if !bare.is_empty() {
             return Err(WriteFenceError(format!(
-                "the write fence would be the first ACL of {} at the source. With allow.everyone.if.no.acl.found=true the first ACL of \
-                 a topic locks out all its clients, truemirror too. Switch without --fence, or first allow your clients, and then \
-                 truemirror: {}",
+                "the write fence would be the first ACL of {} at the source. With \
+                 allow.everyone.if.no.acl.found=true the first ACL of a topic locks out all its \
+                 clients, truemirror too. Switch without --fence, or first allow your clients, \
+                 and then truemirror: {}",
                 in_words(&bare),
                 tools.grant_each(&["Read", "Describe", "DescribeConfigs"], "--topic", &bare)
             )));
@@ -157,8 +158,8 @@ impl WriteFence {
         match self.stopping(topics).as_slice() {
             [] => Ok(()),
             stopping => Err(WriteFenceError(format!(
-                "a mirror into the source has not completed its stop of {}, and still has to remove its ACL that denies Write: wait \
-                 until that mirror shows STOPPED",
+                "a mirror into the source has not completed its stop of {}, and still has to \
+                 remove its ACL that denies Write: wait until that mirror shows STOPPED",
                 in_words(stopping)
             ))),
         }
@@ -237,8 +238,8 @@ impl WriteFence {
             removed.map_err(|error| {
                 let command = self.context.source.tools().allow_writes_to_each(&ours);
                 WriteFenceError(format!(
-                    "cannot remove the write fence, so producers cannot write to {} at the source: {error}. truemirror retries. To \
-                     remove it yourself: {command}",
+                    "cannot remove the write fence, so producers cannot write to {} at the \
+                     source: {error}. truemirror retries. To remove it yourself: {command}",
                     in_words(&ours)
                 ))
             })?;
@@ -265,7 +266,8 @@ impl WriteFence {
             _ => "No switch needs it, and truemirror removes it as soon as the source allows",
         };
         format!(
-            "the write fence of a switch denies Write on {} at the source. {next}. To remove it yourself: {}",
+            "the write fence of a switch denies Write on {} at the source. {next}. To remove it \
+             yourself: {}",
             in_words(topics),
             self.context.source.tools().allow_writes_to_each(topics)
         )

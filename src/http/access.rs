@@ -79,8 +79,8 @@ impl Fingerprint {
         // Otherwise every request would be refused, and nobody would know why.
         if !token.expose().bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(FileError::of(format!(
-                "{source} holds no bearer token: such a token is one line of printable ASCII without spaces, make one with \
-                     openssl rand -hex 32"
+                "{source} holds no bearer token: such a token is one line of printable ASCII \
+                 without spaces, make one with openssl rand -hex 32"
             )));
         }
         let key = hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>());

@@ -49,7 +49,8 @@ const OF_PARTITIONS: &[partition::Row] = &[
     ),
     (
         "truemirror_lag_records",
-        "Offsets that the copy is behind: from the destination's high watermark to the source's last stable offset.",
+        "Offsets that the copy is behind: from the destination's high watermark to the source's \
+         last stable offset.",
         |of| Some(&of.lag_records),
     ),
     (
@@ -94,7 +95,8 @@ const OF_PARTITIONS: &[partition::Row] = &[
     ),
     (
         "truemirror_verified_offset",
-        "The newest records below this offset are equal on both clusters; absent before the first comparison.",
+        "The newest records below this offset are equal on both clusters; absent before the first \
+         comparison.",
         |of| Some(&of.if_verified()?.verified_offset),
     ),
     (
@@ -311,7 +313,8 @@ mod tests {
         let text = metrics.text().unwrap();
         for (partition, records) in [(0, 10), (1, 20), (2, 0)] {
             let line = format!(
-                "records_mirrored_total{{mirror=\"m\",partition=\"{partition}\",topic=\"t\"}} {records}\n"
+                "records_mirrored_total{{mirror=\"m\",partition=\"{partition}\",topic=\"t\"}} \
+                 {records}\n"
             );
             assert!(text.contains(&line), "{line} in {text}");
         }

@@ -101,7 +101,10 @@ impl RateLimit {
             Side::Destination => "append",
         };
         (self.waited_at?.elapsed() < EXPLAINS_FOR).then(|| {
-            format!("lags because mirror.{table}.max_bytes_per_second allows this process {limit} a second")
+            format!(
+                "lags because mirror.{table}.max_bytes_per_second allows this process {limit} a \
+                 second"
+            )
         })
     }
 }

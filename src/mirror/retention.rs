@@ -77,8 +77,9 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
             end_offset: start,
         } if !is_gap && !jumps && offsets > limit => {
             let reason = Code::PrefixLimit.with(format!(
-                "the source's log starts at offset {start}: truemirror would have to fill {offsets} offsets in front of it, more than \
-                 mirror.fill.prefix_limit allows ({limit}); raise this limit or set mirror.fill.method = \"takeover\", then run \
+                "the source's log starts at offset {start}: truemirror would have to fill \
+                 {offsets} offsets in front of it, more than mirror.fill.prefix_limit allows \
+                 ({limit}); raise this limit or set mirror.fill.method = \"takeover\", then run \
                  truemirror recover, or exclude the topic",
             ));
             return partition.fail("prefix", reason, Cause::Permanent, cx, effects);

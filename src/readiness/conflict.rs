@@ -46,7 +46,8 @@ impl Direction<'_> {
         sites.sort();
 
         let text = format!(
-            "both clusters have taken over {} without knowing of each other, so both stay writable and neither is copied. {}",
+            "both clusters have taken over {} without knowing of each other, so both stay \
+             writable and neither is copied. {}",
             in_words(&topics),
             sites.join(". ")
         );

@@ -96,7 +96,8 @@ impl Direction<'_> {
     }
 
     fn of_clusters(&self, verdict: &Verdict) -> Vec<Finding> {
-        const ACCEPT: &str = "if the cluster was built anew, fail its topics over first, and then set its cluster_id";
+        const ACCEPT: &str = "if the cluster was built anew, fail its topics over first, and then \
+                              set its cluster_id";
         let mut findings = Vec::from_iter(self.other_source().map(|text| {
             let id = self.source.cluster.cluster_id().unwrap_or_default();
             Finding::new(
@@ -112,7 +113,8 @@ impl Direction<'_> {
             (
                 self.source,
                 format!(
-                    "bring {source} back, or move the clients without its last records: truemirror failover {}",
+                    "bring {source} back, or move the clients without its last records: \
+                     truemirror failover {}",
                     verdict.flags_for_all()
                 ),
             ),
@@ -169,8 +171,10 @@ impl Direction<'_> {
                 findings.push(Finding::new(
                     Unchecked,
                     Code::PairBroken,
-                    "both clusters have had clients since the first start, so neither mirror copies quotas and configs of groups",
-                    "change them at both clusters, until a switch of all topics names the active cluster",
+                    "both clusters have had clients since the first start, so neither mirror \
+                     copies quotas and configs of groups",
+                    "change them at both clusters, until a switch of all topics names the active \
+                     cluster",
                 ));
             }
             if link == Link::Mutual && policy == OnDivergence::Fail {
@@ -249,7 +253,8 @@ impl Direction<'_> {
             .fold(0, i64::saturating_add);
         let topics: Vec<_> = first_ends.into_keys().collect();
         let text = format!(
-            "the first copy of {} still lacks {missing} offsets, and a stop now can lose their records",
+            "the first copy of {} still lacks {missing} offsets, and a stop now can lose their \
+             records",
             in_words(&topics)
         );
         let mut findings = self.of_foreign_writes(&originals, &copies).await;

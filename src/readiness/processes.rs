@@ -27,8 +27,8 @@ fn named(members: &[Identity], id: &str) -> String {
 pub fn blocked_stop(members: &[Identity], offers: &Offers, mirror: &str) -> Option<String> {
     let (from, to) = blocked_listeners(offers, mirror).next()?;
     Some(format!(
-        "{} cannot reach the listener of {}, so the stop could not end. Repeat the command when the processes have moved their work, \
-         within a minute; or {OPEN_PORT}",
+        "{} cannot reach the listener of {}, so the stop could not end. Repeat the command when \
+         the processes have moved their work, within a minute; or {OPEN_PORT}",
         named(members, from),
         named(members, to)
     ))
@@ -43,7 +43,8 @@ pub fn blocked_command(
 ) -> Option<String> {
     let owner = unreached_owner(offers, id, mirror)?;
     Some(format!(
-        "{} cannot reach the listener of {}, which has the mirror. Repeat the command with that address as --server; or {OPEN_PORT}",
+        "{} cannot reach the listener of {}, which has the mirror. Repeat the command with that \
+         address as --server; or {OPEN_PORT}",
         named(members, id),
         named(members, owner)
     ))

@@ -18,7 +18,8 @@ use crate::Severity::{Note as Unchecked, Obstacle, Task};
 use crate::clusters::Access;
 use crate::direction::{Direction, IN_COMMAND, in_words};
 
-const ON_PURPOSE: &str = "If that is on purpose, add the principal to mirror.acls.ignore_principals, or switch with --ignore-rights";
+const ON_PURPOSE: &str = "If that is on purpose, add the principal to \
+                          mirror.acls.ignore_principals, or switch with --ignore-rights";
 
 /// The ACLs at the cluster with the state topic `here` that deny Write only until a stop.
 fn fences(here: Option<&ReadModel>, there: Option<&ReadModel>) -> BTreeSet<AclRule> {
@@ -131,7 +132,8 @@ impl Direction<'_> {
                     .tools()
                     .allow_writes_to_each(&fenced);
                 finding.remedy = format!(
-                    "no mirror knows the ACL that denies Write to all users. {ON_PURPOSE}; else remove it: {command}"
+                    "no mirror knows the ACL that denies Write to all users. {ON_PURPOSE}; else \
+                     remove it: {command}"
                 );
             }
             let is_guarded = |client: &Client| {
@@ -228,11 +230,13 @@ impl Direction<'_> {
         let destination = self.destination.name;
         let count = clients.values().map(|one| one.missing.len()).sum::<usize>();
         let text = format!(
-            "{} cannot work at {destination}, which lacks or denies {count} of the rights at {source}",
+            "{} cannot work at {destination}, which lacks or denies {count} of the rights at \
+             {source}",
             abridged(&names, 5)
         );
         let remedy = format!(
-            "copy the ACLs with include = [\"*\"] in [mirror.acls], or grant each, first: {grant}; remove an ACL that denies it. {ON_PURPOSE}"
+            "copy the ACLs with include = [\"*\"] in [mirror.acls], or grant each, first: \
+             {grant}; remove an ACL that denies it. {ON_PURPOSE}"
         );
         Some(
             Finding::new(Obstacle, Code::RightsMissing, text, remedy).about(

@@ -288,8 +288,13 @@ impl Direction<'_> {
                 ]
                 .map(|code| Some(code.name()));
                 let remedy = match repairs.contains(&code.as_deref()) {
-                    true => "truemirror repairs the topic by itself, unless the reason names an obstacle".to_owned(),
-                    false => format!("remove the cause, then run {}", self.command("recover", topics)),
+                    true => "truemirror repairs the topic by itself, unless the reason names an \
+                             obstacle"
+                        .to_owned(),
+                    false => format!(
+                        "remove the cause, then run {}",
+                        self.command("recover", topics)
+                    ),
                 };
                 let more = if topics.len() > 1 {
                     format!(" (this cause has {words})")
@@ -320,7 +325,8 @@ impl Direction<'_> {
                 Obstacle,
                 Code::SourceTopicDeleted,
                 format!(
-                    "{source} no longer shows the original of {words}, and {destination} still has the copy"
+                    "{source} no longer shows the original of {words}, and {destination} still \
+                     has the copy"
                 ),
                 format!(
                     "if the original was deleted and nobody needs its records, delete the copy: {}",
@@ -356,7 +362,8 @@ impl Direction<'_> {
                 Code::TooManyPartitions,
                 format!("{destination} has more partitions of {words} than {source}"),
                 format!(
-                    "add the partitions at {source}; or, if no client uses them at {destination}: {}",
+                    "add the partitions at {source}; or, if no client uses them at {destination}: \
+                     {}",
                     delete_at(self.destination.cluster)
                 ),
             ),

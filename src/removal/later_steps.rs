@@ -100,8 +100,10 @@ impl Subject<'_> {
                 let too_high = source_ends.iter().find(|(_, ends)| ends.log_start > limit);
                 found.extend(too_high.map(|(partition, ends)| {
                     Obstacle::Fatal(format!(
-                        "partition {partition} of the source starts at offset {}, and mirror.fill.prefix_limit allows {limit} to be filled \
-                         in front of it; nothing was deleted; raise this limit, or set mirror.fill.method = \"takeover\"",
+                        "partition {partition} of the source starts at offset {}, and \
+                         mirror.fill.prefix_limit allows {limit} to be filled in front of it; \
+                         nothing was deleted; raise this limit, or set mirror.fill.method = \
+                         \"takeover\"",
                         ends.log_start
                     ))
                 }));
@@ -127,7 +129,8 @@ impl Subject<'_> {
                 side: Side::Destination,
                 operations: vec!["ClusterAction"],
                 resource: Resource::Cluster,
-                purpose: "write the control records that the copy needs (from Kafka 3.8 on, Alter is enough)",
+                purpose: "write the control records that the copy needs (from Kafka 3.8 on, Alter \
+                          is enough)",
             });
         }
 
@@ -264,8 +267,8 @@ impl Subject<'_> {
         let replicas = replicas.or_else(|| old.max()).unwrap_or(1);
         if replicas > brokers.len() {
             return Ok(Some(Obstacle::Refused(format!(
-                "the new topic needs {replicas} brokers, and the destination has {}; start more brokers, or set \
-                 mirror.topics.replication_factor",
+                "the new topic needs {replicas} brokers, and the destination has {}; start more \
+                 brokers, or set mirror.topics.replication_factor",
                 brokers.len()
             ))));
         }

@@ -94,7 +94,8 @@ impl Obstacle {
                 "start more brokers, or set mirror.topics.replication_factor"
             }
             Some(ErrorCode::POLICY_VIOLATION) => {
-                "change the destination's create.topic.policy.class.name or alter.config.policy.class.name"
+                "change the destination's create.topic.policy.class.name or \
+                 alter.config.policy.class.name"
             }
             Some(_) => "look at the configs of the topic and at the destination broker's log",
         };

@@ -115,7 +115,8 @@ fn read_key(identity: &Identity) -> Result<PrivateKeyDer<'static>, FileError> {
         let Some(password) = read_key_password(&location, identity)? else {
             return Err(content(
                 &location,
-                "is encrypted, and no key_password_file is set (in a properties file: ssl.key.password)",
+                "is encrypted, and no key_password_file is set (in a properties file: \
+                 ssl.key.password)",
             ));
         };
         return decrypt(&body, &password).map_err(|cause| content(&location, cause));
@@ -131,7 +132,8 @@ fn read_key(identity: &Identity) -> Result<PrivateKeyDer<'static>, FileError> {
 }
 
 fn decrypt(base64: &str, password: &Secret) -> Result<PrivateKeyDer<'static>, &'static str> {
-    const UNSUPPORTED: &str = "has an encryption that truemirror does not support: convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc";
+    const UNSUPPORTED: &str = "has an encryption that truemirror does not support: convert it \
+                               with openssl pkcs8 -topk8 -v2 aes-256-cbc";
     let der = BASE64_STANDARD
         .decode(base64)
         .map_err(|_| "has no valid encrypted key")?;

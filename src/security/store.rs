@@ -15,10 +15,11 @@ use super::jks::{
 
 const JCEKS_MAGIC: &[u8] = b"\xce\xce\xce\xce";
 const WRONG_PASSWORD: &str = "cannot be opened: the password is wrong, or the store is damaged";
-const NO_PASSWORD: &str = "needs a password, and none is set: set truststore_password_file or keystore_password_file (in a properties \
-                           file: ssl.truststore.password or ssl.keystore.password)";
-const UNSUPPORTED: &str = "has a format or a cipher that truemirror does not support: convert it with keytool -importkeystore \
-                           -deststoretype PKCS12";
+const NO_PASSWORD: &str = "needs a password, and none is set: set truststore_password_file or \
+                           keystore_password_file (in a properties file: ssl.truststore.password \
+                           or ssl.keystore.password)";
+const UNSUPPORTED: &str = "has a format or a cipher that truemirror does not support: convert it \
+                           with keytool -importkeystore -deststoretype PKCS12";
 
 /// A certificate with its issuers, and its key.
 pub(super) type Chain = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
@@ -86,7 +87,8 @@ pub(super) fn identity(
         let password = key_password.or(password);
         let password = password.ok_or(NO_PASSWORD)?;
         let key = jks::decrypt_key(key, password).ok_or(
-            "has a key that cannot be decrypted: the password of the key is wrong (key_password_file, ssl.key.password)",
+            "has a key that cannot be decrypted: the password of the key is wrong \
+             (key_password_file, ssl.key.password)",
         )?;
         (chain.iter().copied().map(certificate).collect(), key)
     } else {
@@ -112,7 +114,8 @@ fn only<T>(mut keys: impl Iterator<Item = T>) -> Result<T, &'static str> {
         (Some(key), None) => Ok(key),
         (None, _) => Err("has no private key: without a client certificate, name no key store"),
         _ => Err(
-            "has several private keys: copy one into its own store with keytool -importkeystore -srcalias",
+            "has several private keys: copy one into its own store with keytool -importkeystore \
+             -srcalias",
         ),
     }
 }
@@ -141,8 +144,8 @@ fn open_pkcs12(bytes: &[u8], password: Option<&str>) -> Result<Pkcs12Archive, &'
         | Pkcs12Error::UnsupportedContentType
         | Pkcs12Error::UnsupportedCertificateType => UNSUPPORTED,
         Pkcs12Error::InvalidParameters => {
-            "has cipher parameters that truemirror does not support, such as more than 1,000,000 iterations: convert it with keytool \
-             -importkeystore -deststoretype PKCS12"
+            "has cipher parameters that truemirror does not support, such as more than 1,000,000 \
+             iterations: convert it with keytool -importkeystore -deststoretype PKCS12"
         }
         _ => "is a damaged PKCS12 store",
     })

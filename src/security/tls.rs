@@ -45,7 +45,8 @@ pub enum TlsError {
     NotTls,
     /// The other side closes the connection during the handshake.
     #[error(
-        "the other side closed the connection during the TLS handshake: it does not speak TLS there, or it refuses the connection"
+        "the other side closed the connection during the TLS handshake: it does not speak TLS \
+         there, or it refuses the connection"
     )]
     Closed,
     /// The certificate of the other side is not valid.
@@ -108,17 +109,17 @@ fn certificate_message(verdict: &Verdict) -> String {
         Verdict::NotValidYet | Verdict::NotValidYetContext { .. } => {
             "is not valid yet: look at the clocks of both machines".to_owned()
         }
-        Verdict::UnknownIssuer => {
-            "is from an authority that is not trusted here: ca_file or the trust store must hold the certificate of the authority that issued it"
-                .to_owned()
-        }
+        Verdict::UnknownIssuer => "is from an authority that is not trusted here: ca_file or the \
+                                   trust store must hold the certificate of the authority that \
+                                   issued it"
+            .to_owned(),
         Verdict::NotValidForName => "is for another host".to_owned(),
         Verdict::NotValidForNameContext {
             expected,
             presented,
         } => format!(
-            "is for another host: {} was asked for, it is for {}; correct the address (brokers name theirs in \
-             advertised.listeners) or the certificate's names",
+            "is for another host: {} was asked for, it is for {}; correct the address (brokers \
+             name theirs in advertised.listeners) or the certificate's names",
             expected.to_str(),
             if presented.is_empty() {
                 "none".to_owned()
@@ -127,7 +128,9 @@ fn certificate_message(verdict: &Verdict) -> String {
             }
         ),
         Verdict::Revoked => "has been revoked".to_owned(),
-        Verdict::Other(other) if other.0.is::<SelfSigned>() || other.0.is::<Outdated>() => other.to_string(),
+        Verdict::Other(other) if other.0.is::<SelfSigned>() || other.0.is::<Outdated>() => {
+            other.to_string()
+        }
         other => format!("is not valid: {other}"),
     }
 }
@@ -136,7 +139,8 @@ fn alert_message(alert: AlertDescription, shown: bool) -> &'static str {
     match alert {
         // Java sends `BadCertificate` where other servers send `CertificateRequired`.
         AlertDescription::CertificateRequired | AlertDescription::BadCertificate if !shown => {
-            "it requires a client certificate: set cert_file and key_file, or keystore_file (in a properties file: ssl.keystore.location)"
+            "it requires a client certificate: set cert_file and key_file, or keystore_file (in a \
+             properties file: ssl.keystore.location)"
         }
         AlertDescription::CertificateExpired => "our certificate has expired",
         AlertDescription::UnknownCA => {
@@ -424,7 +428,8 @@ mod tests {
         let install = |name: &str, password: &str| {
             std::fs::copy(stores.join(name), &store).unwrap();
             let text = format!(
-                "security.protocol=SSL\nssl.truststore.location={}\nssl.keystore.location={}\nssl.keystore.password={password}",
+                "security.protocol=SSL\nssl.truststore.location={}\nssl.keystore.location={}\nssl.\
+                 keystore.password={password}",
                 stores.join("trust.jks").display(),
                 store.display()
             );

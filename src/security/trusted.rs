@@ -27,8 +27,9 @@ pub(super) struct Trusted {
 /// A server's certificate that names itself as its issuer, and that `ca_file` does not list.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "is self-signed and not trusted here: no authority issued it, so ca_file or the trust store must hold this certificate itself. \
-     Get it from the administrator of the server. Its subject is {subject:?}, its SHA-256 fingerprint is {fingerprint}"
+    "is self-signed and not trusted here: no authority issued it, so ca_file or the trust store \
+     must hold this certificate itself. Get it from the administrator of the server. Its subject \
+     is {subject:?}, its SHA-256 fingerprint is {fingerprint}"
 )]
 pub(super) struct SelfSigned {
     subject: String,
@@ -52,11 +53,13 @@ impl SelfSigned {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Outdated {
     #[error(
-        "has X.509 version 1, which truemirror cannot use: issue it again with an extension, such as subjectAltName"
+        "has X.509 version 1, which truemirror cannot use: issue it again with an extension, such \
+         as subjectAltName"
     )]
     Version1,
     #[error(
-        "has its host only in the common name: issue it again with a subjectAltName, or add the certificate itself to ca_file"
+        "has its host only in the common name: issue it again with a subjectAltName, or add the \
+         certificate itself to ca_file"
     )]
     CommonName,
 }

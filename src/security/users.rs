@@ -142,7 +142,8 @@ pub enum UsersError {
     },
     /// A credential is not in the form that `truemirror user` prints.
     #[error(
-        "{path}: the credential of user {user:?} is invalid, make a new one with: truemirror user {user}"
+        "{path}: the credential of user {user:?} is invalid, make a new one with: truemirror user \
+         {user}"
     )]
     Credential {
         /// The file.
@@ -262,8 +263,8 @@ mod tests {
             ScramCredential::derive(ScramHash::Sha512, "hunter2", [7; SALT_BYTES], iterations)
                 .unwrap();
         let text = format!(
-            "[alice]\nroles = [\"operator\"]\ncredential = \"{credential}\"\n\
-             [\"broker-1.example.org\"]\nroles = [\"peer\", \"observer\"]\n"
+            "[alice]\nroles = [\"operator\"]\ncredential = \
+             \"{credential}\"\n[\"broker-1.example.org\"]\nroles = [\"peer\", \"observer\"]\n"
         );
         let users = Users::parse("users.toml", &text).unwrap();
         let alice = users.get("alice").unwrap();

@@ -244,8 +244,8 @@ impl MirrorService {
         {
             let Listing::Topics(listed) = listing.await else {
                 let message = format!(
-                    "topic {first} is new to mirror {mirror}, and the source does not list its topics now; nothing was started; repeat the \
-                     command when the source answers"
+                    "topic {first} is new to mirror {mirror}, and the source does not list its \
+                     topics now; nothing was started; repeat the command when the source answers"
                 );
                 return Err(failure(ErrorCode::BROKER_NOT_AVAILABLE, message));
             };
@@ -338,13 +338,16 @@ impl MirrorService {
             .map(|one| one.selection_of_name(topic));
         let obstacle = match selection {
             Some(TopicSelection::NotConfigured) => Some(format!(
-                "topic {topic} is outside mirror.topics of mirror {mirror} in the configuration file; add it there first"
+                "topic {topic} is outside mirror.topics of mirror {mirror} in the configuration \
+                 file; add it there first"
             )),
             Some(TopicSelection::NeverMirrored) => Some(format!(
-                "topic {topic} is an internal topic, a rescue topic or the topic of a drill, which no mirror.topics can select; leave it out"
+                "topic {topic} is an internal topic, a rescue topic or the topic of a drill, \
+                 which no mirror.topics can select; leave it out"
             )),
             Some(TopicSelection::CopyOfDestination) => Some(format!(
-                "topic {topic} would be a copy of a copy: the source of mirror {mirror} has it from the destination; use the original there"
+                "topic {topic} would be a copy of a copy: the source of mirror {mirror} has it \
+                 from the destination; use the original there"
             )),
             // A process without the mirror in its file cannot know, and the mirror never begins
             // with a topic that it does not select.

@@ -24,12 +24,14 @@ pub(super) enum ConnectionError {
     Oversized(#[from] FrameLengthError),
     /// A TLS handshake.
     #[error(
-        "this looks like TLS, and the listener speaks the Kafka protocol without it; set security.protocol=PLAINTEXT at the client"
+        "this looks like TLS, and the listener speaks the Kafka protocol without it; set \
+         security.protocol=PLAINTEXT at the client"
     )]
     Tls,
     /// An HTTP request.
     #[error(
-        "this looks like HTTP, and the listener speaks the Kafka protocol; metrics and status are at the address of http.bind"
+        "this looks like HTTP, and the listener speaks the Kafka protocol; metrics and status are \
+         at the address of http.bind"
     )]
     Http,
     /// Another protocol than TLS, or a handshake that failed.
@@ -42,7 +44,8 @@ pub(super) enum ConnectionError {
     SlowHandshake { after: Duration },
     /// A call before the login.
     #[error(
-        "the client called api key {api_key} without a login, but [listener.sasl] requires one; truemirror sent no answer"
+        "the client called api key {api_key} without a login, but [listener.sasl] requires one; \
+         truemirror sent no answer"
     )]
     NotLoggedIn { api_key: i16 },
     /// A login that failed.
@@ -64,7 +67,8 @@ pub(super) enum ConnectionError {
     Header(DecodeError),
     /// A call that is not offered.
     #[error(
-        "api key {api_key} in version {version} is not offered here; this is no Kafka broker, connect clients to a cluster"
+        "api key {api_key} in version {version} is not offered here; this is no Kafka broker, \
+         connect clients to a cluster"
     )]
     UnknownApi { api_key: i16, version: i16 },
     /// A version that is not offered.
@@ -90,14 +94,15 @@ pub(super) enum ConnectionError {
     SlowReader { after: Duration },
     /// More connections than limits.connections.
     #[error(
-        "there are {limit} connections already (limits.connections). A new connection replaces the oldest idle \
-         connection, or is closed if none is idle"
+        "there are {limit} connections already (limits.connections). A new connection replaces \
+         the oldest idle connection, or is closed if none is idle"
     )]
     Connections { limit: usize },
     /// More connections than one address may have.
     #[error(
-        "this address has {limit} connections already; one address can use half of limits.connections. A new connection \
-         replaces the oldest idle connection, or is closed if none is idle"
+        "this address has {limit} connections already; one address can use half of \
+         limits.connections. A new connection replaces the oldest idle connection, or is closed \
+         if none is idle"
     )]
     ConnectionsOfAddress { limit: usize },
 }

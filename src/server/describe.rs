@@ -20,8 +20,8 @@ use truemirror_wire::switch_record::SwitchFields;
 
 use super::mirror_service::MirrorService;
 
-const UNSELECTED: &str = "mirror.topics does not select the topic, so nothing is copied and the copy stays read-only; select it \
-                          again, or stop it";
+const UNSELECTED: &str = "mirror.topics does not select the topic, so nothing is copied and the \
+                          copy stays read-only; select it again, or stop it";
 
 const ADDING: &str = "the stop first copies this new topic of the source";
 
@@ -167,7 +167,8 @@ pub(super) fn write_fence(
     let fenced: Vec<&str> = fenced.map(|(name, _)| &**name).collect();
     (!fenced.is_empty()).then(|| {
         format!(
-            "the write fence of a switch may still be at the source. To remove it, remove the ACL there that denies Write to User:* on: {}",
+            "the write fence of a switch may still be at the source. To remove it, remove the ACL \
+             there that denies Write to User:* on: {}",
             fenced.join(", ")
         )
     })

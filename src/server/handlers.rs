@@ -135,8 +135,9 @@ impl Service for MirrorService {
                 let is_reachable = shown.is_some_and(|shown| shown.source.reachable);
                 if let Some(fence) = fence.as_ref().filter(|_| is_reachable) {
                     let message = format!(
-                        "the source still has the write fence. For a failback, start the mirror in the other direction first: it takes \
-                         the fence over. Remove the fence yourself only if no mirror will copy back: {fence}"
+                        "the source still has the write fence. For a failback, start the mirror \
+                         in the other direction first: it takes the fence over. Remove the fence \
+                         yourself only if no mirror will copy back: {fence}"
                     );
                     let code = ErrorCode::CLUSTER_MIRROR_NOT_EMPTY;
                     return DeleteClusterMirrorResponse::refused(code, Some(message.into()));
@@ -341,7 +342,8 @@ impl Service for MirrorService {
 
 /// The response to a malformed request.
 fn malformed<R: MirrorResponse>() -> R {
-    let message = "names must have 1 to 249 characters, partitions must not be negative, and states must be known";
+    let message = "names must have 1 to 249 characters, partitions must not be negative, and \
+                   states must be known";
     R::refused(ErrorCode::INVALID_REQUEST, Some(message.into()))
 }
 

@@ -26,7 +26,8 @@ use super::mirror_service::MirrorService;
 type Outcomes = BTreeMap<Arc<str>, Result<(), Failure>>;
 
 fn unlisted() -> Failure {
-    let message = "the destination does not list its topics, so the stop may have left some of them out; repeat the command";
+    let message = "the destination does not list its topics, so the stop may have left some of \
+                   them out; repeat the command";
     (ErrorCode::BROKER_NOT_AVAILABLE, Some(message.into()))
 }
 

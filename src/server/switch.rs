@@ -188,7 +188,8 @@ async fn check_turn(
         return Ok(here);
     };
     let message = format!(
-        "clients use topic {topic} at the source, and the mirror does not copy it yet; truemirror describe says why"
+        "clients use topic {topic} at the source, and the mirror does not copy it yet; truemirror \
+         describe says why"
     );
     Err((
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,

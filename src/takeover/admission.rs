@@ -80,14 +80,15 @@ impl Admission {
             let known = Mechanism::from_name(mechanism);
             let Some(known) = known.filter(|known| *known != Mechanism::OauthBearer) else {
                 return Err(format!(
-                    "the brokers log in to each other with {mechanism} (listener {name}), and truemirror can check only PLAIN and SCRAM: \
-                     set on_divergence = \"recreate\" in place of \"truncate\", and method = \"append\" in place of \"takeover\""
+                    "the brokers log in to each other with {mechanism} (listener {name}), and \
+                     truemirror can check only PLAIN and SCRAM: set on_divergence = \"recreate\" \
+                     in place of \"truncate\", and method = \"append\" in place of \"takeover\""
                 ));
             };
             let Some(login) = &config.sasl else {
                 return Err(format!(
-                    "the brokers log in to each other (listener {name}): add the table [destination.takeover.sasl] with their user and \
-                     password"
+                    "the brokers log in to each other (listener {name}): add the table \
+                     [destination.takeover.sasl] with their user and password"
                 ));
             };
             let login = Login::read(known, login);
@@ -99,8 +100,8 @@ impl Admission {
         if listener.has_tls {
             let Some(tls) = &config.tls else {
                 return Err(format!(
-                    "the brokers use TLS among themselves (listener {name}): add the table [destination.takeover.tls] with a certificate \
-                     that they trust"
+                    "the brokers use TLS among themselves (listener {name}): add the table \
+                     [destination.takeover.tls] with a certificate that they trust"
                 ));
             };
             let tls = TlsServer::new("port for brokers", tls, Arc::new(|_| {}));
@@ -128,7 +129,8 @@ impl Admission {
                 }
                 Err(error) => {
                     return Err(self.refuse(format!(
-                        "TLS between the brokers and truemirror fails: {error}; correct [destination.takeover.tls]"
+                        "TLS between the brokers and truemirror fails: {error}; correct \
+                         [destination.takeover.tls]"
                     )));
                 }
             },
@@ -137,7 +139,8 @@ impl Admission {
             && !timeout(LIMIT, login.run(&mut peer)).await??
         {
             sleep(REFUSAL_PAUSE).await;
-            let message = "the brokers log in with another user or password: correct [destination.takeover.sasl]";
+            let message = "the brokers log in with another user or password: correct \
+                           [destination.takeover.sasl]";
             return Err(self.refuse(message.to_owned()));
         }
         self.has_admitted.store(true, Ordering::Relaxed);
@@ -255,8 +258,10 @@ mod tests {
 
     #[test]
     fn a_listener_that_the_table_does_not_fit_is_refused_with_the_remedy() {
-        let text = "[destination]\nbootstrap_servers = [\"d:1\"]\n[destination.takeover]\ncontrollers = [\"c:1\"]\nbroker_id = 9\n\
-                    bind = \"127.0.0.1:9\"\n[[mirror]]\nname = \"m\"\nsource.bootstrap_servers = [\"s:1\"]\ntopics.include = [\"t\"]\n";
+        let text = "[destination]\nbootstrap_servers = \
+                    [\"d:1\"]\n[destination.takeover]\ncontrollers = [\"c:1\"]\nbroker_id = \
+                    9\nbind = \"127.0.0.1:9\"\n[[mirror]]\nname = \"m\"\nsource.bootstrap_servers \
+                    = [\"s:1\"]\ntopics.include = [\"t\"]\n";
         let config = config::Config::parse("test.toml", text).unwrap();
         let table = config.destination.takeover.unwrap();
         for (has_tls, mechanism, remedy) in [

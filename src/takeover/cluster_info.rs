@@ -119,8 +119,9 @@ async fn list_brokers(cluster: &Cluster, timeout: Duration) -> Result<Metadata, 
 fn check_describe(code: Option<ErrorCode>) -> Result<(), TakeoverError> {
     if code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) {
         return Err(TakeoverError::Refused(
-            "truemirror must find the new partitions that the controllers place on it while it is a broker: grant Describe on all topics \
-             (--topic '*') to the user of [destination.security]"
+            "truemirror must find the new partitions that the controllers place on it while it is \
+             a broker: grant Describe on all topics (--topic '*') to the user of \
+             [destination.security]"
                 .to_owned(),
         ));
     }
@@ -158,8 +159,9 @@ pub(super) async fn describe(
     let configs = effective(&configs);
     let is_set = |key: &str| configs.get(key).is_some_and(|value| !value.is_empty());
     if is_set("zookeeper.connect") && !is_set("process.roles") {
-        let reason = "the destination uses ZooKeeper, and a takeover needs KRaft: set on_divergence = \"recreate\" in place of \
-                      \"truncate\", and method = \"append\" in place of \"takeover\"";
+        let reason = "the destination uses ZooKeeper, and a takeover needs KRaft: set \
+                      on_divergence = \"recreate\" in place of \"truncate\", and method = \
+                      \"append\" in place of \"takeover\"";
         return Err(TakeoverError::Refused(reason.to_owned()));
     }
     check_describe(metadata.topics.get(ALL_TOPICS).map(|topic| topic.error))?;
@@ -201,7 +203,8 @@ mod tests {
 
     #[test]
     fn the_listener_of_the_brokers_is_found_in_their_configs() {
-        let map = "CLIENT:SASL_SSL,INTERNAL:SSL,CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,lower : sasl_ssl";
+        let map = "CLIENT:SASL_SSL,INTERNAL:SSL,CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,lower : \
+                   sasl_ssl";
         // (name, protocol, advertised listeners; name, number, shared)
         for (name, protocol, listeners, wanted) in [
             (

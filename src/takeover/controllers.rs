@@ -32,7 +32,8 @@ impl Controllers {
     /// The error for a request that our principal may not send.
     pub(super) fn denied(&self, request: &str) -> TakeoverError {
         TakeoverError::Refused(format!(
-            "the controllers refuse {request}: grant ClusterAction on the cluster to the user of [destination.takeover.security]: {}",
+            "the controllers refuse {request}: grant ClusterAction on the cluster to the user of \
+             [destination.takeover.security]: {}",
             self.tools.grant(&["ClusterAction"], &["--cluster"])
         ))
     }
@@ -74,8 +75,8 @@ impl Controllers {
             }
         }
         Err(TakeoverError::Passing(format!(
-            "no controller in destination.takeover.controllers answers {}: {last}; check these addresses and \
-             [destination.takeover.security]",
+            "no controller in destination.takeover.controllers answers {}: {last}; check these \
+             addresses and [destination.takeover.security]",
             R::NAME
         )))
     }

@@ -25,8 +25,8 @@ impl TakeoverError {
     /// Another process has the broker id.
     pub(super) fn busy(id: BrokerId) -> Self {
         Self::Passing(Code::BrokerIdBusy.with(format!(
-            "broker {id} (destination.takeover.broker_id) is registered: another truemirror process works as this broker, or has ended a \
-             moment ago"
+            "broker {id} (destination.takeover.broker_id) is registered: another truemirror \
+             process works as this broker, or has ended a moment ago"
         )))
     }
 
@@ -39,8 +39,8 @@ impl TakeoverError {
     /// A partition keeps our id until this broker is in sync.
     pub(super) fn incomplete(partition: &TopicPartition, broker: BrokerId) -> Self {
         Self::Passing(format!(
-            "{partition} waits for broker {broker}, which is not in sync: start this broker. Until then truemirror stays in the list of \
-             replicas, and forces no election"
+            "{partition} waits for broker {broker}, which is not in sync: start this broker. \
+             Until then truemirror stays in the list of replicas, and forces no election"
         ))
     }
 
@@ -53,7 +53,8 @@ impl TakeoverError {
     /// A log does not end where it was compared.
     pub(super) fn moved(partition: &TopicPartition, found: i64, end: i64) -> Self {
         Self::Passing(format!(
-            "the log of {partition} ends at offset {found} and not at {end} any more: stop the program that writes to it"
+            "the log of {partition} ends at offset {found} and not at {end} any more: stop the \
+             program that writes to it"
         ))
     }
 }

@@ -419,7 +419,8 @@ impl Group<'_> {
                     }
                     FollowOutcome::Moved => {
                         let error = TakeoverError::Passing(format!(
-                            "somebody writes to partition {} behind offset {}: stop the program that writes there",
+                            "somebody writes to partition {} behind offset {}: stop the program \
+                             that writes there",
                             log.partition, log.end
                         ));
                         self.fail((log.topic_id, log.partition), error)?;

@@ -232,9 +232,11 @@ impl Takeover {
         let listener = &cluster_info.listener;
         if listener.is_shared && !cluster_info.cordons {
             return Err(TakeoverError::Refused(format!(
-                "clients and brokers use the same listener {}, and with a finalized metadata.version below 4.3 the cluster would create \
-                 partitions of new topics on truemirror: give the brokers a listener of their own (inter.broker.listener.name), or \
-                 upgrade to Kafka 4.3 and finalize the upgrade with kafka-features.sh",
+                "clients and brokers use the same listener {}, and with a finalized \
+                 metadata.version below 4.3 the cluster would create partitions of new topics on \
+                 truemirror: give the brokers a listener of their own \
+                 (inter.broker.listener.name), or upgrade to Kafka 4.3 and finalize the upgrade \
+                 with kafka-features.sh",
                 listener.name
             )));
         }
@@ -271,7 +273,8 @@ impl Takeover {
             broker = self.broker_id().0,
             partitions = parts.len(),
             first,
-            "an earlier process has left partitions behind: truemirror gives them back to their brokers"
+            "an earlier process has left partitions behind: truemirror gives them back to their \
+             brokers"
         );
         self.group(parts, None).run().await
     }

@@ -87,7 +87,8 @@ impl Takeover {
             let checked = match tierings.of(&partition.topic) {
                 Err(error) => Err(error),
                 Ok(tiering) if tiering != Tiering::Off => Err(TakeoverError::Refused(format!(
-                    "{partition} has tiered storage at the destination, and truemirror leads no such partition: set method = \"append\""
+                    "{partition} has tiered storage at the destination, and truemirror leads no \
+                     such partition: set method = \"append\""
                 ))),
                 Ok(_) if number >= TAKEOVER_PARTITIONS => Err(TakeoverError::Passing(format!(
                     "a takeover has at most {TAKEOVER_PARTITIONS} partitions"

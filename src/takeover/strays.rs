@@ -63,8 +63,9 @@ pub(super) struct Leftovers {
 
 fn id_in_use(us: BrokerId, topic: &str) -> TakeoverError {
     TakeoverError::Passing(format!(
-        "topic {topic} has a replica on broker {us} (destination.takeover.broker_id): another truemirror process works on it, or the id \
-         belongs to a broker; then choose an id that no broker has. Otherwise move the replica with kafka-reassign-partitions.sh"
+        "topic {topic} has a replica on broker {us} (destination.takeover.broker_id): another \
+         truemirror process works on it, or the id belongs to a broker; then choose an id that no \
+         broker has. Otherwise move the replica with kafka-reassign-partitions.sh"
     ))
 }
 

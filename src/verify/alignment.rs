@@ -219,7 +219,8 @@ impl Request {
             return Ok(());
         };
         let reason = format!(
-            "the destination is ahead: clients have written to partition {} of the topic since the stop",
+            "the destination is ahead: clients have written to partition {} of the topic since \
+             the stop",
             name.partition
         );
         Err(AlignError::InUse { offset, reason })

@@ -331,8 +331,8 @@ async fn compacted_topics(
         for names in topics.chunks(CONFIGS_AT_ONCE) {
             if let Err(error) = add_compacted(cluster, names, options, &mut compacted).await {
                 notes.push(format!(
-                    "the {} does not show the configs of {} topics ({error}); truemirror treats them as not compacted, unless the \
-                     other side shows that they are",
+                    "the {} does not show the configs of {} topics ({error}); truemirror treats \
+                     them as not compacted, unless the other side shows that they are",
                     cluster.side(),
                     names.len()
                 ));

@@ -163,7 +163,8 @@ impl PartitionCheck {
             .saturating_sub(self.source_ends.last_stable);
         if undecided > 0 {
             report.notes.push(format!(
-                "the source has {undecided} offsets from its last stable offset on, where a transaction is open"
+                "the source has {undecided} offsets from its last stable offset on, where a \
+                 transaction is open"
             ));
         }
         report
@@ -205,7 +206,8 @@ impl PartitionCheck {
         let is_own_retention = |starts: &i64| *starts <= self.shared.removable_below();
         if let Some(starts) = plan.late_start.filter(is_own_retention) {
             report.notes.push(format!(
-                "the destination's log starts at {starts}: its own retention removed the records below while it was not mirrored"
+                "the destination's log starts at {starts}: its own retention removed the records \
+                 below while it was not mirrored"
             ));
         } else if let Some(starts) = plan.late_start {
             difference = Some(Difference {
@@ -221,7 +223,8 @@ impl PartitionCheck {
         if difference.is_none() && ends.last_stable < plan.range.end.min(ends.high_watermark) {
             difference = Some(Difference {
                 offset: Some(ends.last_stable),
-                reason: "the destination has an open transaction here: read_committed consumers get no records from here on"
+                reason: "the destination has an open transaction here: read_committed consumers \
+                         get no records from here on"
                     .to_owned(),
                 ..Difference::default()
             });
@@ -248,12 +251,15 @@ impl PartitionCheck {
         report.outcome = match difference {
             Some(difference) => Outcome::Different(difference),
             None if comparer.overflowed() => Outcome::Uncertain {
-                reason: "so many keys of this compacted topic are on one side only that they cannot all be checked"
+                reason: "so many keys of this compacted topic are on one side only that they \
+                         cannot all be checked"
                     .to_owned(),
             },
             None if report.records == 0 && self.sample.is_none() && self.has_records().await? => {
                 Outcome::Uncertain {
-                    reason: "no record was compared: the compared offsets have no record on both sides".to_owned(),
+                    reason: "no record was compared: the compared offsets have no record on both \
+                             sides"
+                        .to_owned(),
                 }
             }
             None => Outcome::Equal,
@@ -363,7 +369,8 @@ impl PartitionCheck {
             }
         }
         report.notes.push(format!(
-            "the destination ends at {}, {} offsets beyond the source's end; consumers get no records there",
+            "the destination ends at {}, {} offsets beyond the source's end; consumers get no \
+             records there",
             ahead.end,
             ahead.end.saturating_sub(ahead.start)
         ));

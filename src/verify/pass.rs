@@ -15,8 +15,9 @@ use crate::comparer::{Comparer, Mismatch};
 /// The reasons of a [`Difference`] if one side has no record.
 pub(super) const MISSING: &str = "the record is missing at the destination";
 pub(super) const SURPLUS: &str = "only the destination has a record here";
-const CLEANED_EARLY: &str = "the destination lacks a record that min.compaction.lag.ms guarantees; wait with a failover until this \
-    time has passed, or mirror the topic again: docs/runbook/failed.md#mirror-a-topic-again";
+const CLEANED_EARLY: &str = "the destination lacks a record that min.compaction.lag.ms \
+                             guarantees; wait with a failover until this time has passed, or \
+                             mirror the topic again: docs/runbook/failed.md#mirror-a-topic-again";
 
 /// The progress of one attempt. A drop without `keep` takes it back.
 pub(super) struct Counted<'a> {

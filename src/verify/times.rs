@@ -76,8 +76,9 @@ impl Probes {
                     if copy.offset < source.offset && report.filled_offsets > 0 =>
                 {
                     note = Some(format!(
-                        "a look-up of the time {timestamp} gives offset {} at the copy and {} at the source, because control records \
-                         have the time of the copy; a group that is reset by time reads more records",
+                        "a look-up of the time {timestamp} gives offset {} at the copy and {} at \
+                         the source, because control records have the time of the copy; a group \
+                         that is reset by time reads more records",
                         copy.offset, source.offset
                     ));
                 }
@@ -92,9 +93,11 @@ fn not_found(time: i64, offset: i64) -> Difference {
     Difference {
         offset: Some(offset),
         reason: format!(
-            "the records are equal, but a look-up of the time {time} finds no offset at the copy, so a group that is reset to this time \
-             skips to the end. Removed fillers with the time of the copy are still in a segment. Reset groups by offset until retention \
-             has deleted this segment, or mirror the topic again: docs/runbook/failed.md#mirror-a-topic-again"
+            "the records are equal, but a look-up of the time {time} finds no offset at the copy, \
+             so a group that is reset to this time skips to the end. Removed fillers with the \
+             time of the copy are still in a segment. Reset groups by offset until retention has \
+             deleted this segment, or mirror the topic again: \
+             docs/runbook/failed.md#mirror-a-topic-again"
         ),
         ..Difference::default()
     }

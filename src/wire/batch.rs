@@ -99,7 +99,8 @@ pub enum BatchErrorKind {
     },
     /// Negative, more than the batch has offsets, or more than its bytes could hold.
     #[error(
-        "impossible record count {record_count} for last offset delta {last_offset_delta} and {payload_bytes} bytes"
+        "impossible record count {record_count} for last offset delta {last_offset_delta} and \
+         {payload_bytes} bytes"
     )]
     RecordCount {
         /// From the header.

@@ -72,7 +72,8 @@ impl BatchOptions {
 pub enum EncodeError {
     /// Offsets must rise from the base offset on and stay within the batch.
     #[error(
-        "record offset {offset} does not fit into a batch of offsets {base_offset} to {last_offset}"
+        "record offset {offset} does not fit into a batch of offsets {base_offset} to \
+         {last_offset}"
     )]
     Offset {
         /// The offset of the record.

@@ -61,7 +61,8 @@ pub enum RecordsError {
     },
     /// The batch inflates beyond the limit, or one record has more headers than fit into it.
     #[error(
-        "batch at offset {base_offset} of {size_bytes} bytes needs more than the limit of {limit} bytes to be read"
+        "batch at offset {base_offset} of {size_bytes} bytes needs more than the limit of {limit} \
+         bytes to be read"
     )]
     TooLarge {
         /// Of the batch.

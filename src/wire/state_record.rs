@@ -290,8 +290,9 @@ pub enum StateRecordError {
     State(i8),
     /// An unknown number in an ACL.
     #[error(
-        "record of an access rule with numbers that this version does not know: resource type {resource_type}, pattern type \
-         {pattern_type}, operation {operation}, permission {permission_type}"
+        "record of an access rule with numbers that this version does not know: resource type \
+         {resource_type}, pattern type {pattern_type}, operation {operation}, permission \
+         {permission_type}"
     )]
     Acl {
         /// The resource type.

@@ -192,22 +192,25 @@ fn remedy(error: &ConnectError) -> &'static str {
             "correct the host name, or add it to the DNS of this host"
         }
         ConnectError::Tcp { .. } => {
-            "check that the broker runs, that the port is its listener, and that no firewall refuses the connection"
+            "check that the broker runs, that the port is its listener, and that no firewall \
+             refuses the connection"
         }
         ConnectError::TimedOut { .. } => {
-            "check that the host is up, that no firewall drops packets, and that connect_timeout is long enough"
+            "check that the host is up, that no firewall drops packets, and that connect_timeout \
+             is long enough"
         }
         ConnectError::Setup { .. } => {
-            "use the port of a broker, not of a controller, and set the security protocol of that listener: protocol in the \
-             security table, or security.protocol in its properties_file"
+            "use the port of a broker, not of a controller, and set the security protocol of that \
+             listener: protocol in the security table, or security.protocol in its properties_file"
         }
         ConnectError::Tls { .. } | ConnectError::NoHandshake { .. } => {
-            "correct the protocol, the trusted authorities or the client certificate: in this side's security table, or \
-             security.protocol and ssl.* in its properties_file"
+            "correct the protocol, the trusted authorities or the client certificate: in this \
+             side's security table, or security.protocol and ssl.* in its properties_file"
         }
         ConnectError::AnotherCluster { .. } => "make every address lead to brokers of one cluster",
         ConnectError::Login { .. } => {
-            "correct the mechanism, the user or the secret: in this side's security table, or sasl.* in its properties_file"
+            "correct the mechanism, the user or the secret: in this side's security table, or \
+             sasl.* in its properties_file"
         }
         _ => "look at the broker's log",
     }

@@ -50,7 +50,8 @@ pub(super) async fn check(pair: &Pair<'_>, planned: &MirrorTopics, report: &mut 
         let prefixes: Vec<String> = topics.map(|(topic, _)| rescue_prefix(topic)).collect();
         if !prefixes.is_empty() {
             let found = format!(
-                "a right is missing for the rescue topics {}: a topic with records that only the destination has would stay FAILED",
+                "a right is missing for the rescue topics {}: a topic with records that only the \
+                 destination has would stay FAILED",
                 some(&prefixes)
             );
             let topics = prefixes

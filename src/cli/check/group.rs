@@ -108,11 +108,13 @@ fn loopback(group: &DescribedGroup, report: &mut CheckReport) {
         return;
     }
     let found = format!(
-        "truemirror runs on {} hosts, but other hosts cannot reach the loopback address that these processes advertise: {}",
+        "truemirror runs on {} hosts, but other hosts cannot reach the loopback address that \
+         these processes advertise: {}",
         hosts.len(),
         some(&advertised)
     );
-    let remedy = "set listener.bind and listener.advertised of each process to an address that the other hosts reach, then restart it";
+    let remedy = "set listener.bind and listener.advertised of each process to an address that \
+                  the other hosts reach, then restart it";
     report.warn(CHECK, SIDE, found, remedy);
 }
 

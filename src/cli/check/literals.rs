@@ -200,7 +200,8 @@ impl Rows<'_> {
                     CHECK,
                     self.side,
                     format!(
-                        "mirror.{key}: {text:?} is one pattern, and matches only names with a comma"
+                        "mirror.{key}: {text:?} is one pattern, and matches only names with a \
+                         comma"
                     ),
                     format!("write separate entries: {entries:?}; for a comma in a name write [,]"),
                 );
@@ -237,8 +238,10 @@ groups.include = "a,b"
                 "set password_env to the name of the variable, without ${}",
             ),
             (
-                "mirror.topics.include: \"orders,payments\" is one pattern, and matches only names with a comma",
-                "write separate entries: [\"orders\", \"payments\"]; for a comma in a name write [,]",
+                "mirror.topics.include: \"orders,payments\" is one pattern, and matches only \
+                 names with a comma",
+                "write separate entries: [\"orders\", \"payments\"]; for a comma in a name write \
+                 [,]",
             ),
         ];
         assert_eq!(rows, wanted);

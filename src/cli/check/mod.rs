@@ -244,13 +244,15 @@ fn existing_topics(rows: Vec<plan::Row>, report: &mut CheckReport) {
                 what,
                 mirror,
                 format!("{found}; run will delete the topic and copy it again"),
-                "to keep its records, set mirror.policy.on_divergence = \"fail\" or exclude the topic",
+                "to keep its records, set mirror.policy.on_divergence = \"fail\" or exclude the \
+                 topic",
             ),
             Action::Truncate => report.warn(
                 what,
                 mirror,
                 found,
-                "to keep these records, set mirror.policy.on_divergence = \"fail\" or exclude the topic",
+                "to keep these records, set mirror.policy.on_divergence = \"fail\" or exclude the \
+                 topic",
             ),
             Action::Refused => report.fail(what, mirror, found, SEE_FOUND),
             Action::Unknown => report.warn(what, mirror, found, "run truemirror plan"),
@@ -320,8 +322,11 @@ async fn broker_configs(config: &Config, destination: &Connected, report: &mut C
             "destination",
             chain(&error).to_string(),
             format!(
-                "{}; without this right truemirror assumes Kafka's default of one day, and check cannot test group.session_timeout",
-                destination.tools.grant(&["DescribeConfigs"], &["--cluster"])
+                "{}; without this right truemirror assumes Kafka's default of one day, and check \
+                 cannot test group.session_timeout",
+                destination
+                    .tools
+                    .grant(&["DescribeConfigs"], &["--cluster"])
             ),
         ),
     }

@@ -32,7 +32,8 @@ pub(super) fn check(config: &FullConfig, pair: &Pair<'_>, report: &mut CheckRepo
         "topics",
         &pair.mirror.name,
         format!(
-            "these topics of {source} look like MirrorMaker 2's copies from {destination}, and the pair would copy them back: {}",
+            "these topics of {source} look like MirrorMaker 2's copies from {destination}, and \
+             the pair would copy them back: {}",
             some(&copies)
         ),
         "add them to mirror.topics.exclude",

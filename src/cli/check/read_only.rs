@@ -17,7 +17,8 @@ use crate::survey::Pair;
 
 const CHECK: &str = "read_only";
 
-const SUPER_USERS: &str = "add it to super.users on all destination brokers and controllers, or set mirror.read_only = \"detect\"";
+const SUPER_USERS: &str = "add it to super.users on all destination brokers and controllers, or \
+                           set mirror.read_only = \"detect\"";
 
 /// Checks the authorizer, the right to change ACLs, our principal, and readers that the ACL would
 /// lock out.
@@ -33,8 +34,10 @@ pub(super) async fn check(pair: &Pair<'_>, report: &mut CheckReport) {
             return report.fail(
                 CHECK,
                 &mirror.name,
-                "the destination has no authorizer: truemirror cannot deny Write, it only detects other writers",
-                "set authorizer.class.name on the destination brokers, or mirror.read_only = \"detect\"",
+                "the destination has no authorizer: truemirror cannot deny Write, it only detects \
+                 other writers",
+                "set authorizer.class.name on the destination brokers, or mirror.read_only = \
+                 \"detect\"",
             );
         }
         Err(error) => return report.refused(CHECK, &mirror.name, Side::Destination, error),
@@ -64,8 +67,8 @@ async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
             Ok(None) => {}
             Ok(Some(message)) => {
                 let found = format!(
-                    "truemirror's principal is not a super user on broker {broker} ({message}). The ACL would also block truemirror, so \
-                     truemirror does not create it"
+                    "truemirror's principal is not a super user on broker {broker} ({message}). \
+                     The ACL would also block truemirror, so truemirror does not create it"
                 );
                 report.fail(CHECK, &mirror.name, found, SUPER_USERS);
                 return false;
@@ -80,8 +83,8 @@ async fn may_be_super_user(pair: &Pair<'_>, report: &mut CheckReport) -> bool {
     report.ok(
         CHECK,
         &mirror.name,
-        "truemirror's principal can be a super user. run tests this before it denies Write: it creates an ACL on an unused group \
-         (truemirror-probe-...) and removes it at once",
+        "truemirror's principal can be a super user. run tests this before it denies Write: it \
+         creates an ACL on an unused group (truemirror-probe-...) and removes it at once",
     );
     true
 }
@@ -102,13 +105,14 @@ fn warn_of_lockout(pair: &Pair<'_>, rules: &BTreeSet<AclRule>, report: &mut Chec
         .collect();
     if let Some(first) = without.first() {
         let found = format!(
-            "topics without ACLs at the destination: {}. With allow.everyone.if.no.acl.found=true, the ACL that denies Write also locks \
-             out their readers",
+            "topics without ACLs at the destination: {}. With \
+             allow.everyone.if.no.acl.found=true, the ACL that denies Write also locks out their \
+             readers",
             some(&without)
         );
         let remedy = format!(
-            "nothing if allow.everyone.if.no.acl.found=false; else allow the readers first: {} --add --allow-principal \
-             \"User:${{READER:?}}\" --operation Read --topic {}",
+            "nothing if allow.everyone.if.no.acl.found=false; else allow the readers first: {} \
+             --add --allow-principal \"User:${{READER:?}}\" --operation Read --topic {}",
             destination.tools.command("kafka-acls.sh"),
             quoted(first)
         );

@@ -157,7 +157,8 @@ impl fmt::Display for Findings {
 
 impl Findings {
     pub(super) fn scripts_text(&self) -> String {
-        const HINT: &str = "# --for drill,failback,switch adds the rights for drills, the way back and a switch. --grants prints only the commands";
+        const HINT: &str = "# --for drill,failback,switch adds the rights for drills, the way \
+                            back and a switch. --grants prints only the commands";
         let parts = self.scripts.iter().map(ToString::to_string).chain(
             self.scripts
                 .first()

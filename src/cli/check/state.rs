@@ -22,8 +22,9 @@ const SIDE: &str = "destination";
 const SEE_LOG: &str = "look at the destination broker's log";
 
 /// The effect of a missing right to write control records.
-const WITHOUT: &str = "truemirror cannot mirror topics with transactions, compacted topics and gaps (a partition becomes FAILED at the \
-                       first offset that needs a control record), and a stop that must fence late appends waits for \
+const WITHOUT: &str = "truemirror cannot mirror topics with transactions, compacted topics and \
+                       gaps (a partition becomes FAILED at the first offset that needs a control \
+                       record), and a stop that must fence late appends waits for \
                        group.session_timeout instead and logs fenced=false";
 
 /// Checks the state topic, or its creation.
@@ -122,7 +123,8 @@ async fn permissions(name: &Arc<str>, destination: &Connected, report: &mut Chec
     }
     if !configs.is_empty() {
         let found = format!(
-            "DescribeConfigs is missing for {name}: truemirror cannot check that the topic is compacted"
+            "DescribeConfigs is missing for {name}: truemirror cannot check that the topic is \
+             compacted"
         );
         return report.warn(PERMISSIONS, SIDE, found, command(&configs));
     }
@@ -174,7 +176,8 @@ fn operation_names(operations: &[Operation]) -> String {
 fn marker_problem(allowed: i32, enough: &[Operation]) -> Option<String> {
     if allowed == i32::MIN || !missing(allowed, &[DESCRIBE]).is_empty() {
         return Some(format!(
-            "Describe on the cluster is missing, so check cannot see the right to write control records. Without that right {WITHOUT}"
+            "Describe on the cluster is missing, so check cannot see the right to write control \
+             records. Without that right {WITHOUT}"
         ));
     }
     let none = missing(allowed, enough).len() == enough.len();

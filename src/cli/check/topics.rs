@@ -107,8 +107,8 @@ fn planned_topics<'t>(
     }
     if !compacted.is_empty() {
         let found = format!(
-            "until you stop them, the copies have cleanup.policy=compact,delete, and schema registries and Kafka Connect do not start on \
-             them: {}",
+            "until you stop them, the copies have cleanup.policy=compact,delete, and schema \
+             registries and Kafka Connect do not start on them: {}",
             some(&compacted)
         );
         report.ok("cleanup.policy", label, found);
@@ -126,11 +126,13 @@ fn pattern_remedy(tools: &Tools, pattern: &str) -> String {
     rights.add(Kind::Topic, &Scope::of(pattern), ORIGINAL);
     let commands = rights.commands(&tools.clone().without_prefix());
     if commands.is_empty() {
-        return "correct the pattern: the name of a topic has only letters, digits, dots, underscores and hyphens".to_owned();
+        return "correct the pattern: the name of a topic has only letters, digits, dots, \
+                underscores and hyphens"
+            .to_owned();
     }
     format!(
-        "nothing if the topic is created later; else correct the pattern (it must match the whole name), or let truemirror see the \
-         topic: {}",
+        "nothing if the topic is created later; else correct the pattern (it must match the whole \
+         name), or let truemirror see the topic: {}",
         commands.join("; ")
     )
 }
@@ -222,8 +224,14 @@ fn matching(pair: &Pair<'_>, report: &mut CheckReport) -> BTreeMap<Arc<str>, Top
         report.warn(
             "topics",
             label,
-            format!("cannot read {state_topic} at the source, so truemirror would also copy the topics that the source has from the destination"),
-            format!("if a right is missing: {}", tools.grant(&["Read", "Describe"], &["--topic", state_topic])),
+            format!(
+                "cannot read {state_topic} at the source, so truemirror would also copy the \
+                 topics that the source has from the destination"
+            ),
+            format!(
+                "if a right is missing: {}",
+                tools.grant(&["Read", "Describe"], &["--topic", state_topic])
+            ),
         );
     }
     matched

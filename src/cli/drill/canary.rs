@@ -307,8 +307,9 @@ fn refused(cluster: &Cluster, error: &AdminError, operation: &str) -> StepError 
     match error.code() {
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             StepError(format!(
-                "{message}; a drill needs {operation} on topics with the prefix truemirror-drill- at the {}; this prints all rights of a \
-                 drill: truemirror check --grants --for drill",
+                "{message}; a drill needs {operation} on topics with the prefix truemirror-drill- \
+                 at the {}; this prints all rights of a drill: truemirror check --grants --for \
+                 drill",
                 cluster.side()
             ))
         }

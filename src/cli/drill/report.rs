@@ -90,7 +90,8 @@ impl fmt::Display for DrillReport {
         match self.rpo {
             Some(Loss { records, seconds }) => writeln!(
                 f,
-                "RPO  {seconds:.2} s, {records} records: the largest lag while the source was written to"
+                "RPO  {seconds:.2} s, {records} records: the largest lag while the source was \
+                 written to"
             )?,
             None => writeln!(f, "RPO  unknown")?,
         }

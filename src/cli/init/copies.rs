@@ -87,7 +87,8 @@ pub(super) async fn report(
     }
     if !renamed.is_empty() {
         lines.push(format!(
-            "cannot be continued, because their names differ from the source's: {}. truemirror makes new copies and leaves these alone",
+            "cannot be continued, because their names differ from the source's: {}. truemirror \
+             makes new copies and leaves these alone",
             shortened(&renamed)
         ));
     }
@@ -95,7 +96,11 @@ pub(super) async fn report(
         lines.push("none found".to_owned());
     }
     if draft.source.may_hide_topics || destination.may_hide_topics {
-        lines.push("an authorizer can hide topics: after the grants, truemirror plan shows all copies that continue".to_owned());
+        lines.push(
+            "an authorizer can hide topics: after the grants, truemirror plan shows all copies \
+             that continue"
+                .to_owned(),
+        );
     }
     for line in lines {
         print(&format!("  {line}\n"))?;
@@ -165,7 +170,8 @@ pub(super) fn report_rivals(config: &Config, drafts: &[Draft]) -> Result<(), Ini
             let both = Vec::from_iter(topics.intersection(theirs));
             if !both.is_empty() {
                 print(&format!(
-                    "WARNING: mirrors {one} and {other} both select {}: give each a mirror.topics.prefix\n",
+                    "WARNING: mirrors {one} and {other} both select {}: give each a \
+                     mirror.topics.prefix\n",
                     shortened(&both)
                 ))?;
             }

@@ -118,10 +118,15 @@ impl Missing<'_> {
         let question = "SASL mechanism: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN";
         let chosen = self.prompt.read(question, known, |answer| {
             let mut names = MECHANISMS.into_iter();
-            names.find(|name| name.eq_ignore_ascii_case(answer)).ok_or_else(|| {
-                let flag = format!("--{}-security", self.side);
-                format!("type one of the three names; for another login start init with {flag} properties_file=FILE")
-            })
+            names
+                .find(|name| name.eq_ignore_ascii_case(answer))
+                .ok_or_else(|| {
+                    let flag = format!("--{}-security", self.side);
+                    format!(
+                        "type one of the three names; for another login start init with {flag} \
+                         properties_file=FILE"
+                    )
+                })
         })?;
         self.keys.set(KEY, chosen);
         Ok(())

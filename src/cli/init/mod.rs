@@ -89,7 +89,8 @@ pub enum InitError {
     },
     /// There is nothing to include.
     #[error(
-        "the source shows no topics: name the topics with --topics, or include all with --topics '.*'"
+        "the source shows no topics: name the topics with --topics, or include all with --topics \
+         '.*'"
     )]
     NoTopics,
     /// The inputs do not make a valid configuration.
@@ -237,7 +238,9 @@ fn choose_names(
     }
     if !keeps {
         request.notes.push(format!(
-"replication.policy.class: topics keep their names; the copy of orders is orders, not {prefix}orders. See --keep-prefix"));
+            "replication.policy.class: topics keep their names; the copy of orders is orders, not \
+             {prefix}orders. See --keep-prefix"
+        ));
     }
     Ok(())
 }
@@ -318,7 +321,8 @@ async fn complete(
             let patterns = old_copies::patterns(prefix, &source.metadata, &destination.metadata);
             if !patterns.is_empty() {
                 print(&format!(
-                    "mirror.topics.exclude gets {}: a pair would copy MirrorMaker 2's copies back to the source\n",
+                    "mirror.topics.exclude gets {}: a pair would copy MirrorMaker 2's copies back \
+                     to the source\n",
                     shortened(&patterns)
                 ))?;
             }

@@ -105,8 +105,8 @@ pub(super) fn request(args: &InitArgs, flags: &InitFlags) -> Result<Request, Ini
         args.mirror.is_some() || !args.source.is_empty() || !args.source_security.is_empty();
     if is_for_one && import.flows.len() > 1 {
         return Err(InitError::Usage(format!(
-            "{} copies from several clusters to {}, but --mirror, --source and --source-security are for one: remove them, and edit \
-             the written file",
+            "{} copies from several clusters to {}, but --mirror, --source and --source-security \
+             are for one: remove them, and edit the written file",
             path.display(),
             import.target.alias
         )));

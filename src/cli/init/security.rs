@@ -130,7 +130,8 @@ impl Keys {
         };
         if let Some(scheme) = wrong {
             return Err(format!(
-                "{scheme}:// in front of an address contradicts the protocol {protocol} of the other settings: remove {scheme}://"
+                "{scheme}:// in front of an address contradicts the protocol {protocol} of the \
+                 other settings: remove {scheme}://"
             ));
         }
         Ok(keys)
@@ -299,7 +300,8 @@ mod tests {
                     ("oauth_token_command", "[\"cat\", \"token\"]"),
                 ],
                 "SASL_SSL",
-                "protocol = \"SASL_SSL\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_token_command = [\"cat\", \"token\"]\n",
+                "protocol = \"SASL_SSL\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_token_command = \
+                 [\"cat\", \"token\"]\n",
             ),
         ] {
             let keys = keys(pairs);

@@ -46,8 +46,9 @@ impl Detected {
     pub(super) fn why_no_topics(&self) -> Option<String> {
         let why = if self.may_hide_topics {
             format!(
-                "the source shows no topics: it has an authorizer, which hides each topic on which {} lacks the right Describe. \
-                 truemirror check prints the commands that grant the rights for the topics of the configuration",
+                "the source shows no topics: it has an authorizer, which hides each topic on \
+                 which {} lacks the right Describe. truemirror check prints the commands that \
+                 grant the rights for the topics of the configuration",
                 self.principal
             )
         } else {
@@ -211,7 +212,8 @@ fn acls(draft: &Draft, destination: &Detected) -> String {
         false => return String::new(),
     };
     format!(
-        "\n{off}[mirror.acls]   # copies the ACLs, so that applications can work after a switch\n{off}include = [\"*\"]\n"
+        "\n{off}[mirror.acls]   # copies the ACLs, so that applications can work after a \
+         switch\n{off}include = [\"*\"]\n"
     )
 }
 
@@ -227,7 +229,8 @@ fn sites(draft: &Draft, destination: &Detected) -> String {
     };
     let fence = match draft.source.may_hide_topics || destination.may_hide_topics {
         true => {
-            "\n[mirror.policy]\nfence_standby = true   # ACLs keep forgotten producers from writing to the standby\n"
+            "\n[mirror.policy]\nfence_standby = true   # ACLs keep forgotten producers from \
+             writing to the standby\n"
         }
         false => "",
     };

@@ -40,10 +40,9 @@ async fn fetch(
                 return Ok(partitions);
             }
         },
-        Ok(None) => {
-            "the process at --server has an older version, or no such mirror in its configuration"
-                .to_owned()
-        }
+        Ok(None) => "the process at --server has an older version, or no such mirror in its \
+                     configuration"
+            .to_owned(),
         Err(error) => error.first_line(),
     };
     Err(format!("leader epochs: no forecast: {reason}"))
@@ -93,10 +92,17 @@ fn inexact_lines(partitions: &[EpochForecastPartition]) -> Vec<String> {
     let mut inexact: BTreeMap<(&str, String), Vec<&EpochForecastPartition>> = BTreeMap::new();
     for one in partitions {
         let reason = match (&one.obstacle, one.repeated_offsets) {
-            (Some(obstacle), _) => format!("running consumers may skip or repeat records, because the epoch cannot rise: {obstacle}"),
+            (Some(obstacle), _) => format!(
+                "running consumers may skip or repeat records, because the epoch cannot rise: \
+                 {obstacle}"
+            ),
             (None, 0) => continue,
-            (None, 1..) => "running consumers would repeat records, because copied records have a higher epoch than at the source".to_owned(),
-            (None, _) => "running consumers may repeat records: the leader did not show the epochs of the copy".to_owned(),
+            (None, 1..) => "running consumers would repeat records, because copied records have a \
+                            higher epoch than at the source"
+                .to_owned(),
+            (None, _) => "running consumers may repeat records: the leader did not show the \
+                          epochs of the copy"
+                .to_owned(),
         };
         inexact
             .entry((&*one.topic_name, reason))
@@ -128,8 +134,8 @@ pub(super) fn unconfirmed(topics: &[MirrorTopicResult]) -> Option<String> {
     let names: Vec<&str> = topics.map(|topic| &*topic.name).collect();
     (!names.is_empty()).then(|| {
         format!(
-            "--raise-epochs has no effect on {}: an earlier stop had no such flag, or a process has an older version. Restart the \
-             consumers after the stop\n",
+            "--raise-epochs has no effect on {}: an earlier stop had no such flag, or a process \
+             has an older version. Restart the consumers after the stop\n",
             abridged(&names, NAMED)
         )
     })
@@ -158,10 +164,11 @@ mod tests {
         ];
         assert_eq!(
             text(&partitions),
-            "leader epochs: would rise in 1 of 4 partitions, which adds about 1 s (estimate)\n\
-             orders, partitions 1, 2: running consumers may skip or repeat records, because the epoch cannot rise: no follower is in sync\n\
-             orders, partition 3 (50 offsets): running consumers would repeat records, because copied records have a higher epoch than at \
-             the source\n"
+            "leader epochs: would rise in 1 of 4 partitions, which adds about 1 s \
+             (estimate)\norders, partitions 1, 2: running consumers may skip or repeat records, \
+             because the epoch cannot rise: no follower is in sync\norders, partition 3 (50 \
+             offsets): running consumers would repeat records, because copied records have a \
+             higher epoch than at the source\n"
         );
         assert!(text(&partitions[..1]).ends_with("would go on exactly\n"));
         assert!(inexact_lines(&partitions[..1]).is_empty());

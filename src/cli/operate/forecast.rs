@@ -121,7 +121,8 @@ pub(super) fn halted(topic: &DescribedMirrorTopic, missing: impl Fn(i32) -> Coun
     let mut lines: Vec<String> = failed
         .map(|one| {
             format!(
-                "{name}, partition {} is FAILED: a stop loses its missing records ({}), also while the source answers; reason: {}",
+                "{name}, partition {} is FAILED: a stop loses its missing records ({}), also \
+                 while the source answers; reason: {}",
                 one.partition_index,
                 missing(one),
                 one.error_message.as_deref().unwrap_or("unknown")
@@ -131,7 +132,8 @@ pub(super) fn halted(topic: &DescribedMirrorTopic, missing: impl Fn(i32) -> Coun
     if topic.desired_state == PartitionState::Paused.number() {
         let missing: Count = topic.partitions.iter().map(missing).sum();
         lines.push(format!(
-            "{name} is PAUSED: a stop loses its missing records ({missing}), also while the source answers; truemirror resume copies them"
+            "{name} is PAUSED: a stop loses its missing records ({missing}), also while the \
+             source answers; truemirror resume copies them"
         ));
     }
     lines
@@ -221,7 +223,8 @@ fn open(topic: &DescribedMirrorTopic, loss: &ForecastPartition) -> Option<Vec<St
             records => format!(", {records} records"),
         };
         format!(
-            "{}, partition {}: producer id {} has a transaction open from offset {}{records}; a failover drops it",
+            "{}, partition {}: producer id {} has a transaction open from offset {}{records}; a \
+             failover drops it",
             topic.topic_name, loss.partition_index, open.producer_id, open.start_offset
         )
     });
@@ -261,7 +264,8 @@ impl Losses<'_> {
     /// The loss in a few lines, for the confirmation of a stop.
     pub(super) fn summary(&self) -> String {
         let first = format!(
-            "Records that only the source has: {}. If the source answers, the stop copies them first, with these exceptions:",
+            "Records that only the source has: {}. If the source answers, the stop copies them \
+             first, with these exceptions:",
             self.records()
         );
         let mut lines: Vec<String> = self.left_out().map(|line| format!("  {line}")).collect();
@@ -332,7 +336,8 @@ impl Losses<'_> {
         let partitions = self.rows.iter().map(|row| row.partitions).sum();
         let estimate = StopTime::of(partitions, time(self.forecast?.long_poll_ms)?);
         Some(format!(
-            "about {:.0} s if the source refuses connections, about {:.0} s if it is silent (estimate)",
+            "about {:.0} s if the source refuses connections, about {:.0} s if it is silent \
+             (estimate)",
             estimate.refused.as_secs_f64(),
             estimate.silent.as_secs_f64()
         ))
@@ -357,7 +362,8 @@ impl Losses<'_> {
 
     fn groups(&self) -> Vec<String> {
         let Some(forecast) = self.forecast else {
-            let message = "the process at --server gives no forecast: it has an older version, or no such mirror in its configuration";
+            let message = "the process at --server gives no forecast: it has an older version, or \
+                           no such mirror in its configuration";
             return vec![message.to_owned()];
         };
         if let Some(reason) = &forecast.groups_unknown {
@@ -367,10 +373,14 @@ impl Losses<'_> {
             return vec!["no group reads records again".to_owned()];
         }
         let lines = forecast.groups.iter().map(|group| {
-            let mut line = format!("group {} reads {} records again", group.group_id, group.records);
+            let mut line = format!(
+                "group {} reads {} records again",
+                group.group_id, group.records
+            );
             if group.without_offset > 0 {
                 line.push_str(&format!(
-                    "; auto.offset.reset decides in {} partitions, because its offsets are not copied yet",
+                    "; auto.offset.reset decides in {} partitions, because its offsets are not \
+                     copied yet",
                     group.without_offset
                 ));
             }
@@ -502,10 +512,13 @@ mod tests {
         for line in [
             "orders 12 60.0 1",
             "quiet 0 0.0 0",
-            "time until the copies are writable: about 3 s if the source refuses connections, about 16 s if it is silent (estimate); truemirror drill measures a failover",
+            "time until the copies are writable: about 3 s if the source refuses connections, \
+             about 16 s if it is silent (estimate); truemirror drill measures a failover",
             "total 12 60.0 1",
-            "orders, partition 0: producer id 9 has a transaction open from offset 40, 3 records; a failover drops it",
-            "group billing reads 12 records again; auto.offset.reset decides in 2 partitions, because its offsets are not copied yet",
+            "orders, partition 0: producer id 9 has a transaction open from offset 40, 3 records; \
+             a failover drops it",
+            "group billing reads 12 records again; auto.offset.reset decides in 2 partitions, \
+             because its offsets are not copied yet",
             "orders: configs that change: retention.ms=5",
             "orders: ACL that is removed: deny Write to User:*",
         ] {
@@ -530,7 +543,8 @@ mod tests {
             rows: rows(&mirror, Some(&forecast), |_| true),
             forecast: Some(&forecast),
         };
-        let line = "orders, partition 1 is FAILED: a stop loses its missing records (5), also while the source answers; reason: the logs differ";
+        let line = "orders, partition 1 is FAILED: a stop loses its missing records (5), also \
+                    while the source answers; reason: the logs differ";
         for text in [losses.summary(), losses.text()] {
             assert!(text.contains(line), "{text}");
         }

@@ -21,7 +21,8 @@ const fn explained(code: ErrorCode) -> Option<&'static str> {
         3 => "this mirror has no such topic",
         7 => "no answer in time; the change may have taken effect, check with truemirror describe",
         14..=16 => {
-            "the process that keeps the states of the mirror is not ready; try again in a few seconds"
+            "the process that keeps the states of the mirror is not ready; try again in a few \
+             seconds"
         }
         42 => "the request is invalid",
         124 => "the state changed in the meantime; check with truemirror describe and try again",

@@ -136,7 +136,8 @@ pub(super) fn removal_text(removals: &MirrorRemovals, dry_run: bool) -> String {
         let name = &topic.topic_name;
         if !is_known(topic) {
             lines.push(format!(
-                "{name}: truemirror {will} DELETE an unknown number of records if the destination topic differs from its source"
+                "{name}: truemirror {will} DELETE an unknown number of records if the destination \
+                 topic differs from its source"
             ));
             lines.push(format!("  the comparison has failed: {}", topic.reason));
             lines.push("  truemirror plan compares without a time limit".to_owned());
@@ -145,8 +146,13 @@ pub(super) fn removal_text(removals: &MirrorRemovals, dry_run: bool) -> String {
         let at_most = if topic.is_exact { "" } else { "at most " };
         let amount = format!("{at_most}{}", records(topic.records));
         lines.push(match topic.cuts.is_empty() {
-            true => format!("{name}: truemirror {will} DELETE the destination topic with {amount}, and copy it again"),
-            false => format!("{name}: truemirror {will} REMOVE {amount} from the end of the destination topic"),
+            true => format!(
+                "{name}: truemirror {will} DELETE the destination topic with {amount}, and copy \
+                 it again"
+            ),
+            false => format!(
+                "{name}: truemirror {will} REMOVE {amount} from the end of the destination topic"
+            ),
         });
         lines.push(format!("  {}", topic.reason));
         lines.extend(topic.cuts.iter().map(|cut| {
@@ -215,7 +221,8 @@ a: truemirror would REMOVE 3 records from the end of the destination topic
 b: truemirror would DELETE the destination topic with at most 900 records, and copy it again
   the reason
   only at the destination: 1 record, LOST (rescue = false)
-c: truemirror would DELETE an unknown number of records if the destination topic differs from its source
+c: truemirror would DELETE an unknown number of records if the destination topic differs from its \
+                      source
   the comparison has failed: the reason
   truemirror plan compares without a time limit
 ";

@@ -190,10 +190,9 @@ impl<'f> Route<'f> {
         };
         Err(OperateError::Choice(
             match verdicts.iter().map(line).collect::<String>() {
-                none if none.is_empty() => {
-                    "the process has an older version, which needs --mirror and does not know --to"
-                        .to_owned()
-                }
+                none if none.is_empty() => "the process has an older version, which needs \
+                                            --mirror and does not know --to"
+                    .to_owned(),
                 lines => format!("the command must mean exactly one of these mirrors:{lines}"),
             },
         ))
@@ -225,14 +224,17 @@ impl<'f> Route<'f> {
         };
         Err(OperateError::Elsewhere(match processes.map(<[_]>::first) {
             Some(Some(one)) => format!(
-                "mirror {mirror} runs on host {}, and its listener {} does not answer from here. Run there: {command}",
+                "mirror {mirror} runs on host {}, and its listener {} does not answer from here. \
+                 Run there: {command}",
                 one.host, one.listener
             ),
             Some(None) => format!(
-                "no process of mirror {mirror} runs. Start truemirror beside {site}, and run there: {command}"
+                "no process of mirror {mirror} runs. Start truemirror beside {site}, and run \
+                 there: {command}"
             ),
             None => format!(
-                "no process of mirror {mirror} answers from here. Run on a host of truemirror at {site}: {command}"
+                "no process of mirror {mirror} answers from here. Run on a host of truemirror at \
+                 {site}: {command}"
             ),
         }))
     }
@@ -258,7 +260,8 @@ fn name_other_half(verdict: &Verdict, all: &[Verdict], verb: &str) -> Result<(),
             match verdict.source.active_topics > 0 && verdict.destination.active_topics == 0 {
                 true => format!("{to} does not answer, so the clients stay at {from}"),
                 false => format!(
-                    "{to} does not answer. To move the clients to {from}, run: truemirror failover {flags}"
+                    "{to} does not answer. To move the clients to {from}, run: truemirror \
+                     failover {flags}"
                 ),
             },
         ));
@@ -269,11 +272,13 @@ fn name_other_half(verdict: &Verdict, all: &[Verdict], verb: &str) -> Result<(),
 
     let line = match verdict.source.answers {
         Some(true) => format!(
-            "{to} is active already. To move the clients to {from}, run: truemirror {verb} {flags}\n"
+            "{to} is active already. To move the clients to {from}, run: truemirror {verb} \
+             {flags}\n"
         ),
         Some(false) | None => format!(
-            "{to} was active when it last heard of {from}, which does not answer. If {from} has taken over since, both clusters stay \
-             writable when it returns, and truemirror status shows a conflict\n"
+            "{to} was active when it last heard of {from}, which does not answer. If {from} has \
+             taken over since, both clusters stay writable when it returns, and truemirror status \
+             shows a conflict\n"
         ),
     };
     write(host::stderr(), &line)

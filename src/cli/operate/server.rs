@@ -54,8 +54,9 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 const fn advice(error: &ConnectError) -> &'static str {
     match error {
         ConnectError::Setup { .. } | ConnectError::Tls { .. } => {
-            "The port is open. If truemirror closed the connection, its log says why. It refuses a connection while it has \
-             limits.connections busy connections, or half as many from this address."
+            "The port is open. If truemirror closed the connection, its log says why. It refuses a \
+             connection while it has limits.connections busy connections, or half as many from \
+             this address."
         }
         _ => "Check that the process runs.",
     }
@@ -64,7 +65,8 @@ const fn advice(error: &ConnectError) -> &'static str {
 fn retry_advice(code: ErrorCode) -> &'static str {
     match code.is_of_coordinator() {
         true => {
-            "\nRepeat the command. If the destination has other processes, name another one with --server."
+            "\nRepeat the command. If the destination has other processes, name another one with \
+             --server."
         }
         false => "",
     }
@@ -90,8 +92,9 @@ pub enum OperateError {
     },
     /// Another program, or another version.
     #[error(
-        "{server} is not the listener of a truemirror of this version: {source}\n\
-         --server must name the listener of truemirror (listener.bind, port 9494 by default), not a Kafka broker."
+        "{server} is not the listener of a truemirror of this version: {source}\n--server must \
+         name the listener of truemirror (listener.bind, port 9494 by default), not a Kafka \
+         broker."
     )]
     NotOurs {
         /// The address.
@@ -119,7 +122,8 @@ pub enum OperateError {
     },
     /// No topic matches.
     #[error(
-        "mirror {mirror}: no topic matches {patterns}; truemirror describe --mirror {mirror} lists its topics"
+        "mirror {mirror}: no topic matches {patterns}; truemirror describe --mirror {mirror} \
+         lists its topics"
     )]
     NoTopic {
         /// The mirror.
@@ -132,9 +136,9 @@ pub enum OperateError {
     Config(#[from] ConfigErrors),
     /// `stop` or `switch` without a terminal and without `--yes`.
     #[error(
-        "this command makes the copies ordinary, writable topics. That is one-way: only a mirror in the other direction leads back \
-         (pause is reversible). \
-         There is no terminal for the confirmation: add --yes to go on, or --dry-run to see the effect."
+        "this command makes the copies ordinary, writable topics. That is one-way: only a mirror \
+         in the other direction leads back (pause is reversible). There is no terminal for the \
+         confirmation: add --yes to go on, or --dry-run to see the effect."
     )]
     NoConsent,
     /// A failover now would lose more than the command line allows.

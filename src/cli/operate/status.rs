@@ -246,7 +246,8 @@ fn both_active(verdict: &Verdict) -> String {
     names.sort();
     let [one, other] = names;
     format!(
-        "Active    {one} and {other}: CONFLICT\nStandby   none\nSwitch    would be refused now\nFailover  would not end the conflict"
+        "Active    {one} and {other}: CONFLICT\nStandby   none\nSwitch    would be refused \
+         now\nFailover  would not end the conflict"
     )
 }
 
@@ -266,7 +267,8 @@ fn direction(verdict: &Verdict) -> String {
     });
     if verdict.stands_by() {
         return format!(
-            "Active    {to}, {}\nStandby   none: mirror {mirror} is stopped; truemirror reverse prints the way back",
+            "Active    {to}, {}\nStandby   none: mirror {mirror} is stopped; truemirror reverse \
+             prints the way back",
             counted(verdict.destination.active_topics, "topic")
         );
     }
@@ -286,7 +288,8 @@ fn direction(verdict: &Verdict) -> String {
         None => format!("can lose the newest records: truemirror failover {flags}"),
     };
     format!(
-        "Active    {from}, {}\nStandby   {to}, by mirror {mirror}\nSwitch    {switch}\nFailover  {failover}",
+        "Active    {from}, {}\nStandby   {to}, by mirror {mirror}\nSwitch    {switch}\nFailover  \
+         {failover}",
         counted(verdict.source.active_topics, "topic")
     )
 }

@@ -18,11 +18,13 @@ use super::writable::until_writable;
 pub(super) const RESTART: &str =
     "Restart each client: a client that keeps running can lose writes or skip records.";
 
-const UNCOPIED_GROUPS: &str = "A group whose offsets are not copied skips to the end, unless it has auto.offset.reset=earliest.";
+const UNCOPIED_GROUPS: &str = "A group whose offsets are not copied skips to the end, unless it \
+                               has auto.offset.reset=earliest.";
 
-const DEAD_SOURCE: &str = "WARNING: the source does not answer. The copy can lack its newest records, and can have a transaction in \
-    only some of its partitions. Groups read some records again, and new groups have no offsets. Check the results of exactly-once \
-    applications.\n";
+const DEAD_SOURCE: &str = "WARNING: the source does not answer. The copy can lack its newest \
+                           records, and can have a transaction in only some of its partitions. \
+                           Groups read some records again, and new groups have no offsets. Check \
+                           the results of exactly-once applications.\n";
 
 impl TopicCommand<'_> {
     /// Stops topics; true if no topic was refused. The server gets the patterns too: only it finds
@@ -87,8 +89,9 @@ impl TopicCommand<'_> {
         }
 
         confirm(&format!(
-            "Stop is one-way: these topics become ordinary, writable topics. After a write there, they differ from their source.\n\
-             (truemirror pause is reversible.)\n\n  mirror  {}\n  topics  {}\n\n{loss}\n\nType yes to stop them: ",
+            "Stop is one-way: these topics become ordinary, writable topics. After a write there, \
+             they differ from their source.\n(truemirror pause is reversible.)\n\n  mirror  {}\n  \
+             topics  {}\n\n{loss}\n\nType yes to stop them: ",
             self.mirror,
             topics.join(", ")
         ))

@@ -112,8 +112,9 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
         }
         if ended_at.get_or_insert_with(Instant::now).elapsed() >= findings::PATIENCE {
             let line = format!(
-                "mirror {mirror}: the last switch has ended, but the process at {} still shows it as running. Nothing was changed. \
-                 Read the log of that process, and repeat the command.\n",
+                "mirror {mirror}: the last switch has ended, but the process at {} still shows it \
+                 as running. Nothing was changed. Read the log of that process, and repeat the \
+                 command.\n",
                 args.server.server
             );
             return write(host::stderr(), &line).map(|()| false);
@@ -157,7 +158,8 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
             return write(host::stdout(), &line).map(|()| true);
         }
         confirm(
-            "\nThe copies become ordinary, writable topics, and their clients must move. Type yes to switch: ",
+            "\nThe copies become ordinary, writable topics, and their clients must move. Type yes \
+             to switch: ",
         )?;
         result = send(args, false).await?;
     }
@@ -210,8 +212,8 @@ fn has_moved_all(
         return Ok(true);
     }
     let line = format!(
-        "mirror {mirror}: not switched, because the copy has not begun: {}. Keep these clients at the source, follow the WARNING, and \
-         repeat the command.\n",
+        "mirror {mirror}: not switched, because the copy has not begun: {}. Keep these clients at \
+         the source, follow the WARNING, and repeat the command.\n",
         abridged(&Vec::from_iter(due), 20)
     );
     write(host::stderr(), &line).map(|()| false)
@@ -354,14 +356,16 @@ async fn follow(args: &SwitchArgs, id: i32, due: BTreeSet<Arc<str>>) -> Result<b
     }
     let fence = match args.fence || known.options.fence {
         true => {
-            "WARNING: the write fence may deny writes at the source until a process goes on with the switch. If the destination is lost, \
-             remove the ACLs that deny Write to User:* by hand; kafka-acls.sh --list shows them.\n"
+            "WARNING: the write fence may deny writes at the source until a process goes on with \
+             the switch. If the destination is lost, remove the ACLs that deny Write to User:* by \
+             hand; kafka-acls.sh --list shows them.\n"
         }
         false => "",
     };
     let text = format!(
-        "mirror {mirror}: the outcome of the switch is unknown; its last known step is \"{}\". Do not start clients at the destination.\n\
-         The switch goes on without this command. Check with truemirror describe --mirror {mirror}, or repeat the command.\n{fence}",
+        "mirror {mirror}: the outcome of the switch is unknown; its last known step is \"{}\". Do \
+         not start clients at the destination.\nThe switch goes on without this command. Check \
+         with truemirror describe --mirror {mirror}, or repeat the command.\n{fence}",
         known.step.words(known.options.fence)
     );
     write(host::stderr(), &text).map(|()| false)
@@ -401,15 +405,17 @@ fn warnings(switch: &SwitchValue) -> String {
 fn done(mirror: &str, switch: &SwitchValue) -> String {
     let source = match switch.options.fence {
         true => {
-            "The write fence stays at the source, so that old producers fail. A mirror in the other direction takes it over."
+            "The write fence stays at the source, so that old producers fail. A mirror in the \
+             other direction takes it over."
         }
         false => {
-            "The source still accepts writes, and truemirror does not copy them. Keep its producers stopped."
+            "The source still accepts writes, and truemirror does not copy them. Keep its \
+             producers stopped."
         }
     };
     format!(
-        "mirror {mirror}: {} switched in {:.2} s; the destination is writable\n{}Start the clients at the destination now. \
-         {RESTART}\n{source}\n",
+        "mirror {mirror}: {} switched in {:.2} s; the destination is writable\n{}Start the \
+         clients at the destination now. {RESTART}\n{source}\n",
         counted(switch.topics.len(), "topic"),
         switch.time().as_secs_f64(),
         warnings(switch)
@@ -437,7 +443,8 @@ fn given_up(mirror: &str, switch: &SwitchValue) -> String {
         "Mirroring goes on".to_owned()
     };
     format!(
-        "mirror {mirror}: the switch {outcome}: {reason}\n{}{mirroring}, and the clients of mirrored topics stay at the source.{fence}\n",
+        "mirror {mirror}: the switch {outcome}: {reason}\n{}{mirroring}, and the clients of \
+         mirrored topics stay at the source.{fence}\n",
         warnings(switch)
     )
 }

@@ -90,7 +90,8 @@ pub(super) async fn until_writable(
         };
         if begun.elapsed() >= server.timeout {
             let text = format!(
-                "mirror {mirror}: not writable after {}: {reason}\nThe stop goes on. Repeat the command to wait longer.\n",
+                "mirror {mirror}: not writable after {}: {reason}\nThe stop goes on. Repeat the \
+                 command to wait longer.\n",
                 humantime::format_duration(server.timeout)
             );
             return write(host::stderr(), &text).map(|()| false);

@@ -146,23 +146,27 @@ fn removal_rows(
     let own = match (own, pair.mirror.policy.rescue) {
         (0, _) => "no record of the topic exists only at the destination".to_owned(),
         (_, true) => format!(
-            "{own} records of the topic exist only at the destination, and are saved in a rescue topic first"
+            "{own} records of the topic exist only at the destination, and are saved in a rescue \
+             topic first"
         ),
         (_, false) => format!(
-            "{own} records of the topic exist only at the destination, and are lost (rescue = false)"
+            "{own} records of the topic exist only at the destination, and are lost (rescue = \
+             false)"
         ),
     };
     if !obstacles.is_empty() {
         let obstacles: Vec<String> = obstacles.iter().map(|one| pair.explain(one)).collect();
         let obstacles = obstacles.join("; ");
         let message = format!(
-            "{reason}; {own}; run removes none of {records} until this obstacle is gone: {obstacles}"
+            "{reason}; {own}; run removes none of {records} until this obstacle is gone: \
+             {obstacles}"
         );
         return vec![row(Action::Refused, message)];
     }
     if cuts.is_empty() {
         let message = format!(
-            "{reason}; run deletes the topic with all its partitions and {records} (on_divergence = \"recreate\"); {own}"
+            "{reason}; run deletes the topic with all its partitions and {records} (on_divergence \
+             = \"recreate\"); {own}"
         );
         restarts.deleted.insert(name.into());
         return vec![row(Action::Recreate, message)];
@@ -175,12 +179,15 @@ fn removal_rows(
             false => "the source does not have them",
         };
         let message = format!(
-            "partition {partition}: run removes {} records from offset {} to {}, because {cause} (on_divergence = \"truncate\"); {own}",
+            "partition {partition}: run removes {} records from offset {} to {}, because {cause} \
+             (on_divergence = \"truncate\"); {own}",
             cut.records,
             cut.from,
             cut.end.saturating_sub(1)
         );
-        row(Action::Truncate, message).from(cut.end.to_string()).to(cut.from.to_string())
+        row(Action::Truncate, message)
+            .from(cut.end.to_string())
+            .to(cut.from.to_string())
     });
     rows.collect()
 }

@@ -143,7 +143,8 @@ pub(super) fn identity(pair: &Pair<'_>) -> Option<Row> {
     };
     if pair.destination.metadata.cluster_id.as_ref() == Some(found) {
         return refused(
-            "source and destination are the same cluster: correct bootstrap_servers of the source or the destination"
+            "source and destination are the same cluster: correct bootstrap_servers of the source \
+             or the destination"
                 .to_owned(),
         );
     }

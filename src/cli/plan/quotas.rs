@@ -26,7 +26,8 @@ pub(super) async fn rows(pair: &Pair<'_>) -> Vec<Row> {
         ),
         (_, Ok(None)) => note(
             Action::Refused,
-            "the destination is older than Kafka 2.6, truemirror cannot set quotas there: set mirror.quotas.sync = false",
+            "the destination is older than Kafka 2.6, truemirror cannot set quotas there: set \
+             mirror.quotas.sync = false",
         ),
         (Err(error), _) => note(Action::Unknown, &format!("the source: {error}")),
         (_, Err(error)) => note(Action::Unknown, &format!("the destination: {error}")),

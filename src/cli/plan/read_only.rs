@@ -57,14 +57,16 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
         Ok(None) => {
             rows.extend(mirrored.map(|(name, topic)| match topic.has_write_fence {
                 true => Row::new(mirror, WHAT, rule(name).to_string(), Action::Leave).remark(
-                    "the write fence of a switch; truemirror takes it over, and removes it when you stop the topic",
+                    "the write fence of a switch; truemirror takes it over, and removes it when \
+                     you stop the topic",
                 ),
                 false => new_row(mirror, name, &there, tools),
             }));
         }
         Ok(Some(message)) => {
             let message = format!(
-                "truemirror's principal is not a super user of the destination ({message}): truemirror does not deny Write"
+                "truemirror's principal is not a super user of the destination ({message}): \
+                 truemirror does not deny Write"
             );
             rows.extend(note(Action::Refused, &message));
         }
@@ -125,7 +127,8 @@ fn new_row(mirror: &str, topic: &Arc<str>, there: &BTreeSet<AclRule>, tools: &To
     let alone = if others.any(|other| other.is_about_topic(topic)) {
         ""
     } else {
-        "the first ACL of the topic: with allow.everyone.if.no.acl.found=true it also locks out readers; "
+        "the first ACL of the topic: with allow.everyone.if.no.acl.found=true it also locks out \
+         readers; "
     };
     let by_hand = tools.allow_writes(topic);
     Row::new(mirror, WHAT, rule.to_string(), Action::Create).remark(format!(
@@ -140,7 +143,8 @@ mod tests {
 
     use super::*;
 
-    const COMMAND: &str = "kafka-acls.sh --bootstrap-server b:9092 --remove --force --deny-principal 'User:*' --operation Write --topic t";
+    const COMMAND: &str = "kafka-acls.sh --bootstrap-server b:9092 --remove --force \
+                           --deny-principal 'User:*' --operation Write --topic t";
 
     fn tools() -> Tools {
         Tools::example(Side::Destination)

@@ -254,8 +254,8 @@ mod tests {
             ]
         );
         for wanted in [
-            "hold held config t message.timestamp.after.max.ms:  -> 9223372036854775807 (set back to the \
-             broker's default when you stop mirroring)",
+            "hold held config t message.timestamp.after.max.ms:  -> 9223372036854775807 (set back \
+             to the broker's default when you stop mirroring)",
             "hold held config t retention.ms:  -> -1 (set back to 1000 when you stop mirroring)",
         ] {
             assert!(rows.contains(&wanted.to_owned()), "{wanted} in {rows:#?}");
@@ -301,7 +301,8 @@ mod tests {
                 "widen partitions t: 2 -> 3 ()",
                 "remove config t flush.ms: 5 ->  ()",
                 "set config t segment.ms: 7 -> 60000 ()",
-                "hold held config t retention.ms: 604800000 -> -1 (set back to 1000 when you stop mirroring)",
+                "hold held config t retention.ms: 604800000 -> -1 (set back to 1000 when you stop \
+                 mirroring)",
             ]
         );
     }

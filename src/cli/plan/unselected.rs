@@ -18,12 +18,13 @@ pub(crate) fn rows(pair: &Pair<'_>) -> Vec<Row> {
     let (action, message) = match wanted.on_unselected {
         OnUnselected::Stop => (
             Action::Stop,
-            "a running process that reloads this file stops the topic for good, as truemirror stop does; to prevent that, set \
-             mirror.topics.on_unselected = \"keep\"",
+            "a running process that reloads this file stops the topic for good, as truemirror \
+             stop does; to prevent that, set mirror.topics.on_unselected = \"keep\"",
         ),
         OnUnselected::Keep => (
             Action::Leave,
-            "the copy stays read-only and gets no records until the topic is selected again; truemirror stop makes it writable",
+            "the copy stays read-only and gets no records until the topic is selected again; \
+             truemirror stop makes it writable",
         ),
     };
     let row = |name: &str| {

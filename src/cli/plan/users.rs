@@ -102,8 +102,8 @@ mod tests {
         assert_eq!(named, [("alice", wanted), ("bob", wanted)]);
         assert_eq!(
             rows[1].remark,
-            "kafka-configs.sh --bootstrap-server b:9092 --alter --entity-type users --entity-name bob --add-config \
-             'SCRAM-SHA-512=[password=PASSWORD]'"
+            "kafka-configs.sh --bootstrap-server b:9092 --alter --entity-type users --entity-name \
+             bob --add-config 'SCRAM-SHA-512=[password=PASSWORD]'"
         );
     }
 }

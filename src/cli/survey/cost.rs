@@ -224,8 +224,9 @@ impl Setup {
             );
             if *method == Method::Takeover && !self.has_takeover_table {
                 text.push_str(
-                    "\n[destination.takeover]\ncontrollers = [\"HOST:PORT\"]\nbroker_id = 900\nbind = \"IP:PORT\"\n\
-                     # needs the KRaft controllers of the destination: docs/reference/configuration.md#destinationtakeover",
+                    "\n[destination.takeover]\ncontrollers = [\"HOST:PORT\"]\nbroker_id = \
+                     900\nbind = \"IP:PORT\"\n# needs the KRaft controllers of the destination: \
+                     docs/reference/configuration.md#destinationtakeover",
                 );
             }
             text
@@ -260,7 +261,8 @@ impl Setup {
             let percent = topic.behind_horizon;
             if percent > 0 {
                 facts.push(format!(
-                    "holes in the last {percent} % of the offsets get control records, because {BEHIND_HORIZON}"
+                    "holes in the last {percent} % of the offsets get control records, because \
+                     {BEHIND_HORIZON}"
                 ));
             }
         }
@@ -273,11 +275,15 @@ impl Setup {
             let partition = part.partition;
             let offsets = part.stretch.missing;
             facts.push(format!(
-                "partition {partition} has {offsets} of these offsets, mirror.fill.prefix_limit is {}",
+                "partition {partition} has {offsets} of these offsets, mirror.fill.prefix_limit \
+                 is {}",
                 self.fill.prefix_limit
             ));
-            let raise = format!("raise mirror.fill.prefix_limit to {offsets}, or exclude the topic");
-            let takeover = faster.last().filter(|(method, _)| *method == Method::Takeover);
+            let raise =
+                format!("raise mirror.fill.prefix_limit to {offsets}, or exclude the topic");
+            let takeover = faster
+                .last()
+                .filter(|(method, _)| *method == Method::Takeover);
             match self.advice(takeover.copied().as_slice()) {
                 Some(advice) => format!("{advice}\nor {raise}"),
                 None => raise,
@@ -322,7 +328,8 @@ impl Setup {
             (Way::Control, _) => format!("truemirror fills {place} with control records"),
             (Way::Bulk, Kind::Prefix) => format!("truemirror fills {place} with empty records"),
             (Way::Bulk, Kind::Gap) => format!(
-                "truemirror fills {place} with empty records if no group reads the copies, else far more slowly"
+                "truemirror fills {place} with empty records if no group reads the copies, else \
+                 far more slowly"
             ),
             (Way::Bulk, Kind::Holes) => {
                 format!("truemirror fills {place} in bulk, and the cleaner removes the fillers")
@@ -335,8 +342,8 @@ impl Setup {
         let time = self.time(work);
         let known = (time >= NOTABLE).then(|| {
             format!(
-                "in total, the offsets without records of {} take about {} and {}, with brokers on {}. The time of the records comes on \
-                 top",
+                "in total, the offsets without records of {} take about {} and {}, with brokers \
+                 on {}. The time of the records comes on top",
                 counted(topics.len(), "topic"),
                 rough_time(time),
                 disk(work, "all replicas"),
@@ -425,7 +432,8 @@ mod tests {
                 Method::Append,
                 &prefixes,
                 [
-                    "12,000,000,000 offsets in front of the records of 6 partitions with empty records",
+                    "12,000,000,000 offsets in front of the records of 6 partitions with empty \
+                     records",
                     "about 20m and for a while up to 10.08 GB on 1 replica",
                     "method = \"takeover\" would take about 3s",
                 ],

@@ -98,8 +98,8 @@ pub(crate) async fn errors(
                 state.partitions
             ),
             format!(
-                "set state.partitions = {partitions} (the number never changes after the first start), or choose another name \
-                 with state.topic"
+                "set state.partitions = {partitions} (the number never changes after the first \
+                 start), or choose another name with state.topic"
             ),
         ));
     }
@@ -114,8 +114,9 @@ pub(crate) async fn errors(
         errors.push(SurveyError::new(
             format!("{name} has {key}={found}, the state topic needs {key}={wanted}"),
             format!(
-                "if no other program uses the topic: {} --alter --entity-type topics --entity-name \
-                 {name} --add-config {key}={wanted}; else choose another name with state.topic",
+                "if no other program uses the topic: {} --alter --entity-type topics \
+                 --entity-name {name} --add-config {key}={wanted}; else choose another name with \
+                 state.topic",
                 destination.tools.command("kafka-configs.sh")
             ),
         ));

@@ -182,8 +182,9 @@ async fn verify_mirror(
     let mut report = with_progress(&mirror.name, &progress, work).await?;
     if is_unread && !report.is_equal() {
         report.notes.push(format!(
-            "truemirror cannot read the topic {} of a cluster, so aborted transactions and retention of an old source count as differences, \
-             and so do the holes of a topic that is not compacted any more",
+            "truemirror cannot read the topic {} of a cluster, so aborted transactions and \
+             retention of an old source count as differences, and so do the holes of a topic that \
+             is not compacted any more",
             config.state.topic
         ));
     }

@@ -262,8 +262,8 @@ mod tests {
                 "orders-39: offset 123: the records differ in: value",
                 "source:      this",
                 "destination: that, producer id 9",
-                "mirror m: 40 partitions, 40,000 records (2.56 MB) in 1.5 s: 1 partitions different; \
-                 the destination is 7 offsets behind",
+                "mirror m: 40 partitions, 40,000 records (2.56 MB) in 1.5 s: 1 partitions \
+                 different; the destination is 7 offsets behind",
             ]
         );
     }

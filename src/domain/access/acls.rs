@@ -152,7 +152,8 @@ impl fmt::Display for AclRule {
         } = self;
         write!(
             f,
-            "{permission} {operation} on {resource_type} {resource_name} ({pattern_type}) for {principal} from {host}"
+            "{permission} {operation} on {resource_type} {resource_name} ({pattern_type}) for \
+             {principal} from {host}"
         )
     }
 }

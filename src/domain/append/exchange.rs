@@ -168,8 +168,8 @@ pub enum Comparison {
 pub enum AppendFailure {
     /// Another program wrote into the partition.
     #[error(
-        "destination changed by another writer at offset {expected}: our batch landed at offset {found}; \
-         stop the program that writes to this topic on the destination"
+        "destination changed by another writer at offset {expected}: our batch landed at offset \
+         {found}; stop the program that writes to this topic on the destination"
     )]
     ForeignWriter {
         /// The expected offset of our batch.
@@ -187,8 +187,9 @@ pub enum AppendFailure {
     },
     /// The batch is larger than the destination topic allows.
     #[error(
-        "batch at offset {offset} has {size_bytes} bytes, the destination topic's max.message.bytes is {limit_bytes}; \
-         raise max.message.bytes of the topic on the destination"
+        "batch at offset {offset} has {size_bytes} bytes, the destination topic's \
+         max.message.bytes is {limit_bytes}; raise max.message.bytes of the topic on the \
+         destination"
     )]
     TooLarge {
         /// First offset of the batch.
@@ -235,13 +236,15 @@ impl AppendFailure {
 fn fill_denial(offset: i64, code: i16) -> String {
     if code == UNSUPPORTED_VERSION {
         return format!(
-            "the destination does not support WriteTxnMarkers, which truemirror needs to fill offset {offset}; exclude \
-             the topic, or choose a destination with this request (Apache Kafka 2.8 or later)"
+            "the destination does not support WriteTxnMarkers, which truemirror needs to fill \
+             offset {offset}; exclude the topic, or choose a destination with this request \
+             (Apache Kafka 2.8 or later)"
         );
     }
     format!(
-        "offset {offset} needs a control batch and the destination refuses WriteTxnMarkers with error code {code}; \
-         grant ClusterAction on the destination cluster to truemirror's principal (from Kafka 3.8 on, Alter is enough)"
+        "offset {offset} needs a control batch and the destination refuses WriteTxnMarkers with \
+         error code {code}; grant ClusterAction on the destination cluster to truemirror's \
+         principal (from Kafka 3.8 on, Alter is enough)"
     )
 }
 

@@ -124,8 +124,9 @@ pub fn stopped_ends(topic: &[Shared], policy: OnDivergence) -> Option<Vec<(i32, 
 /// record of a stop.
 pub fn behind_stop(offset: i64) -> String {
     format!(
-        "the source ends at offset {offset}, where the destination has the control record of a stop; the partition becomes FAILED when the \
-         source gets a record there; on_divergence = \"truncate\" or \"recreate\" removes the control record"
+        "the source ends at offset {offset}, where the destination has the control record of a \
+         stop; the partition becomes FAILED when the source gets a record there; on_divergence = \
+         \"truncate\" or \"recreate\" removes the control record"
     )
 }
 

@@ -44,31 +44,37 @@ impl Names {
             Link::Mutual => return None,
             Link::Unreadable => (
                 format!(
-                    "truemirror has not read the topic {topic} of the source, so mirror {mirror} takes no turn and begins with no new topic"
+                    "truemirror has not read the topic {topic} of the source, so mirror {mirror} \
+                     takes no turn and begins with no new topic"
                 ),
                 "if the source answers, grant Read and Describe on this topic there".to_owned(),
             ),
             Link::NeverRan => (
                 format!(
-                    "the source has no record of mirror {pair}, so nothing continues a stopped topic"
+                    "the source has no record of mirror {pair}, so nothing continues a stopped \
+                     topic"
                 ),
                 format!(
-                    "run mirror {pair} beside the source, with the same state.topic; truemirror reverse prints its file"
+                    "run mirror {pair} beside the source, with the same state.topic; truemirror \
+                     reverse prints its file"
                 ),
             ),
             Link::OneSided => (
                 format!(
-                    "mirror {pair} does not name mirror {mirror} as its pair, so a topic that was stopped here waits for truemirror start"
+                    "mirror {pair} does not name mirror {mirror} as its pair, so a topic that was \
+                     stopped here waits for truemirror start"
                 ),
                 format!("set pair = \"{mirror}\" in the file of mirror {pair}"),
             ),
             Link::OtherCluster => (
                 format!(
-                    "mirror {pair} copies from another cluster than {}, so mirror {mirror} works without a pair",
+                    "mirror {pair} copies from another cluster than {}, so mirror {mirror} works \
+                     without a pair",
                     self.destination
                 ),
                 format!(
-                    "correct pair here, or mirror.source of mirror {pair}; if this cluster was built anew, set its new cluster_id there"
+                    "correct pair here, or mirror.source of mirror {pair}; if this cluster was \
+                     built anew, set its new cluster_id there"
                 ),
             ),
         })
@@ -95,7 +101,8 @@ impl Names {
                 format!("{source} does not have the topic, or mirror {mirror} does not select it")
             }
             Reason::TheirTurn => format!(
-                "it is the turn of mirror {pair}; mirror {mirror} continues when that has stopped the topic"
+                "it is the turn of mirror {pair}; mirror {mirror} continues when that has stopped \
+                 the topic"
             ),
             Reason::ActiveHere => {
                 format!("STOPPED, until mirror {pair} has had its turn, or until truemirror start")
@@ -105,20 +112,24 @@ impl Names {
                 self.choice(topics)
             ),
             Reason::Undecided => format!(
-                "both clusters have the topic, and no record says whose turn it is; if clients use {source}, run {}, else {}",
+                "both clusters have the topic, and no record says whose turn it is; if clients \
+                 use {source}, run {}, else {}",
                 start(mirror),
                 start(pair)
             ),
             Reason::Deleted => format!(
-                "the topic was deleted at {destination}, and truemirror does not create it from its copy; delete the copy, or run {}",
+                "the topic was deleted at {destination}, and truemirror does not create it from \
+                 its copy; delete the copy, or run {}",
                 start(mirror)
             ),
             Reason::OnlyAtStandby => format!(
-                "only {source} has the topic, and no command has sent its clients there; if they use {source}, run {}, else delete it",
+                "only {source} has the topic, and no command has sent its clients there; if they \
+                 use {source}, run {}, else delete it",
                 start(mirror)
             ),
             Reason::Empty => format!(
-                "the topic is empty at {source}, and no command has sent its clients there; the pair copies it from the cluster that has records"
+                "the topic is empty at {source}, and no command has sent its clients there; the \
+                 pair copies it from the cluster that has records"
             ),
         }
     }
@@ -133,9 +144,10 @@ impl Names {
             ..
         } = self;
         format!(
-            "move all clients to one cluster. To keep {source}, run truemirror start --mirror {mirror} --topics {topics}; to keep \
-             {destination}, run truemirror start --mirror {pair} --topics {topics}. The command first shows the records that it removes \
-             from the other cluster"
+            "move all clients to one cluster. To keep {source}, run truemirror start --mirror \
+             {mirror} --topics {topics}; to keep {destination}, run truemirror start --mirror \
+             {pair} --topics {topics}. The command first shows the records that it removes from \
+             the other cluster"
         )
     }
 
@@ -143,8 +155,9 @@ impl Names {
     pub fn refusal(&self) -> String {
         let pair = &self.pair;
         format!(
-            "mirror {pair} copies this topic in the other direction, or is beginning or ending its turn; to turn the direction, run \
-             truemirror switch --mirror {pair} at {}, where its processes must run",
+            "mirror {pair} copies this topic in the other direction, or is beginning or ending \
+             its turn; to turn the direction, run truemirror switch --mirror {pair} at {}, where \
+             its processes must run",
             self.source
         )
     }
@@ -243,13 +256,15 @@ impl Names {
             (_, []) => (
                 Some("source"),
                 format!(
-                    "The active cluster is {source}, the source of mirror {mirror}; mirror {pair} stands by."
+                    "The active cluster is {source}, the source of mirror {mirror}; mirror {pair} \
+                     stands by."
                 ),
             ),
             ([], _) => (
                 Some("destination"),
                 format!(
-                    "The active cluster is {destination}, the source of mirror {pair}; mirror {mirror} stands by."
+                    "The active cluster is {destination}, the source of mirror {pair}; mirror \
+                     {mirror} stands by."
                 ),
             ),
             _ => (
@@ -267,7 +282,8 @@ impl Names {
 /// Why a topic is refused that `mirror` copies in the other direction.
 pub fn mirror_loop(mirror: &str) -> String {
     format!(
-        "mirror loop: mirror {mirror} of the source cluster mirrors this topic from this destination; stop it there first"
+        "mirror loop: mirror {mirror} of the source cluster mirrors this topic from this \
+         destination; stop it there first"
     )
 }
 

@@ -55,14 +55,17 @@ impl OnDivergence {
     pub const fn remedy(self) -> &'static str {
         match self {
             Self::Fail => {
-                "do not delete the destination topic by hand, it can have records that the source lacks: set on_divergence = \"recreate\" or \
-                 \"truncate\", which save them first unless rescue = false, or remove the cause and run truemirror recover"
+                "do not delete the destination topic by hand, it can have records that the source \
+                 lacks: set on_divergence = \"recreate\" or \"truncate\", which save them first \
+                 unless rescue = false, or remove the cause and run truemirror recover"
             }
             Self::Recreate => {
-                "the destination topic is to be deleted and mirrored again (on_divergence = \"recreate\")"
+                "the destination topic is to be deleted and mirrored again (on_divergence = \
+                 \"recreate\")"
             }
             Self::Truncate => {
-                "the records that only the destination has are to be removed (on_divergence = \"truncate\")"
+                "the records that only the destination has are to be removed (on_divergence = \
+                 \"truncate\")"
             }
         }
     }
@@ -518,7 +521,8 @@ mod tests {
         };
         let recreate = Recreate;
         let plain = format!("differs; {}", recreate.remedy());
-        let released = "differs; delete the destination topic, then run truemirror recover --mirror m --topics t";
+        let released = "differs; delete the destination topic, then run truemirror recover \
+                        --mirror m --topics t";
         assert_eq!(reason(released, 5, recreate, Repair::Unhindered), plain);
         let waits = reason(&plain, 5, recreate, Repair::Waits("a"));
         assert_eq!(

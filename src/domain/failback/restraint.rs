@@ -48,19 +48,23 @@ impl Restraint {
                 "a client has written to the destination topic again since its last repair"
             }
             Self::NoCommand => {
-                return "no command has made the destination the standby of this topic, so the topic stays. If its clients use the \
-                        destination, run truemirror failover for it; else move its producers to the source, then run truemirror recover"
+                return "no command has made the destination the standby of this topic, so the \
+                        topic stays. If its clients use the destination, run truemirror failover \
+                        for it; else move its producers to the source, then run truemirror \
+                        recover"
                     .to_owned();
             }
             Self::Original(offsets) => {
                 return format!(
-                    "the destination topic is the original, and its copy was stopped with {offsets} offsets of the first copy missing. The \
-                     topic stays; to give it up for the incomplete copy, run truemirror recover"
+                    "the destination topic is the original, and its copy was stopped with \
+                     {offsets} offsets of the first copy missing. The topic stays; to give it up \
+                     for the incomplete copy, run truemirror recover"
                 );
             }
         };
         format!(
-            "{cause}. The topic stays; move its producers to the source, then run truemirror recover"
+            "{cause}. The topic stays; move its producers to the source, then run truemirror \
+             recover"
         )
     }
 }

@@ -85,12 +85,15 @@ impl RecordedFailure {
     /// then compares both logs again.
     pub fn of(failure: &AlignFailure, policy: OnDivergence) -> Self {
         match *failure {
-            AlignFailure::Undecided { last_stable_offset } if policy != OnDivergence::Fail => Self {
-                reason: Code::OpenTransaction.with(format!(
-                    "the destination holds an open transaction from offset {last_stable_offset} on, or did at the last comparison"
-                )),
-                diverged_at: Some(last_stable_offset),
-            },
+            AlignFailure::Undecided { last_stable_offset } if policy != OnDivergence::Fail => {
+                Self {
+                    reason: Code::OpenTransaction.with(format!(
+                        "the destination holds an open transaction from offset \
+                         {last_stable_offset} on, or did at the last comparison"
+                    )),
+                    diverged_at: Some(last_stable_offset),
+                }
+            }
             _ => Self {
                 reason: failure.reason(),
                 diverged_at: failure.diverged_at(),

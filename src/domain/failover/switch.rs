@@ -108,8 +108,8 @@ fn first(logs: &Logs, fits: impl Fn(&TopicPartition, &Ends) -> bool) -> Option<(
 
 fn undecided((names, ends): (String, &Ends)) -> String {
     format!(
-        "{names} has an open transaction or unreplicated records at the source from offset {}; end the transaction, or wait for its \
-         transaction.timeout.ms",
+        "{names} has an open transaction or unreplicated records at the source from offset {}; \
+         end the transaction, or wait for its transaction.timeout.ms",
         ends.stable
     )
 }

@@ -43,8 +43,9 @@ const REPLICA_LIMIT: Duration = Duration::from_secs(30);
 pub const ROLL_MS: i64 = 2;
 
 /// Why the holes behind the horizon get control records.
-pub const BEHIND_HORIZON: &str = "a bulk fill ends at the first record that has the latest timestamp of the log, lies in the \
-    future, or is younger than min.compaction.lag.ms";
+pub const BEHIND_HORIZON: &str = "a bulk fill ends at the first record that has the latest \
+                                  timestamp of the log, lies in the future, or is younger than \
+                                  min.compaction.lag.ms";
 
 /// The result of [`BulkTask::Check`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -373,10 +374,12 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         let run = self.run.as_ref().filter(|_| self.is_wanted)?;
         let wait = match (run.stage, run.goal, run.work) {
             (FillStage::Cleaning, _, _) if run.scans.is_some() => {
-                let absent = run.absent.map(|(broker, _)| Code::ReplicaHasFillers.with(format!(
-                    "waits for broker {broker}, which is not in sync and can have fillers; start it, or move its replica with \
-                     kafka-reassign-partitions.sh"
-                )));
+                let absent = run.absent.map(|(broker, _)| {
+                    Code::ReplicaHasFillers.with(format!(
+                        "waits for broker {broker}, which is not in sync and can have fillers; \
+                         start it, or move its replica with kafka-reassign-partitions.sh"
+                    ))
+                });
                 return run.scans.as_ref()?.reason(now).or(absent);
             }
             (_, Some(Goal { horizon: None, .. }), Work::Copies) => {
@@ -398,7 +401,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                 "waits for cleanup.policy=delete at the destination, to fill the holes"
             }
             (FillStage::Closing, _, _) if !run.is_confirmed => {
-                "has filled holes in bulk, and waits until no partition of the topic is filling, and the replicas show segment.ms=1"
+                "has filled holes in bulk, and waits until no partition of the topic is filling, \
+                 and the replicas show segment.ms=1"
             }
             _ => return None,
         };

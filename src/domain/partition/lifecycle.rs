@@ -19,12 +19,14 @@ use crate::topics::desired::TopicGate;
 
 /// The reason of a partition whose topic truemirror recreates because another partition of the
 /// topic differs.
-const WAITS_FOR_RECREATION: &str = "the destination topic is being deleted and created anew, because another partition of the topic differs \
-                                    from the source; truemirror then continues by itself";
+const WAITS_FOR_RECREATION: &str = "the destination topic is being deleted and created anew, \
+                                    because another partition of the topic differs from the \
+                                    source; truemirror then continues by itself";
 
 /// The same while truemirror removes the records that only the destination topic has.
-const WAITS_FOR_TRUNCATION: &str = "truemirror removes records that only the destination topic has, because another partition of the topic \
-                                    differs from the source; truemirror then continues by itself";
+const WAITS_FOR_TRUNCATION: &str = "truemirror removes records that only the destination topic \
+                                    has, because another partition of the topic differs from the \
+                                    source; truemirror then continues by itself";
 
 /// Most events have no effect, and an empty `Vec` allocates nothing.
 type Effects<T> = Vec<Effect<T>>;

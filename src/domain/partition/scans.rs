@@ -138,8 +138,9 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
         let error = error.map_or_else(String::new, |error| format!(" ({error})"));
         if replica.is_stuck {
             return Some(Code::CleanerStuck.with(format!(
-                "{what}, which is stuck: it has removed no filler at offset {position} for 10 minutes or more{error}; repair the cleaner \
-                 (see log-cleaner.log of the broker), or set mirror.fill.method = \"control-records\" and mirror the topic again"
+                "{what}, which is stuck: it has removed no filler at offset {position} for 10 \
+                 minutes or more{error}; repair the cleaner (see log-cleaner.log of the broker), \
+                 or set mirror.fill.method = \"control-records\" and mirror the topic again"
             )));
         }
         let first = self.range.start;

@@ -93,8 +93,10 @@ pub enum InitialCheck {
 pub enum AlignFailure {
     /// The destination has records of another program, and the source no longer has these offsets.
     #[error(
-        "the source starts at offset {source_start}, and the destination ends at {destination_end} with records of another origin, which \
-         cannot be compared; exclude the topic, or first save its records, then delete the destination topic and run truemirror recover"
+        "the source starts at offset {source_start}, and the destination ends at \
+         {destination_end} with records of another origin, which cannot be compared; exclude the \
+         topic, or first save its records, then delete the destination topic and run truemirror \
+         recover"
     )]
     NothingInCommon {
         /// First offset of the source.
@@ -105,8 +107,8 @@ pub enum AlignFailure {
     /// The destination has records that were not copied, and the source no longer has these
     /// offsets.
     #[error(
-        "the destination has records from offset {offset} on that are not known to be copied, and the source starts at offset \
-         {source_start}, so they cannot be compared"
+        "the destination has records from offset {offset} on that are not known to be copied, and \
+         the source starts at offset {source_start}, so they cannot be compared"
     )]
     NotCopied {
         /// The first of these records.
@@ -116,8 +118,8 @@ pub enum AlignFailure {
     },
     /// Records at the start of the destination log are missing.
     #[error(
-        "the destination starts at offset {destination_start}, the source at {source_start}: records were deleted on the \
-         destination"
+        "the destination starts at offset {destination_start}, the source at {source_start}: \
+         records were deleted on the destination"
     )]
     BeginningMissing {
         /// First offset of the source.
@@ -127,7 +129,8 @@ pub enum AlignFailure {
     },
     /// An open transaction at the destination.
     #[error(
-        "the destination holds an open transaction from offset {last_stable_offset} on; end this transaction, then run truemirror recover"
+        "the destination holds an open transaction from offset {last_stable_offset} on; end this \
+         transaction, then run truemirror recover"
     )]
     Undecided {
         /// The destination's last stable offset.
@@ -135,8 +138,8 @@ pub enum AlignFailure {
     },
     /// The destination has more offsets than the source.
     #[error(
-        "the destination is ahead: the source ends at offset {source_end}, the destination at {destination_end}; producer id {producer_id} \
-         wrote offset {source_end} there"
+        "the destination is ahead: the source ends at offset {source_end}, the destination at \
+         {destination_end}; producer id {producer_id} wrote offset {source_end} there"
     )]
     Ahead {
         /// Next offset of the source.
@@ -148,8 +151,8 @@ pub enum AlignFailure {
     },
     /// The destination is ahead only by the control records of a stop.
     #[error(
-        "the destination is ahead: the source ends at offset {source_end}, where the destination has the control record of a stop, so the \
-         next record of the source cannot be copied"
+        "the destination is ahead: the source ends at offset {source_end}, where the destination \
+         has the control record of a stop, so the next record of the source cannot be copied"
     )]
     AheadByStop {
         /// Next offset of the source.
@@ -157,8 +160,9 @@ pub enum AlignFailure {
     },
     /// The records differ.
     #[error(
-        "source and destination differ at offset {offset}: source has {source_has}, destination has {destination_has} \
-         written by producer id {producer_id}; stop the program that writes there"
+        "source and destination differ at offset {offset}: source has {source_has}, destination \
+         has {destination_has} written by producer id {producer_id}; stop the program that writes \
+         there"
     )]
     Differs {
         /// First offset that differs.
@@ -172,14 +176,15 @@ pub enum AlignFailure {
     },
     /// In a compacted topic, more keys differ than the comparison can remember.
     #[error(
-        "source and destination cannot be compared: too many keys of this compacted topic exist on one side only; exclude the topic, or \
-         first save its records, then delete the destination topic and run truemirror recover"
+        "source and destination cannot be compared: too many keys of this compacted topic exist \
+         on one side only; exclude the topic, or first save its records, then delete the \
+         destination topic and run truemirror recover"
     )]
     TooManyKeys,
     /// Another producer wrote equal records above ours.
     #[error(
-        "destination changed by another writer at offset {offset}: producer id {producer_id} wrote the batch there, not this mirror; stop \
-         the program that writes there"
+        "destination changed by another writer at offset {offset}: producer id {producer_id} \
+         wrote the batch there, not this mirror; stop the program that writes there"
     )]
     ForeignWriter {
         /// First offset of the batch.

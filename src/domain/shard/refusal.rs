@@ -30,8 +30,8 @@ pub enum Refusal {
     UnknownMirror,
     /// The mirror has no record: it was deleted or has not begun.
     #[error(
-        "the mirror was deleted or has not begun yet. It begins with all topics of its configuration when its source answers. After a \
-         deletion, restart its processes first"
+        "the mirror was deleted or has not begun yet. It begins with all topics of its \
+         configuration when its source answers. After a deletion, restart its processes first"
     )]
     NotBegun,
     /// The mirror does not have the topic.
@@ -42,7 +42,8 @@ pub enum Refusal {
     OtherMirror(Arc<str>),
     /// The topic changed after the request was checked.
     #[error(
-        "the desired state of the topic changed in the meantime; check with truemirror describe and try again"
+        "the desired state of the topic changed in the meantime; check with truemirror describe \
+         and try again"
     )]
     Overtaken,
     /// A topic that is to be stopped cannot be paused.
@@ -56,8 +57,8 @@ pub enum Refusal {
     NotStopped,
     /// The mirror has a topic whose stop is not complete.
     #[error(
-        "topic {0} is not completely stopped: it is still mirrored, has held configs, or has the ACL that denies Write; stop all topics \
-         of the mirror first"
+        "topic {0} is not completely stopped: it is still mirrored, has held configs, or has the \
+         ACL that denies Write; stop all topics of the mirror first"
     )]
     NotEmpty(Arc<str>),
     /// The refusal of another process that coordinates the state.

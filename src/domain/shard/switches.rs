@@ -43,7 +43,8 @@ impl Draft<'_> {
         let mut named = options.names.iter();
         if let Some(name) = named.find(|name| self.topic(mirror, name).is_none()) {
             return Err(format!(
-                "topic {name} is not part of this mirror; if its clients use the source, first run truemirror start --mirror {mirror} --topics {name}"
+                "topic {name} is not part of this mirror; if its clients use the source, first \
+                 run truemirror start --mirror {mirror} --topics {name}"
             ));
         }
         let mut selected = Selected::default();
@@ -64,7 +65,9 @@ impl Draft<'_> {
             let theirs = &running.options;
             if (&theirs.names, &theirs.patterns) != (&options.names, &options.patterns) {
                 return Err(
-                    "a switch of other topics runs; wait for its end, which truemirror describe shows".to_owned(),
+                    "a switch of other topics runs; wait for its end, which truemirror describe \
+                     shows"
+                        .to_owned(),
                 );
             }
             selected.id = running.id;

@@ -76,8 +76,8 @@ pub struct LateWrites {
 impl LateWrites {
     /// The remedy. Its command lacks mirror and topic.
     #[doc(hidden)]
-    pub const REMEDY: &str = "move the producers to the destination; if the source stays in use on purpose, truemirror recover \
-                                     acknowledges this";
+    pub const REMEDY: &str = "move the producers to the destination; if the source stays in use \
+                              on purpose, truemirror recover acknowledges this";
 }
 
 impl fmt::Display for LateWrites {

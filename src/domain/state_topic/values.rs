@@ -230,8 +230,8 @@ impl DataLoss {
         });
         let uncertain = self.uncertain_from.map(|from| {
             format!(
-                "the copy may have missed deletions from offset {from} on, because it lagged for longer than delete.retention.ms of the \
-                 source"
+                "the copy may have missed deletions from offset {from} on, because it lagged for \
+                 longer than delete.retention.ms of the source"
             )
         });
         let message: Vec<String> = gap.into_iter().chain(uncertain).collect();

@@ -21,13 +21,15 @@ const CHUNKS: usize = 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Unserved {
     #[error(
-        "the log of broker {broker} ends at the unexpected offset {offset}: stop the program that writes to it"
+        "the log of broker {broker} ends at the unexpected offset {offset}: stop the program that \
+         writes to it"
     )]
     Elsewhere { broker: BrokerId, offset: i64 },
     #[error("another election came in between")]
     Reelected,
     #[error(
-        "the brokers have not fetched from truemirror in time: check that they reach the address of [destination.takeover]"
+        "the brokers have not fetched from truemirror in time: check that they reach the address \
+         of [destination.takeover]"
     )]
     Late,
     #[error("this process may not write to it any more")]

@@ -46,7 +46,8 @@ impl Rates {
 
     pub fn found(self) -> String {
         format!(
-            "the source gets about {} transactions a second in this partition, and the destination takes about {}",
+            "the source gets about {} transactions a second in this partition, and the \
+             destination takes about {}",
             self.source, self.destination
         )
     }
@@ -54,10 +55,12 @@ impl Rates {
     pub const fn remedy(method: Method) -> &'static str {
         match method {
             Method::Takeover => {
-                "takeovers limit the lag; for fewer of them, let the producers commit less often (commit.interval.ms)"
+                "takeovers limit the lag; for fewer of them, let the producers commit less often \
+                 (commit.interval.ms)"
             }
             Method::Append | Method::ControlRecords => {
-                "let the producers commit less often (commit.interval.ms), or set mirror.fill.method = \"takeover\""
+                "let the producers commit less often (commit.interval.ms), or set \
+                 mirror.fill.method = \"takeover\""
             }
         }
     }

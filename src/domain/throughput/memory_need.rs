@@ -45,7 +45,8 @@ pub fn memory_need(round_trip: Duration, limit_bytes: usize, mirrors: usize) -> 
     Some(MemoryNeed {
         bytes_per_second,
         found: format!(
-            "limits.memory = \"{}\"{shared} keeps a backlog below {} MB/s at a round trip of {millis} ms to the source",
+            "limits.memory = \"{}\"{shared} keeps a backlog below {} MB/s at a round trip of \
+             {millis} ms to the source",
             size(limit_bytes),
             bytes_per_second.div_ceil(1_000_000),
         ),
@@ -98,7 +99,8 @@ mod tests {
         ] {
             let need = memory_need(Duration::from_millis(100), limit_bytes, mirrors).unwrap();
             let wanted = format!(
-                "limits.memory = {limit} keeps a backlog below {rate} MB/s at a round trip of 100 ms to the source"
+                "limits.memory = {limit} keeps a backlog below {rate} MB/s at a round trip of 100 \
+                 ms to the source"
             );
             assert_eq!(need.found, wanted);
         }

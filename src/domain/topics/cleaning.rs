@@ -317,7 +317,8 @@ mod tests {
     fn keys_that_a_stage_does_not_set_get_their_usual_values() {
         let closing = values(stage_configs(FillStage::Closing));
         let usual = values(&[(POLICY, COMPACTED), (COMPACTION_LAG, "5000")]);
-        let back = "min.cleanable.dirty.ratio= min.compaction.lag.ms=5000 segment.ms= file.delete.delay.ms=";
+        let back = "min.cleanable.dirty.ratio= min.compaction.lag.ms=5000 segment.ms= \
+                    file.delete.delay.ms=";
         for (stage, own, expected) in [
             (
                 FillStage::Filling,

@@ -181,12 +181,13 @@ pub fn another_source(
 ) -> Option<String> {
     match (configured, begun_with) {
         (Some(wanted), _) if wanted != found => Some(format!(
-            "the source is cluster {found}, but mirror.source.cluster_id is {wanted}; correct one of bootstrap_servers and \
-             cluster_id in [mirror.source]"
+            "the source is cluster {found}, but mirror.source.cluster_id is {wanted}; correct one \
+             of bootstrap_servers and cluster_id in [mirror.source]"
         )),
         (None, Some(begun_with)) if begun_with != found => Some(format!(
-            "the source is cluster {found}, but this mirror began with cluster {begun_with}; to accept the new cluster, set \
-             mirror.source.cluster_id = \"{found}\", else correct mirror.source.bootstrap_servers"
+            "the source is cluster {found}, but this mirror began with cluster {begun_with}; to \
+             accept the new cluster, set mirror.source.cluster_id = \"{found}\", else correct \
+             mirror.source.bootstrap_servers"
         )),
         _ => None,
     }
@@ -195,8 +196,8 @@ pub fn another_source(
 /// The reason to refuse a topic that another mirror has.
 pub fn refused_for(mirror: &str) -> String {
     format!(
-        "mirror {mirror} mirrors this topic; exclude it from one of both mirrors (mirror.topics.exclude), or stop it there and start it \
-         here"
+        "mirror {mirror} mirrors this topic; exclude it from one of both mirrors \
+         (mirror.topics.exclude), or stop it there and start it here"
     )
 }
 
@@ -204,8 +205,9 @@ pub fn refused_for(mirror: &str) -> String {
 /// now.
 pub fn belongs_to_its_owner(mirror: &str, topic: &str, stopped_by: &str) -> String {
     format!(
-        "mirror {stopped_by} has stopped this topic, and clients can use it now; exclude it here (mirror.topics.exclude), or let this \
-         mirror take it over: truemirror start --mirror {mirror} --topics {topic}"
+        "mirror {stopped_by} has stopped this topic, and clients can use it now; exclude it here \
+         (mirror.topics.exclude), or let this mirror take it over: truemirror start --mirror \
+         {mirror} --topics {topic}"
     )
 }
 
@@ -219,9 +221,10 @@ pub fn next_step(source: i32, destination: Option<i32>) -> Step {
         Some(found) if found == source => Step::Nothing,
         Some(found) => Step::Refuse {
             reason: format!(
-                "the destination topic has {found} partitions, the source's has {source}: add partitions at the source, or exclude the \
-                 topic, or first save its records and then delete the destination topic. If the deleted topic returns at once, a client creates \
-                 it (auto.create.topics.enable): stop that client first"
+                "the destination topic has {found} partitions, the source's has {source}: add \
+                 partitions at the source, or exclude the topic, or first save its records and \
+                 then delete the destination topic. If the deleted topic returns at once, a \
+                 client creates it (auto.create.topics.enable): stop that client first"
             ),
         },
     }

@@ -169,8 +169,9 @@ fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<Arc<str>> {
 }
 
 /// Follows the news that a fence is gone.
-pub const KEEP_FENCE: &str = "If a program manages the ACLs of that cluster, let it ignore the denied principals (Strimzi's User \
-    Operator: STRIMZI_IGNORED_USERS_PATTERN, with [*] for User:*)";
+pub const KEEP_FENCE: &str = "If a program manages the ACLs of that cluster, let it ignore the \
+                              denied principals (Strimzi's User Operator: \
+                              STRIMZI_IGNORED_USERS_PATTERN, with [*] for User:*)";
 
 #[cfg(test)]
 mod tests {

@@ -25,7 +25,8 @@ const RETURN_LIMIT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The consequence of an epoch that is too low.
-const NOT_RAISED: &str = "leader epochs are not raised, and the stop goes on: restart the consumers, or they may skip or repeat records";
+const NOT_RAISED: &str = "leader epochs are not raised, and the stop goes on: restart the \
+                          consumers, or they may skip or repeat records";
 
 type Origins = BTreeMap<Arc<str>, Vec<Origin>>;
 

@@ -349,8 +349,9 @@ fn log_news(mirror: &str, topic: &str, watched: &Watched) {
             mirror,
             topic,
             records = watched.old_tail,
-            "the source answers again, and has records of this stopped topic that the destination lacks; truemirror does not copy them; \
-             on_divergence of the way back decides about them"
+            "the source answers again, and has records of this stopped topic that the destination \
+             lacks; truemirror does not copy them; on_divergence of the way back decides about \
+             them"
         );
     }
     match (watched.record.late_writes(), watched.watch.late_writes()) {

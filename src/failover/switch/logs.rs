@@ -228,7 +228,8 @@ impl Switcher {
                 }
                 _ if value.fill_stage != FillStage::None => {
                     return Err(Event::Obstacle(format!(
-                        "{name} still has fillers that consumers would see; switch when truemirror describe shows it as MIRRORING"
+                        "{name} still has fillers that consumers would see; switch when \
+                         truemirror describe shows it as MIRRORING"
                     )));
                 }
                 PartitionState::Unknown => listed.lacking.push(name),

@@ -22,12 +22,13 @@ impl Switcher {
         let groups = match self.uncopied_groups(topics).await {
             Ok(groups) if groups.is_empty() => None,
             Ok(groups) => Some(format!(
-                "[mirror.groups] leaves out {}, so the destination lacks offsets of these groups. Their consumers apply \
-                 auto.offset.reset, and by default skip to the end",
+                "[mirror.groups] leaves out {}, so the destination lacks offsets of these groups. \
+                 Their consumers apply auto.offset.reset, and by default skip to the end",
                 abridged(&groups, 5)
             )),
             Err(error) => Some(format!(
-                "truemirror cannot check the offsets of the groups that [mirror.groups] leaves out: {error}"
+                "truemirror cannot check the offsets of the groups that [mirror.groups] leaves \
+                 out: {error}"
             )),
         };
         self.recorded_loss(topics)

@@ -292,7 +292,8 @@ impl Run<'_> {
             Ok(None) => {}
             Ok(Some(warning)) => self.warn(warning),
             Err(reason) => self.warn(format!(
-                "the copy was complete at the stop, but later writes to the source are unknown: {reason}"
+                "the copy was complete at the stop, but later writes to the source are unknown: \
+                 {reason}"
             )),
         }
         self.record(SwitchStep::Done, None).await?;
@@ -358,8 +359,8 @@ impl Run<'_> {
         let late = Box::pin(self.without_copies(grown)).await?;
         Ok(late.first().map(|(name, offset)| {
             format!(
-                "the source has got records after the stop, in {name} from offset {offset} and in {} more partitions. The destination \
-                 does not have them; stop their producer",
+                "the source has got records after the stop, in {name} from offset {offset} and in \
+                 {} more partitions. The destination does not have them; stop their producer",
                 late.len().saturating_sub(1)
             )
         }))
@@ -419,13 +420,15 @@ impl Run<'_> {
             let failure = match timeout(LIFT, switcher.fence.lift(&mirrored)).await {
                 Ok(lifted) => lifted.err().map(|error| chain(&error).to_string()),
                 Err(_) => Some(format!(
-                    "the source does not respond. truemirror describe --mirror {} prints the command that removes the fence",
+                    "the source does not respond. truemirror describe --mirror {} prints the \
+                     command that removes the fence",
                     context.mirror
                 )),
             };
             if let Some(failure) = failure {
                 self.warn(format!(
-                    "the source may still deny writes; truemirror retries to lift the write fence: {failure}"
+                    "the source may still deny writes; truemirror retries to lift the write \
+                     fence: {failure}"
                 ));
             }
         }

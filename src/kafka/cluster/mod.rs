@@ -140,8 +140,9 @@ pub enum ClusterError {
     /// The cluster closes every connection at its first request. A listener that asks for a login
     /// does this (Kafka's `SaslServerAuthenticator`).
     #[error(
-        "the {side} cluster closes connections at their first request: its listener probably asks for a login, set protocol to \
-         SASL_PLAINTEXT or SASL_SSL, or use the port of a listener without SASL"
+        "the {side} cluster closes connections at their first request: its listener probably asks \
+         for a login, set protocol to SASL_PLAINTEXT or SASL_SSL, or use the port of a listener \
+         without SASL"
     )]
     ClosedAtOnce {
         /// The role of the cluster.

@@ -267,8 +267,8 @@ mod tests {
     fn commands_name_our_principal() {
         assert_eq!(
             tools("b:9092", "").grant(&["Read", "Write"], &["--topic", "t"]),
-            "kafka-acls.sh --bootstrap-server b:9092 --add --allow-principal User:ANONYMOUS --operation Read --operation \
-             Write --topic t"
+            "kafka-acls.sh --bootstrap-server b:9092 --add --allow-principal User:ANONYMOUS \
+             --operation Read --operation Write --topic t"
         );
         let login =
             "protocol = \"SASL_PLAINTEXT\"\nusername = \"o'hara at work\"\npassword_env = \"P\"";
@@ -276,11 +276,13 @@ mod tests {
             tools("b:9092", login).grant(&["Alter"], &["--cluster"]),
             r"kafka-acls.sh --bootstrap-server b:9092 --command-config admin-b-9092.properties --add --allow-principal 'User:o'\''hara at work' --operation Alter --cluster"
         );
-        let token = "protocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_token_file = \"t\"";
+        let token = "protocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \
+                     \"OAUTHBEARER\"\noauth_token_file = \"t\"";
         assert_eq!(
             tools("[::1]:9092", token).grant(&["Read"], &["--group", "*"]),
-            "kafka-acls.sh --bootstrap-server '[::1]:9092' --command-config admin---1-9092.properties --add --allow-principal \
-             \"User:${KAFKA_USER:?}\" --operation Read --group '*'"
+            "kafka-acls.sh --bootstrap-server '[::1]:9092' --command-config \
+             admin---1-9092.properties --add --allow-principal \"User:${KAFKA_USER:?}\" \
+             --operation Read --group '*'"
         );
     }
 

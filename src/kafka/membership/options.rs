@@ -99,8 +99,8 @@ impl StateTopicName {
 pub enum GroupError {
     /// Another process with our id is running.
     #[error(
-        "another process with group.member_id {sidecar_id:?} works in group {group_id:?} and answers at {address}; stop it, or set another \
-         group.member_id for this one"
+        "another process with group.member_id {sidecar_id:?} works in group {group_id:?} and \
+         answers at {address}; stop it, or set another group.member_id for this one"
     )]
     Twin {
         /// The group.
@@ -112,8 +112,9 @@ pub enum GroupError {
     },
     /// Another process has joined with our id and taken our place.
     #[error(
-        "another process with group.member_id {sidecar_id:?} joined group {group_id:?} and took over the partitions of this process; stop \
-         one of the two processes, or give one of them another group.member_id"
+        "another process with group.member_id {sidecar_id:?} joined group {group_id:?} and took \
+         over the partitions of this process; stop one of the two processes, or give one of them \
+         another group.member_id"
     )]
     Fenced {
         /// The group.
@@ -143,7 +144,8 @@ pub enum GroupError {
 fn hint(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::INVALID_SESSION_TIMEOUT => {
-            "; the session timeout must lie between the broker's group.min.session.timeout.ms and group.max.session.timeout.ms"
+            "; the session timeout must lie between the broker's group.min.session.timeout.ms and \
+             group.max.session.timeout.ms"
         }
         ErrorCode::INCONSISTENT_GROUP_PROTOCOL => {
             "; others use this group id: choose one that is truemirror's alone"

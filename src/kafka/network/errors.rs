@@ -231,8 +231,8 @@ pub enum ConnectError {
     },
     /// The broker did not answer the first message of the TLS handshake.
     #[error(
-        "{address} did not answer the TLS handshake within {after:?}: it probably does not speak TLS there; set protocol to the \
-         same without SSL, or use the port of its SSL listener"
+        "{address} did not answer the TLS handshake within {after:?}: it probably does not speak \
+         TLS there; set protocol to the same without SSL, or use the port of its SSL listener"
     )]
     NoHandshake {
         /// The address of the broker.
@@ -251,9 +251,10 @@ pub enum ConnectError {
     },
     /// A broker of another cluster answers. No more requests are sent to it.
     #[error(
-        "{address} belongs to cluster {found}, not to cluster {expected}: correct advertised.listeners of the broker that has this \
-         address, or the bootstrap server, or the proxy that forwards the address. If the cluster was built anew, set its \
-         cluster_id = \"{found}\" in the configuration, and restart the processes beside it"
+        "{address} belongs to cluster {found}, not to cluster {expected}: correct \
+         advertised.listeners of the broker that has this address, or the bootstrap server, or \
+         the proxy that forwards the address. If the cluster was built anew, set its cluster_id = \
+         \"{found}\" in the configuration, and restart the processes beside it"
     )]
     AnotherCluster {
         /// The address of the broker.
@@ -305,7 +306,8 @@ pub enum LoginError {
     Token(#[source] Arc<TokenError>),
     /// The listener does not ask for a login.
     #[error(
-        "the listener there does not ask for a login: set protocol to the same without SASL_, or use the port of its SASL listener"
+        "the listener there does not ask for a login: set protocol to the same without SASL_, or \
+         use the port of its SASL listener"
     )]
     NotAsked,
     /// The broker does not offer the configured mechanism.
@@ -321,8 +323,8 @@ pub enum LoginError {
     },
     /// The broker refused the login.
     #[error(
-        "{mechanism} login as {user:?} was refused{words}: check the user name, the secret, and that the user has credentials \
-         for {mechanism} at the broker"
+        "{mechanism} login as {user:?} was refused{words}: check the user name, the secret, and \
+         that the user has credentials for {mechanism} at the broker"
     )]
     Refused {
         /// The mechanism.

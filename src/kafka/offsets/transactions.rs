@@ -268,8 +268,8 @@ async fn open_at(
 /// Says that the cluster waits for this marker, and what ends the wait.
 pub fn awaited(cluster: &Cluster, marker: &PendingMarker) -> String {
     format!(
-        "transactional.id {} has an open transaction in topic {} at the {} (partition {}); end the transaction, or wait for its \
-         transaction.timeout.ms",
+        "transactional.id {} has an open transaction in topic {} at the {} (partition {}); end \
+         the transaction, or wait for its transaction.timeout.ms",
         in_prose(&marker.transactional_id),
         marker.partition.topic,
         cluster.side(),

@@ -89,7 +89,8 @@ pub async fn obstacle(
             Ok(()) => {}
             Err(error) if is_lasting(&error) => {
                 return Ok(Some(format!(
-                    "the destination refuses the topic configs that make its cleaner remove fillers: {}",
+                    "the destination refuses the topic configs that make its cleaner remove \
+                     fillers: {}",
                     message(error)
                 )));
             }

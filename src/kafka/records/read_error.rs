@@ -17,7 +17,8 @@ use crate::network::connection::RequestError;
 pub enum ReadError {
     /// The log does not contain the offset: it was removed, or not written yet.
     #[error(
-        "{partition}: offset {position} is not in the log, which spans {log_start} to {high_watermark}"
+        "{partition}: offset {position} is not in the log, which spans {log_start} to \
+         {high_watermark}"
     )]
     OutOfRange {
         /// The partition.
@@ -31,7 +32,8 @@ pub enum ReadError {
     },
     /// Consumers cannot read the end of the range yet, and the time limit is over.
     #[error(
-        "{partition}: consumers can read offsets below {watermark}, but not yet {end}; truemirror read up to {position}"
+        "{partition}: consumers can read offsets below {watermark}, but not yet {end}; truemirror \
+         read up to {position}"
     )]
     NotYet {
         /// The partition.

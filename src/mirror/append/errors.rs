@@ -137,16 +137,18 @@ fn remedy(code: ErrorCode, tools: &Tools, topic: &str) -> String {
             "raise max.message.bytes of the topic on the destination"
         }
         ErrorCode::INVALID_RECORD => {
-            "in a compacted destination topic records need keys: set cleanup.policy=delete on the destination topic, or exclude the \
-             topic; if the destination topic is not compacted, the record is damaged at the source"
+            "in a compacted destination topic records need keys: set cleanup.policy=delete on the \
+             destination topic, or exclude the topic; if the destination topic is not compacted, \
+             the record is damaged at the source"
         }
         ErrorCode::INVALID_TIMESTAMP => {
-            "set message.timestamp.before.max.ms and message.timestamp.after.max.ms of the topic on the destination to \
-             9223372036854775807"
+            "set message.timestamp.before.max.ms and message.timestamp.after.max.ms of the topic \
+             on the destination to 9223372036854775807"
         }
         ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
             return format!(
-                "{}; with mirror.read_only = \"acl\", also add the principal to super.users of all destination brokers",
+                "{}; with mirror.read_only = \"acl\", also add the principal to super.users of \
+                 all destination brokers",
                 tools.remedy(&["Write"], &["--topic", topic])
             );
         }
@@ -154,7 +156,8 @@ fn remedy(code: ErrorCode, tools: &Tools, topic: &str) -> String {
             return tools.remedy(&["IdempotentWrite"], &["--cluster"]);
         }
         ErrorCode::POLICY_VIOLATION => {
-            "a policy of the destination brokers forbids the batch; ask the administrators of these brokers"
+            "a policy of the destination brokers forbids the batch; ask the administrators of \
+             these brokers"
         }
         _ => "look at the destination broker's log",
     };

@@ -162,7 +162,8 @@ fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
         .upstream
         .filling(partition.name(), partition.source_topic_id())?;
     Some(format!(
-        "mirror {mirror} copies into the source, and the partition is not MIRRORING there yet; wait, or stop that mirror"
+        "mirror {mirror} copies into the source, and the partition is not MIRRORING there yet; \
+         wait, or stop that mirror"
     ))
 }
 
@@ -273,7 +274,8 @@ fn evaluate(
                 };
             }
             format!(
-                "{failure}, or the new leader at the source does not know yet that the source removed these records"
+                "{failure}, or the new leader at the source does not know yet that the source \
+                 removed these records"
             )
         }
         Alignment::InUse { offset, reason } => {

@@ -185,8 +185,9 @@ fn evaluate(
         );
     }
     let reason = Code::VerificationFailed.with(format!(
-        "the copy is not equal to the source at offset {offset}: {}; source: {}; destination: {}; to mirror the topic again, \
-         first save the records that only the destination has, then delete the destination topic and run truemirror recover",
+        "the copy is not equal to the source at offset {offset}: {}; source: {}; destination: {}; \
+         to mirror the topic again, first save the records that only the destination has, then \
+         delete the destination topic and run truemirror recover",
         difference.reason,
         difference.source.as_deref().unwrap_or("unknown"),
         difference.destination.as_deref().unwrap_or("unknown"),

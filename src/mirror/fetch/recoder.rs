@@ -331,13 +331,15 @@ fn entries(
 fn unreadable(error: Option<&RecodeError>) -> String {
     let advice = match error {
         Some(RecodeError::Read(RecordsError::TooLarge { .. })) => {
-            "raise limits.memory, which limits the size of a decompressed batch, and restart the process"
+            "raise limits.memory, which limits the size of a decompressed batch, and restart the \
+             process"
         }
         Some(RecodeError::Read(_)) => "is the source log damaged?",
         Some(RecodeError::Write { .. }) | None => "exclude the topic",
     };
     Code::RecodeFailed.with(format!(
-        "truemirror must encode a batch again, because the batch lacks offsets or the source broker set its timestamps: {}; {advice}",
+        "truemirror must encode a batch again, because the batch lacks offsets or the source \
+         broker set its timestamps: {}; {advice}",
         error.map_or_else(
             || "the codec panicked".to_owned(),
             |error| chain(error).to_string()

@@ -171,8 +171,8 @@ fn diverged(
         return partition.drive(effects, AppendMachine::leader_moved);
     }
     let reason = Code::SourceLogReplaced.with(format!(
-        "the source's log was replaced from offset {end} on: epoch {epoch} ends there at the source, but truemirror copied records up to \
-         offset {} of epoch {}",
+        "the source's log was replaced from offset {end} on: epoch {epoch} ends there at the \
+         source, but truemirror copied records up to offset {} of epoch {}",
         offset.saturating_sub(1),
         partition.queue().reading().epoch
     ));
@@ -208,7 +208,8 @@ pub(crate) fn source_log_read(
         partition.bridge_gap(start, cx, effects);
     } else if end < offset && !fetch_queue_again(partition, effects) {
         let reason = Code::SourceLogReplaced.with(format!(
-            "the source's log ends at offset {end}, but truemirror copied records up to offset {}: the log was replaced or lost its tail",
+            "the source's log ends at offset {end}, but truemirror copied records up to offset \
+             {}: the log was replaced or lost its tail",
             offset.saturating_sub(1)
         ));
         partition.fail(

@@ -38,8 +38,9 @@ impl Partition {
 
         if cx.parts.config.policy.on_gap == OnGap::Fail {
             let reason = Code::Gap.with(format!(
-                "the source removed offsets {from} to {last} before truemirror copied them (the source's log starts at {start}); to go on \
-                 without these records, set mirror.policy.on_gap = \"fill\", then run truemirror recover"
+                "the source removed offsets {from} to {last} before truemirror copied them (the \
+                 source's log starts at {start}); to go on without these records, set \
+                 mirror.policy.on_gap = \"fill\", then run truemirror recover"
             ));
             self.fail("gap", reason, Cause::Permanent, cx, effects);
             return false;
@@ -100,9 +101,10 @@ impl Partition {
         let from = self.machine.acknowledged_end();
         if cx.parts.config.policy.on_gap == OnGap::Fail {
             let reason = Code::MissedDeletions.with(format!(
-                "the copy lagged by {behind} at offset {from}, but the source keeps deletions for only {kept} (delete.retention.ms): some \
-                 may have been missed; to go on, set mirror.policy.on_gap = \"fill\", then run truemirror recover, or mirror the topic \
-                 again"
+                "the copy lagged by {behind} at offset {from}, but the source keeps deletions for \
+                 only {kept} (delete.retention.ms): some may have been missed; to go on, set \
+                 mirror.policy.on_gap = \"fill\", then run truemirror recover, or mirror the \
+                 topic again"
             ));
             return self.fail("uncertain", reason, Cause::Permanent, cx, effects);
         }

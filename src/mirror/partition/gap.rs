@@ -99,7 +99,8 @@ impl Partition {
         if self.stopped_in_gap().is_some() {
             return Some(match is_refused {
                 true => Code::GapNotRemoved.with(format!(
-                    "cannot remove the empty records of a gap, because {REFUSED}; grant Delete on the topic"
+                    "cannot remove the empty records of a gap, because {REFUSED}; grant Delete on \
+                     the topic"
                 )),
                 false => "removes the empty records of a gap".to_owned(),
             });
@@ -130,8 +131,8 @@ impl Partition {
             now.saturating_duration_since(since),
         );
         Some(Code::SlowGap.with(format!(
-            "{filling}; this gap takes control records, which are slow, because {cause}; to fill it faster, {remedy}, or set \
-             mirror.fill.method = \"takeover\""
+            "{filling}; this gap takes control records, which are slow, because {cause}; to fill \
+             it faster, {remedy}, or set mirror.fill.method = \"takeover\""
         )))
     }
 }

@@ -71,11 +71,13 @@ impl LeftBehind {
                 None,
             ),
             Shortfall::NeverMirroring => (
-                "stopping before the partition was MIRRORING; the copy may lack records of the source",
+                "stopping before the partition was MIRRORING; the copy may lack records of the \
+                 source",
                 None,
             ),
             Shortfall::Undecided => (
-                "stopping without the records from the last stable offset on; truemirror could not read them at the source",
+                "stopping without the records from the last stable offset on; truemirror could \
+                 not read them at the source",
                 None,
             ),
             Shortfall::Other(reason) => ("stopping without the last records", Some(reason)),

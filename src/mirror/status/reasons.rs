@@ -108,7 +108,9 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         .or_else(|| filling(partition, now))
         .or_else(|| match partition.shown_state() {
             PartitionState::Unknown => Some(
-                "waits for the state topic at the destination: truemirror is loading it or cannot read it".to_owned(),
+                "waits for the state topic at the destination: truemirror is loading it or cannot \
+                 read it"
+                    .to_owned(),
             ),
             PartitionState::Stopping if partition.is_only_denied() => Some(LIFTING.to_owned()),
             PartitionState::EpochFencing => Some(
@@ -179,7 +181,8 @@ fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) ->
             .lane(cx)
             .filter(|lane| is_behind && limits.backing_off.contains(lane))?;
         Some(format!(
-            "catches up slowly because destination broker {} answers late; mirror.append.back_off = false copies at full speed",
+            "catches up slowly because destination broker {} answers late; mirror.append.back_off \
+             = false copies at full speed",
             lane.broker
         ))
     };
@@ -291,14 +294,16 @@ fn missing_batch(partition: &Partition) -> Option<String> {
     let reading = partition.queue().reading();
     if reading.is_at_fillers() {
         return Some(format!(
-            "waits for the mirror that copies into the source to remove its fillers from offset {} on; if that mirror has ended, remove \
-             them with kafka-delete-records.sh, or let the cleaner pass",
+            "waits for the mirror that copies into the source to remove its fillers from offset \
+             {} on; if that mirror has ended, remove them with kafka-delete-records.sh, or let \
+             the cleaner pass",
             reading.offset
         ));
     }
     reading.lacks_batch().then(|| {
         format!(
-            "waits for the source, which has offsets up to {} but gives no batch from offset {} on; truemirror retries",
+            "waits for the source, which has offsets up to {} but gives no batch from offset {} \
+             on; truemirror retries",
             ends.last_stable_offset.saturating_sub(1),
             reading.offset
         )
@@ -316,8 +321,8 @@ fn open_transaction(partition: &Partition, cx: &Context) -> Option<String> {
     let offset = open.start_offset;
     let command = cx.parts.source.tools().abort_transaction(name, offset);
     Some(format!(
-        "waits for a transaction that producer id {} (epoch {}) has open at the source from offset {offset}{since}; if nobody will \
-         end it, abort it: {command}",
+        "waits for a transaction that producer id {} (epoch {}) has open at the source from \
+         offset {offset}{since}; if nobody will end it, abort it: {command}",
         open.producer_id, open.producer_epoch,
     ))
 }

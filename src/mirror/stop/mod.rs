@@ -149,7 +149,8 @@ fn take_source_ends(
     }
     let event = match (ends, partition.source_ends_at()) {
         (Ok(ends), Some(offset)) if ends.high_watermark > offset => {
-            let reason = "the source has a record where the destination has the control record of an earlier stop";
+            let reason = "the source has a record where the destination has the control record of \
+                          an earlier stop";
             Event::Error {
                 kind: "diverged",
                 reason: reason.to_owned(),

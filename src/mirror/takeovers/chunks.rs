@@ -180,7 +180,8 @@ impl Chunks {
         // A follower checks no size, but fails for a batch that is larger than a segment.
         if size > self.limits.batch_bytes {
             return Err(format!(
-                "the batch at offset {offset} has {size} bytes, more than max.message.bytes of the destination topic allows"
+                "the batch at offset {offset} has {size} bytes, more than max.message.bytes of \
+                 the destination topic allows"
             ));
         }
         if self.open.as_ref().is_some_and(|open| {

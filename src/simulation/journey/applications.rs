@@ -407,7 +407,8 @@ impl Applications {
         let log = log(&mut state, partition);
         assert!(
             committed <= log.end(),
-            "a group would skip new records: {name} is at offset {committed} of {partition}, which ends at {}",
+            "a group would skip new records: {name} is at offset {committed} of {partition}, \
+             which ends at {}",
             log.end()
         );
         let mut passed = log.committed();
@@ -417,7 +418,8 @@ impl Applications {
                 |number| self.read[group].contains(&number) || self.expired.contains(&number);
             assert!(
                 number(&record).is_none_or(is_known),
-                "a group skips a record: {name} is at offset {committed} of {partition} and has not read offset {}",
+                "a group skips a record: {name} is at offset {committed} of {partition} and has \
+                 not read offset {}",
                 record.offset
             );
         }

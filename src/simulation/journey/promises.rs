@@ -128,7 +128,8 @@ impl Pair<'_> {
             });
             if copy < source || (is_clean && copy != source) {
                 return Err(format!(
-                    "the ends differ: {partition} ends at {copy:?}, and at the source at {source:?}"
+                    "the ends differ: {partition} ends at {copy:?}, and at the source at \
+                     {source:?}"
                 ));
             }
         }
@@ -235,7 +236,8 @@ impl Pair<'_> {
                 && arrived <= first;
             if !is_ahead_in_hole {
                 return Err(format!(
-                    "an offset does not arrive: {group} has {committed} in {partition}, and {arrived:?} at the copy"
+                    "an offset does not arrive: {group} has {committed} in {partition}, and \
+                     {arrived:?} at the copy"
                 ));
             }
         }
@@ -262,7 +264,8 @@ impl Pair<'_> {
                 };
                 if !is_valid && let Some(record) = self.applications.first_unread(index, log) {
                     return Err(format!(
-                        "a group skips to the end: {group} has {commit:?} in {partition}, which starts at {}, and has not read offset {}",
+                        "a group skips to the end: {group} has {commit:?} in {partition}, which \
+                         starts at {}, and has not read offset {}",
                         log.start(),
                         record.offset
                     ));

@@ -232,7 +232,8 @@ impl World {
                 let frozen = cluster.state().topics["t"].partitions[0].leader;
                 let is_replaced = self.chance(50);
                 self.note(format!(
-                    "broker {frozen:?} of the {side} is frozen; another broker leads: {is_replaced}"
+                    "broker {frozen:?} of the {side} is frozen; another broker leads: \
+                     {is_replaced}"
                 ));
                 cluster.change(|state| state.frozen = Some(frozen));
                 if is_replaced {

@@ -100,8 +100,9 @@ mod tests {
         };
         assert_eq!(
             logged(Side::Source, "Describe"),
-            "DescribeAcls of ACLs was refused: CLUSTER_AUTHORIZATION_FAILED (31); grant it at the source: kafka-acls.sh \
-             --bootstrap-server b:9092 --add --allow-principal User:ANONYMOUS --operation Describe --cluster"
+            "DescribeAcls of ACLs was refused: CLUSTER_AUTHORIZATION_FAILED (31); grant it at the \
+             source: kafka-acls.sh --bootstrap-server b:9092 --add --allow-principal \
+             User:ANONYMOUS --operation Describe --cluster"
         );
         let disabled = refused(ErrorCode::SECURITY_DISABLED);
         assert_eq!(

@@ -41,7 +41,8 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
         Err(AclError::Round(RoundError::Failed(_) | RoundError::Said(_))) => return Ok(()),
         Err(AclError::Round(RoundError::Unreached(error) | RoundError::Passing(error))) => {
             return Err(format!(
-                "the topics are stopped, but {destination} does not show whether they have a write fence: {error}; repeat the command"
+                "the topics are stopped, but {destination} does not show whether they have a \
+                 write fence: {error}; repeat the command"
             ));
         }
     };
@@ -69,7 +70,8 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
     let names = abridged(&topics, NAMED);
     if denials.remove(&rules).await.is_err() {
         return Err(format!(
-            "the topics are stopped, but truemirror cannot remove the write fence of {names} at {destination}; repeat the command, or run: {}",
+            "the topics are stopped, but truemirror cannot remove the write fence of {names} at \
+             {destination}; repeat the command, or run: {}",
             context.destination.tools().allow_writes_to_each(&topics)
         ));
     }

@@ -316,7 +316,8 @@ impl Round for ReadOnlyCheck {
 
 fn no_authorizer() -> String {
     format!(
-        "the destination has no authorizer and cannot deny writes to the copies: set authorizer.class.name there, {OR_DETECT}"
+        "the destination has no authorizer and cannot deny writes to the copies: set \
+         authorizer.class.name there, {OR_DETECT}"
     )
 }
 
@@ -419,9 +420,9 @@ impl ReadOnlyCheck {
         }
         Ok(match &self.principal {
             Some((Principal::Ordinary(message), _)) => Some(format!(
-                "truemirror's principal is no super user at the destination ({message}). An ACL that denies Write would stop \
-                 truemirror too, so truemirror creates none: add the principal to super.users of all brokers and controllers, \
-                 {OR_DETECT}"
+                "truemirror's principal is no super user at the destination ({message}). An ACL \
+                 that denies Write would stop truemirror too, so truemirror creates none: add the \
+                 principal to super.users of all brokers and controllers, {OR_DETECT}"
             )),
             _ => None,
         })

@@ -76,8 +76,9 @@ const NAMED: usize = 5;
 
 const NO_EFFECT: &str = "the destination accepts the value, but shows another value afterwards";
 
-const REMEDY: &str = "name the key in mirror.topics.config_exclude, or allow it at the destination; truemirror retries when \
-                      the source's value changes, or after an hour";
+const REMEDY: &str = "name the key in mirror.topics.config_exclude, or allow it at the \
+                      destination; truemirror retries when the source's value changes, or after \
+                      an hour";
 
 /// Keeps configs equal until the mirror stops, except keys that fit `exclude`. Sends a topic
 /// through `hold` if it must be held with other values.

@@ -101,8 +101,8 @@ impl GroupConfigCopy {
         let groups: Vec<_> = source.iter().map(|(group, _)| Arc::clone(group)).collect();
         let here = read_group_configs(&context.destination, &groups, context.request_timeout).await;
         let mut here = here.map_err(RoundError::unreached)?.ok_or_else(|| {
-            let message = "the destination is older than Kafka 4.0 and has no configs of groups: upgrade it, or name the groups in \
-                         mirror.groups.exclude";
+            let message = "the destination is older than Kafka 4.0 and has no configs of groups: \
+                           upgrade it, or name the groups in mirror.groups.exclude";
             RoundError::Failed(message.to_owned())
         })?;
         let mut claims = context.states.model().group_config_claims(&context.mirror);
@@ -249,8 +249,9 @@ impl GroupConfigCopy {
                 let config = in_words(&change.0, change.1.as_deref());
                 self.failure.get_or_insert_with(|| {
                     RoundError::Failed(format!(
-                        "the destination refuses {config} for group {}: {refusal}; let its brokers allow the value, or change it at \
-                         the source", in_prose(group)
+                        "the destination refuses {config} for group {}: {refusal}; let its \
+                         brokers allow the value, or change it at the source",
+                        in_prose(group)
                     ))
                 });
             }

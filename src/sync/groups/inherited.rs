@@ -247,8 +247,8 @@ fn is_settled(
             continue;
         }
         let what = format!(
-            "group {} can skip records of {name} from offset {offset} on, because it has read records there that the destination \
-             no longer has; truemirror cannot move it back",
+            "group {} can skip records of {name} from offset {offset} on, because it has read \
+             records there that the destination no longer has; truemirror cannot move it back",
             in_prose(group)
         );
         let record = context.states.model().topic(mirror, topic);

@@ -18,8 +18,9 @@ const REPAIR_LIMIT: Duration = Duration::from_secs(15);
 /// The most topics of one round, and the wait for the next of them.
 const TOGETHER: usize = 4_096;
 const GATHER: Duration = Duration::from_millis(5);
-pub(super) const UNCHECKED: &str = "the stop cannot make sure that each group has an offset within the log. Start the consumers with \
-    auto.offset.reset=earliest, or they can skip to the end";
+pub(super) const UNCHECKED: &str = "the stop cannot make sure that each group has an offset \
+                                    within the log. Start the consumers with \
+                                    auto.offset.reset=earliest, or they can skip to the end";
 
 /// A topic that is being stopped, and the sender that reports the end of its last round.
 pub(super) type Wanted = (Arc<str>, oneshot::Sender<()>);

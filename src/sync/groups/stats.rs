@@ -64,8 +64,9 @@ impl RoundStats {
         });
         if let Some((name, commit)) = behind {
             self.deferred = Some(format!(
-                "group {} has members at the destination, so it cannot get offset {} of {name}; stop its consumers there and wait for \
-                 their session timeout, or add the group to exclude in [mirror.groups]",
+                "group {} has members at the destination, so it cannot get offset {} of {name}; \
+                 stop its consumers there and wait for their session timeout, or add the group to \
+                 exclude in [mirror.groups]",
                 in_prose(group),
                 commit.offset
             ));

@@ -184,11 +184,14 @@ async fn hold(
     let held = wait_until_held(context, topic, &there, &known).await?;
     let max_message_bytes = held.map_err(|reason| {
         StepError::Refused(Code::ConfigsNotHeld.with(format!(
-            "the configs that a mirrored topic needs are not in force after {} s: {reason}; something may change them \
-             back: look at the topic with {}",
-            HOLD_DEADLINE.as_secs(),
-            context.destination.tools().topic_configs("--describe", topic)
-        )))
+                "the configs that a mirrored topic needs are not in force after {} s: {reason}; \
+                 something may change them back: look at the topic with {}",
+                HOLD_DEADLINE.as_secs(),
+                context
+                    .destination
+                    .tools()
+                    .topic_configs("--describe", topic)
+            )))
     })?;
     if !missing.is_empty() {
         let set: Vec<_> = missing.iter().map(|(k, v)| format!("{k}={v}")).collect();

@@ -127,7 +127,8 @@ pub struct TopicsOptions {
 pub enum TopicsError {
     /// Source and destination are the same cluster. Nothing was created or changed.
     #[error(
-        "source and destination are the same cluster ({cluster_id}): bootstrap_servers of one of them lead to the other"
+        "source and destination are the same cluster ({cluster_id}): bootstrap_servers of one of \
+         them lead to the other"
     )]
     SameCluster {
         /// The id of this cluster.

@@ -222,7 +222,8 @@ fn kept_equal(subject: &Subject<'_>) -> Acted {
         "destination topic is kept: a second comparison does not find the recorded difference"
     );
     Acted::Kept(
-        "a second comparison has found no difference: truemirror keeps the destination topic and goes on",
+        "a second comparison has found no difference: truemirror keeps the destination topic and \
+         goes on",
     )
 }
 

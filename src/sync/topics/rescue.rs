@@ -147,8 +147,8 @@ fn failed(context: &Context, topic: &str, rescue_topic: &str, error: RescueError
         } => match ErrorCode(code) {
             ErrorCode::TOPIC_AUTHORIZATION_FAILED => denied(),
             code => StepError::Refused(format!(
-                "{UNSAVED}: the destination refuses them in the rescue topic {rescue_topic}: {code}; look at its configs, such as \
-                 max.message.bytes"
+                "{UNSAVED}: the destination refuses them in the rescue topic {rescue_topic}: \
+                 {code}; look at its configs, such as max.message.bytes"
             )),
         },
         error => StepError::Waiting(format!("{UNSAVED}: {}", chain(&error))),

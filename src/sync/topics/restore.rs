@@ -178,8 +178,9 @@ async fn restore_configs(
         if let Some((_, (key, value), refusal)) = refusals.find(|(_, one, _)| configs.contains(one))
         {
             return Err(StepError::Refused(format!(
-                "the destination refuses {}: {refusal}; have it allow that, or give the key another value with {} --add-config \
-                 {}=VALUE, or name it in mirror.topics.config_exclude",
+                "the destination refuses {}: {refusal}; have it allow that, or give the key \
+                 another value with {} --add-config {}=VALUE, or name it in \
+                 mirror.topics.config_exclude",
                 in_words(&key, value.as_deref()),
                 context.destination.tools().topic_configs("--alter", topic),
                 quoted(&key)

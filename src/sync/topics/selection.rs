@@ -97,8 +97,9 @@ impl Selection {
         let mirror = Arc::clone(&context.mirror);
         if !left.is_empty() && !self.logged {
             self.logged = true;
-            let message = "mirror.topics does not select these topics, so truemirror copies no records of them. The copies stay as they \
-                           are, read-only: select the topics again to go on, or make them writable with truemirror stop";
+            let message = "mirror.topics does not select these topics, so truemirror copies no \
+                           records of them. The copies stay as they are, read-only: select the \
+                           topics again to go on, or make them writable with truemirror stop";
             match self.on_unselected {
                 OnUnselected::Keep => warn!(%mirror, topics = ?left, "{message}"),
                 OnUnselected::Stop => info!(%mirror, topics = ?left, "{message}"),

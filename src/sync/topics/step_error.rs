@@ -122,20 +122,22 @@ pub(super) fn refused(
             tools.remedy(&[operation], &["--topic", topic])
         }
         ErrorCode::INVALID_REPLICATION_FACTOR if replication_factor < 0 => {
-            "the destination's default.replication.factor is larger than its number of brokers: start more brokers, or set \
-             mirror.topics.replication_factor"
+            "the destination's default.replication.factor is larger than its number of brokers: \
+             start more brokers, or set mirror.topics.replication_factor"
                 .to_owned()
         }
         ErrorCode::INVALID_REPLICATION_FACTOR => format!(
-            "mirror.topics.replication_factor = {replication_factor} needs as many brokers: start more, or lower it"
+            "mirror.topics.replication_factor = {replication_factor} needs as many brokers: start \
+             more, or lower it"
         ),
         ErrorCode::POLICY_VIOLATION => format!(
-            "a policy of the {side} (create.topic.policy.class.name, alter.config.policy.class.name) forbids it: change the \
-             policy, or create the topic by hand with the source's number of partitions"
+            "a policy of the {side} (create.topic.policy.class.name, \
+             alter.config.policy.class.name) forbids it: change the policy, or create the topic \
+             by hand with the source's number of partitions"
         ),
         ErrorCode::INVALID_CONFIG => format!(
-            "the {side} does not take a config: name its key in mirror.topics.config_exclude, or set it by hand with \
-             {} --add-config KEY=VALUE",
+            "the {side} does not take a config: name its key in mirror.topics.config_exclude, or \
+             set it by hand with {} --add-config KEY=VALUE",
             tools.topic_configs("--alter", topic)
         ),
         _ => "truemirror retries".to_owned(),

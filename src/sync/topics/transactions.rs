@@ -139,8 +139,9 @@ fn unlisted(tools: &Tools, listing: Listing, first: &UndecidedRecords, count: us
     };
 
     format!(
-        "producer id {} has a transaction open in {} at the destination from offset {}{others}, and {state}. No rescue topic gets aborted \
-         records, so read them first if you need them; then abort it: {}",
+        "producer id {} has a transaction open in {} at the destination from offset {}{others}, \
+         and {state}. No rescue topic gets aborted records, so read them first if you need them; \
+         then abort it: {}",
         first.producer_id,
         first.partition,
         first.start_offset,
@@ -183,7 +184,8 @@ mod tests {
             producer_id: ProducerId(7),
             start_offset: 40,
         };
-        let command = "kafka-transactions.sh --bootstrap-server b:9092 abort --topic orders --partition 2 --start-offset 40";
+        let command = "kafka-transactions.sh --bootstrap-server b:9092 abort --topic orders \
+                       --partition 2 --start-offset 40";
 
         for (listing, count, words) in [
             (

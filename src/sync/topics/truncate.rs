@@ -32,7 +32,8 @@ const ROUNDS: usize = 8;
 const COMPARISON_HOLDS: Duration = Duration::from_secs(5);
 
 /// The reason of a partition whose end was removed, until both logs are compared again.
-pub(super) const REMOVED: &str = "truemirror has removed the records that only the destination topic had, and compares both logs again";
+pub(super) const REMOVED: &str = "truemirror has removed the records that only the destination \
+                                  topic had, and compares both logs again";
 
 /// Why the topic stays as it is.
 #[derive(Debug)]
@@ -137,8 +138,8 @@ pub(super) async fn foresee_truncation(
             ))));
         }
         return Err(RepairError::Fatal(format!(
-            "partition {partition} has no end that only the destination has; set on_divergence = \"recreate\", then run truemirror \
-             recover"
+            "partition {partition} has no end that only the destination has; set on_divergence = \
+             \"recreate\", then run truemirror recover"
         )));
     }
     check_cuts(context, subject, &found).await
@@ -259,7 +260,8 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
         takeover.cut_if(&cuts, &permission).await?;
     }
     Err(RepairError::Retriable(StepError::Waiting(
-        "the destination topic gets new records that the source does not have: stop the program that writes to it"
+        "the destination topic gets new records that the source does not have: stop the program \
+         that writes to it"
             .to_owned(),
     )))
 }

@@ -34,7 +34,10 @@ impl GrantFlags {
                 .value_parser(["drill", "failback", "switch"])
                 .value_delimiter(',')
                 .action(ArgAction::Append)
-                .help("Also grant the rights for drills, for the way back after a failover, or for a switch"),
+                .help(
+                    "Also grant the rights for drills, for the way back after a failover, or for \
+                     a switch",
+                ),
             flag("side")
                 .value_name("SIDE")
                 .requires("grants")
@@ -43,12 +46,17 @@ impl GrantFlags {
                 .value_name("User:NAME")
                 .value_parser(principal)
                 .requires("grants")
-                .help("The principal of truemirror, if brokers give it another name than its login"),
+                .help(
+                    "The principal of truemirror, if brokers give it another name than its login",
+                ),
             flag("admin-config")
                 .value_name("FILE")
                 .value_parser(NonEmptyStringValueParser::new())
                 .requires("side")
-                .help("The client.properties of an administrator, for --command-config of the commands"),
+                .help(
+                    "The client.properties of an administrator, for --command-config of the \
+                     commands",
+                ),
         ]
     }
 

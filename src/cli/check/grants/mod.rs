@@ -156,8 +156,9 @@ pub struct Grants {
 /// The note that stands in place of the script of a cluster with IAM.
 fn policy_note(cluster: &str, rights: &[String]) -> String {
     format!(
-        "{cluster} gets no commands: with IAM a policy grants the rights. Allow kafka-cluster:Connect, and the actions for these rights \
-         (docs/reference/permissions.md lists them):\n  {}",
+        "{cluster} gets no commands: with IAM a policy grants the rights. Allow \
+         kafka-cluster:Connect, and the actions for these rights (docs/reference/permissions.md \
+         lists them):\n  {}",
         rights.join("\n  ")
     )
 }
@@ -206,8 +207,9 @@ async fn printed(config: &Config, flags: &GrantFlags, reached: &Reached<'_>) -> 
             }
             if !observed::lacks_any(connected, &account.rights).await {
                 notes.push(format!(
-                    "{cluster} shows no missing right. If it has allow.everyone.if.no.acl.found=true, do not run its commands: they \
-                     would lock out other clients"
+                    "{cluster} shows no missing right. If it has \
+                     allow.everyone.if.no.acl.found=true, do not run its commands: they would \
+                     lock out other clients"
                 ));
             }
         }
@@ -225,9 +227,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_cluster_with_iam_gets_a_note_and_no_commands() {
-        let text = "[destination]\nbootstrap_servers = [\"127.0.0.1:1\"]\n[destination.security]\nprotocol = \"SASL_SSL\"\n\
-                    sasl_mechanism = \"OAUTHBEARER\"\noauth_provider = \"aws\"\n[[mirror]]\nname = \"m\"\n\
-                    [mirror.source]\nbootstrap_servers = [\"127.0.0.1:2\"]\n[mirror.topics]\ninclude = [\"t\"]\n";
+        let text = "[destination]\nbootstrap_servers = \
+                    [\"127.0.0.1:1\"]\n[destination.security]\nprotocol = \
+                    \"SASL_SSL\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_provider = \
+                    \"aws\"\n[[mirror]]\nname = \"m\"\n[mirror.source]\nbootstrap_servers = \
+                    [\"127.0.0.1:2\"]\n[mirror.topics]\ninclude = [\"t\"]\n";
         let config = Config::parse("f", text).unwrap();
         let printed = printed(&config, &GrantFlags::default(), &[]).await;
         let start = "kafka-acls.sh --bootstrap-server 127.0.0.1:2 ";

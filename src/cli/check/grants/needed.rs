@@ -282,8 +282,9 @@ fn add_takeovers(rights: &mut Rights) {
 mod tests {
     use super::*;
 
-    const CONFIG: &str = "[destination]\nbootstrap_servers = [\"d:9092\"]\n[[mirror]]\nname = \"m\"\n\
-                          [mirror.source]\nbootstrap_servers = [\"s:9092\"]\n[mirror.topics]\n";
+    const CONFIG: &str = "[destination]\nbootstrap_servers = [\"d:9092\"]\n[[mirror]]\nname = \
+                          \"m\"\n[mirror.source]\nbootstrap_servers = \
+                          [\"s:9092\"]\n[mirror.topics]\n";
     const NO_GROUPS: &str = "include = [\"t\"]\n[mirror.groups]\nsync = false\n";
 
     /// The commands of each cluster, without their common start.
@@ -317,7 +318,8 @@ mod tests {
         let page = std::fs::read_to_string("../../docs/reference/permissions.md").unwrap();
         let documented = ["$SOURCE", "$DESTINATION"].map(|server| {
             let start = format!(
-                "kafka-acls.sh --bootstrap-server {server} --add --allow-principal User:truemirror "
+                "kafka-acls.sh --bootstrap-server {server} --add --allow-principal \
+                 User:truemirror "
             );
             let lines = page.lines().filter_map(|line| line.strip_prefix(&start));
             lines.map(str::to_owned).collect::<Vec<_>>()
@@ -399,8 +401,9 @@ mod tests {
         let base = short(NO_GROUPS, Extras::default(), Current).concat();
         let groups = "include = [\"t\"]\n[mirror.groups]\ninclude = [\"g\"]\n";
         let with = |more: &str| format!("{NO_GROUPS}{more}");
-        let takeover = "[mirror.policy]\non_divergence = \"truncate\"\nrescue = false\n[destination.takeover]\n\
-                        controllers = [\"c:9093\"]\nbroker_id = 900\nbind = \"10.0.0.5:9095\"\n";
+        let takeover = "[mirror.policy]\non_divergence = \"truncate\"\nrescue = \
+                        false\n[destination.takeover]\ncontrollers = [\"c:9093\"]\nbroker_id = \
+                        900\nbind = \"10.0.0.5:9095\"\n";
         for (more, version, wanted) in [
             (
                 with(""),
@@ -450,8 +453,8 @@ mod tests {
     fn mirrors_of_one_source_share_a_script() {
         let mirror = |name: &str, server: &str| {
             format!(
-                "[[mirror]]\nname = \"{name}\"\n[mirror.source]\nbootstrap_servers = [\"{server}\"]\n\
-                 [mirror.topics]\ninclude = [\"{name}\"]\n"
+                "[[mirror]]\nname = \"{name}\"\n[mirror.source]\nbootstrap_servers = \
+                 [\"{server}\"]\n[mirror.topics]\ninclude = [\"{name}\"]\n"
             )
         };
         let same = mirror("u", "s:9092");

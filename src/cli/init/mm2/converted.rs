@@ -51,7 +51,8 @@ impl Converted {
             .insert(format!("{source}->{target}.enabled"), "true".to_owned())
         {
             Some(_) => Err(format!(
-                "two connectors copy from {source} to {target}: join their topics, and keep one connector"
+                "two connectors copy from {source} to {target}: join their topics, and keep one \
+                 connector"
             )),
             None => Ok(()),
         }

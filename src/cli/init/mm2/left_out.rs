@@ -78,8 +78,8 @@ const REASONS: [(&[&str], &str); 8] = [
 const LONGEST_WORD: usize = 30;
 
 const OTHER: &str = "no equivalent";
-const UNREAD_SECURITY: &str = "truemirror reads the security of a cluster only from keys with its alias in front, such as \
-                               ALIAS.security.protocol";
+const UNREAD_SECURITY: &str = "truemirror reads the security of a cluster only from keys with its \
+                               alias in front, such as ALIAS.security.protocol";
 
 /// A line for each reason, with its keys. Keys of other flows and clusters than `sources` and
 /// `target` are left out.

@@ -79,8 +79,8 @@ pub(super) fn import(
     aliases.dedup();
     if aliases.is_empty() {
         return Err(
-            "it has no key clusters, so it is not the file of connect-mirror-maker.sh; for the file of a client use \
-             --source-security properties_file=FILE"
+            "it has no key clusters, so it is not the file of connect-mirror-maker.sh; for the \
+             file of a client use --source-security properties_file=FILE"
                 .to_owned(),
         );
     }
@@ -124,12 +124,14 @@ pub(super) fn import(
         let is_way_back =
             other.source == target && taken.iter().any(|keys| keys.source == other.target);
         let warning = if is_way_back {
-            ". Without --keep-prefix, truemirror mirrors a topic in one direction at a time: use one file with --pair"
+            ". Without --keep-prefix, truemirror mirrors a topic in one direction at a time: use \
+             one file with --pair"
         } else {
             ""
         };
         notes.push(format!(
-            "{}->{}: a configuration has one destination; for this flow run init again with --target {} and another --config{warning}",
+            "{}->{}: a configuration has one destination; for this flow run init again with \
+             --target {} and another --config{warning}",
             other.source, other.target, other.target
         ));
     }
@@ -154,14 +156,21 @@ fn chosen_target<'f>(enabled: &[FlowKeys<'f>], wanted: Option<&str>) -> Result<&
     targets.dedup();
     let all = targets.join(", ");
     match (targets.as_slice(), wanted) {
-        ([], _) => Err("no flow is enabled: add a line such as A->B.enabled = true, with two aliases of clusters".to_owned()),
+        ([], _) => Err(
+            "no flow is enabled: add a line such as A->B.enabled = true, with two aliases of \
+             clusters"
+                .to_owned(),
+        ),
         ([only], None) => Ok(*only),
         (_, None) => Err(format!(
-            "it copies to several clusters, and a configuration has one destination: add --target with one of {all}"
+            "it copies to several clusters, and a configuration has one destination: add --target \
+             with one of {all}"
         )),
         (_, Some(wanted)) => {
             let found = targets.iter().copied().find(|target| *target == wanted);
-            found.ok_or_else(|| format!("no enabled flow copies to {wanted}: add --target with one of {all}"))
+            found.ok_or_else(|| {
+                format!("no enabled flow copies to {wanted}: add --target with one of {all}")
+            })
         }
     }
 }
@@ -350,7 +359,8 @@ impl<'f> FlowKeys<'f> {
 
         note(
             self.get("topics.exclude").is_none() && self.get("topics.blacklist").is_some(),
-            "topics.blacklist: truemirror applies this key, but MirrorMaker 4 ignores it and copies these topics",
+            "topics.blacklist: truemirror applies this key, but MirrorMaker 4 ignores it and \
+             copies these topics",
         );
         note(
             !self.has_default_policy() && !self.keeps_names(),
@@ -358,25 +368,28 @@ impl<'f> FlowKeys<'f> {
         );
         note(
             self.get("sync.group.offsets.enabled").is_none(),
-            "sync.group.offsets.enabled: truemirror copies the offsets of groups, because it writes no checkpoints; \
-             mirror.groups.sync = false switches this off",
+            "sync.group.offsets.enabled: truemirror copies the offsets of groups, because it \
+             writes no checkpoints; mirror.groups.sync = false switches this off",
         );
         note(
             is_off("sync.group.offsets.enabled"),
-            "sync.group.offsets.enabled: it is false, and truemirror writes no checkpoints, so groups have no offsets after a \
-             failover; to copy them, set mirror.groups.sync = true",
+            "sync.group.offsets.enabled: it is false, and truemirror writes no checkpoints, so \
+             groups have no offsets after a failover; to copy them, set mirror.groups.sync = true",
         );
         note(
             !is_off("sync.topic.acls.enabled"),
-            "sync.topic.acls.enabled: truemirror copies no ACL until mirror.acls.include selects it, and then also Write",
+            "sync.topic.acls.enabled: truemirror copies no ACL until mirror.acls.include selects \
+             it, and then also Write",
         );
         note(
             is_off("sync.topic.configs.enabled"),
-            "sync.topic.configs.enabled: truemirror copies all topic configs but those in mirror.topics.config_exclude",
+            "sync.topic.configs.enabled: truemirror copies all topic configs but those in \
+             mirror.topics.config_exclude",
         );
         note(
             is_off("refresh.topics.enabled") || is_off("refresh.groups.enabled"),
-            "refresh.topics.enabled, refresh.groups.enabled: truemirror always finds new topics and groups that match",
+            "refresh.topics.enabled, refresh.groups.enabled: truemirror always finds new topics \
+             and groups that match",
         );
     }
 }
@@ -398,7 +411,8 @@ fn append(list: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
 mod tests {
     use super::*;
 
-    const TWO: &str = "clusters=eu, us;eu.bootstrap.servers=INTERNAL://a:1, b:2;us.bootstrap.servers=c:3;eu->us.enabled=True";
+    const TWO: &str = "clusters=eu, us;eu.bootstrap.servers=INTERNAL://a:1, \
+                       b:2;us.bootstrap.servers=c:3;eu->us.enabled=True";
 
     fn imported(more: &str, target: Option<&str>) -> Result<Import, String> {
         let lines = TWO.split(';').chain(more.split(';'));
@@ -448,9 +462,11 @@ mod tests {
     #[test]
     fn keys_of_the_flow_win_over_keys_for_all_flows() {
         let flow = flow(
-            "topics=x;eu->us.topics=orders, pay-.*;us->eu.topics=y;topics.blacklist=tmp;groups=g;groups.exclude=;\
-             replication.factor=3;sync.group.offsets.interval.seconds=5;refresh.topics.interval.seconds=600;\
-             config.properties.exclude=retention.ms;replication.policy.class=org.apache.kafka.connect.mirror.IdentityReplicationPolicy",
+            "topics=x;eu->us.topics=orders, \
+             pay-.*;us->eu.topics=y;topics.blacklist=tmp;groups=g;groups.exclude=;replication.\
+             factor=3;sync.group.offsets.interval.seconds=5;refresh.topics.interval.seconds=600;\
+             config.properties.exclude=retention.ms;replication.policy.class=org.apache.kafka.\
+             connect.mirror.IdentityReplicationPolicy",
         );
         assert_eq!(flow.topics.unwrap(), ["orders", "pay-.*"]);
         assert_eq!(flow.prefix, None);

@@ -315,7 +315,8 @@ fn group_row(
     }
     if cut > 0 {
         remarks.push(format!(
-            "{cut} of them limited to the current end of the copies; they follow as the copies grow"
+            "{cut} of them limited to the current end of the copies; they follow as the copies \
+             grow"
         ));
     }
     if ahead > 0 {
@@ -327,11 +328,10 @@ fn group_row(
     match (committed, ahead) {
         (0, 0) => None,
         (0, _) => Some(row(Action::Leave).remark(remarks.join("; "))),
-        (committed, _) if is_active => Some(
-            row(Action::Leave).remark(format!(
-                "{committed} offsets differ, but the group has members at the destination, so run leaves its offsets alone"
-            )),
-        ),
+        (committed, _) if is_active => Some(row(Action::Leave).remark(format!(
+            "{committed} offsets differ, but the group has members at the destination, so run \
+             leaves its offsets alone"
+        ))),
         (committed, _) => Some(
             row(Action::Commit)
                 .to(format!("{committed} offsets"))
@@ -375,7 +375,8 @@ mod tests {
                 "beyond the copy",
                 &[40, 5000],
                 None,
-                "commit 2 offsets 1 of them limited to the current end of the copies; they follow as the copies grow",
+                "commit 2 offsets 1 of them limited to the current end of the copies; they follow \
+                 as the copies grow",
             ),
             ("there", &[40, 50], Some(("Empty", &[40, 50])), ""),
             ("there, cut", &[40, 5000], Some(("Empty", &[40, 100])), ""),
@@ -395,7 +396,8 @@ mod tests {
                 "members",
                 &[40, 50],
                 Some(("Stable", &[10, 20])),
-                "leave  2 offsets differ, but the group has members at the destination, so run leaves its offsets alone",
+                "leave  2 offsets differ, but the group has members at the destination, so run \
+                 leaves its offsets alone",
             ),
         ];
         for (what, source, here, wanted) in cases {

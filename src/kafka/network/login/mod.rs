@@ -291,7 +291,10 @@ impl Login {
 
     fn refused(&self, words: &str) -> LoginError {
         if let Some(kerberos) = self.kerberos() {
-            return kerberos.failed(&format!("the broker refuses the ticket{words}: check its clock, its keytab and its rules for names"));
+            return kerberos.failed(&format!(
+                "the broker refuses the ticket{words}: check its clock, its keytab and its rules \
+                 for names"
+            ));
         }
         LoginError::Refused {
             mechanism: self.mechanism,

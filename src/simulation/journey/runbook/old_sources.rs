@@ -280,7 +280,8 @@ impl<'w> Operator<'w> {
         };
         assert!(
             is_allowed,
-            "{method} fills with {fill:?} in {phase:?}: the cleaner is {cleaner:?}, has_reader={has_reader}"
+            "{method} fills with {fill:?} in {phase:?}: the cleaner is {cleaner:?}, \
+             has_reader={has_reader}"
         );
     }
 }

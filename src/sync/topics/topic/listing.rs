@@ -150,8 +150,9 @@ impl Topic {
                 self.renewed(context, found, effects);
             }
             TopicIdentity::Deleted => {
-                let reason = "the destination topic was deleted while it was mirrored: truemirror recover mirrors it from \
-                              the beginning, and then it can be stopped, too";
+                let reason = "the destination topic was deleted while it was mirrored: truemirror \
+                              recover mirrors it from the beginning, and then it can be stopped, \
+                              too";
                 self.fail(context, &Code::DestinationTopicReplaced.with(reason), true);
             }
             TopicIdentity::Recreated { known, found } => {
@@ -387,7 +388,8 @@ fn recreated(side: Side, known: TopicId, found: TopicId) -> String {
         Side::Destination => Code::DestinationTopicReplaced,
     };
     code.with(format!(
-        "the topic was deleted and created again on the {side}: topic id changed from {known} to {found}; to copy the \
-         source's topic, first save the records of the destination topic, then delete it and run truemirror recover"
+        "the topic was deleted and created again on the {side}: topic id changed from {known} to \
+         {found}; to copy the source's topic, first save the records of the destination topic, \
+         then delete it and run truemirror recover"
     ))
 }

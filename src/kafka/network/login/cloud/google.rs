@@ -150,7 +150,8 @@ async fn of_file(
         ]),
         other => {
             return Err(TokenError::Cloud(format!(
-                "its type is {:?}, and truemirror supports only \"service_account\" and \"authorized_user\"",
+                "its type is {:?}, and truemirror supports only \"service_account\" and \
+                 \"authorized_user\"",
                 printable(other, TYPE_CHARS)
             )));
         }

@@ -51,7 +51,9 @@ pub(super) async fn ask(
     message: &[u8],
     limit: Duration,
 ) -> Result<Vec<u8>, String> {
-    let mut failure = "krb5.conf names no KDC for this realm: correct the realm, or set KRB5_CONFIG or kerberos_kdcs".to_owned();
+    let mut failure = "krb5.conf names no KDC for this realm: correct the realm, or set \
+                       KRB5_CONFIG or kerberos_kdcs"
+        .to_owned();
     for kdc in kdcs {
         match timeout(limit, exchange(kdc, message))
             .await
@@ -93,7 +95,8 @@ mod tests {
 
     #[test]
     fn only_the_kdcs_of_the_realm_are_taken() {
-        let text = "[realms]\r\n A = {\r\n kdc = a\n}\n# C = {\n B={\n names = {\n kdc = x\n }\n kdc=b:88\n #kdc = y\n kdc = tcp/c\n}";
+        let text = "[realms]\r\n A = {\r\n kdc = a\n}\n# C = {\n B={\n names = {\n kdc = x\n }\n \
+                    kdc=b:88\n #kdc = y\n kdc = tcp/c\n}";
         assert_eq!(listed(text, "B"), ["b:88", "c"]);
     }
 }

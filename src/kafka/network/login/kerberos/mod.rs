@@ -43,7 +43,8 @@ fn explained(error: MessageError, service: &str) -> String {
             "the KDC does not know this principal: check its name and its realm".to_owned()
         }
         MessageError::Refused(7) => format!(
-            "the KDC does not know {service}: check the service name, and use the broker's full host name"
+            "the KDC does not know {service}: check the service name, and use the broker's full \
+             host name"
         ),
         MessageError::Refused(14) => {
             "the KDC has no AES key with SHA-1 for this principal or for the brokers".to_owned()

@@ -127,7 +127,8 @@ fn first_configured(environment: &Environment, profiles: &Profiles) -> Result<Ch
         return Ok(Chain::of("the container's agent", origin));
     }
     let origin = instance(environment).ok_or(
-        "there are no AWS credentials in the environment, a profile or the container, and AWS_EC2_METADATA_DISABLED is true",
+        "there are no AWS credentials in the environment, a profile or the container, and \
+         AWS_EC2_METADATA_DISABLED is true",
     )?;
     let name = "the EC2 instance (the environment, the profile and the container have none)";
     Ok(Chain::of(name, origin))
@@ -145,7 +146,10 @@ fn of_profile(
     let mut roles = Vec::new();
     let origin = loop {
         let profile = profiles.get(name).ok_or_else(|| {
-            format!("the AWS profile {name:?} is in neither ~/.aws/config (AWS_CONFIG_FILE) nor ~/.aws/credentials (AWS_SHARED_CREDENTIALS_FILE)")
+            format!(
+                "the AWS profile {name:?} is in neither ~/.aws/config (AWS_CONFIG_FILE) nor \
+                 ~/.aws/credentials (AWS_SHARED_CREDENTIALS_FILE)"
+            )
         })?;
         let fault = move |why: &str| format!("the AWS profile {name:?} {why}");
         let keys = keys(
@@ -208,8 +212,8 @@ fn of_profile(
     }))
 }
 
-const NO_SSO: &str = "uses single sign-on, which truemirror does not support: use another profile with credential_process = aws \
-                      configure export-credentials --profile NAME";
+const NO_SSO: &str = "uses single sign-on, which truemirror does not support: use another profile \
+                      with credential_process = aws configure export-credentials --profile NAME";
 
 fn uses_sso(profile: &Profile) -> bool {
     profile.get("sso_session").is_some() || profile.get("sso_start_url").is_some()
@@ -258,7 +262,11 @@ fn container(environment: &Environment) -> Result<Option<Origin>, String> {
         }
         (None, Some(url)) if is_private(url) => url.to_owned(),
         (None, Some(_)) => {
-            return Err("AWS_CONTAINER_CREDENTIALS_FULL_URI must be a URL with https, or name loopback or the agent of ECS or EKS".to_owned());
+            return Err(
+                "AWS_CONTAINER_CREDENTIALS_FULL_URI must be a URL with https, or name loopback or \
+                 the agent of ECS or EKS"
+                    .to_owned(),
+            );
         }
         (None, None) => return Ok(None),
     };

@@ -136,8 +136,10 @@ mod tests {
     const JSON: &str = r#"{"Code":"Success","AccessKeyId":"ASIAJSON","SecretAccessKey":"hush","Token":"session","Expiration":"2026-01-02T03:09:05Z"}"#;
 
     /// Ends an hour after `now`.
-    const XML: &str = "<Response><Credentials>\n<AccessKeyId>ASIAXML</AccessKeyId><SecretAccessKey>hush</SecretAccessKey>\
-                       <SessionToken>session</SessionToken><Expiration>2026-01-02T04:04:05.123Z</Expiration></Credentials></Response>";
+    const XML: &str = "<Response><Credentials>\n<AccessKeyId>ASIAXML</\
+                       AccessKeyId><SecretAccessKey>hush</SecretAccessKey><SessionToken>session</\
+                       SessionToken><Expiration>2026-01-02T04:04:05.123Z</Expiration></\
+                       Credentials></Response>";
 
     /// The URL in the token and its lifetime in seconds, or the error.
     async fn signed(mock: &Mock, variables: &[(&str, &str)]) -> Result<(String, u64), String> {

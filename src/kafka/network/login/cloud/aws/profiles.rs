@@ -71,8 +71,9 @@ mod tests {
 
     #[test]
     fn both_files_are_read_as_people_write_them() {
-        let config = "a = no section\n[default]\r\na=1\r\n# b = 2\n[ profile eu ] ; comment\n  A = x=y \n  s3 =\n    b = nested\n  c = old\n\
-                      [sso-session eu]\nd = 4\n[us]\na = 5\n[profile empty]";
+        let config = "a = no section\n[default]\r\na=1\r\n# b = 2\n[ profile eu ] ; comment\n  A \
+                      = x=y \n  s3 =\n    b = nested\n  c = old\n[sso-session eu]\nd = 4\n[us]\na \
+                      = 5\n[profile empty]";
         let profiles = Profiles::parse(config, "[eu]\nc = new\n[asia]\na = 6");
         for (name, key, wanted) in [
             ("default", "a", Some("1")),

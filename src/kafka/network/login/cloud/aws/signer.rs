@@ -176,10 +176,11 @@ mod tests {
         ];
         assert_eq!(
             *signer.query("sts", "sts.eu-west-1.amazonaws.com", "/", &parameters),
-            "Action=AssumeRole&Version=2011-06-15&RoleArn=arn%3Aaws%3Aiam%3A%3A123456789012%3Arole%2Fmirror&RoleSessionName=truemirro\
-             r&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=AKIDEXAMPLE%2F20260102%2Feu-west-1%2Fsts%2Faws4_request&X-Amz-Date=2\
-             0260102T030405Z&X-Amz-Expires=900&X-Amz-SignedHeaders=host&X-Amz-Signature=9f5085c05375f55c586cacfbec67352084d2a92ad6596\
-             b856c4f3e8d07b7f87a"
+            "Action=AssumeRole&Version=2011-06-15&RoleArn=arn%3Aaws%3Aiam%3A%3A123456789012%\
+             3Arole%2Fmirror&RoleSessionName=truemirror&X-Amz-Algorithm=AWS4-HMAC-SHA256&\
+             X-Amz-Credential=AKIDEXAMPLE%2F20260102%2Feu-west-1%2Fsts%2Faws4_request&\
+             X-Amz-Date=20260102T030405Z&X-Amz-Expires=900&X-Amz-SignedHeaders=host&\
+             X-Amz-Signature=9f5085c05375f55c586cacfbec67352084d2a92ad6596b856c4f3e8d07b7f87a"
         );
     }
 }
