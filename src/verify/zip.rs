@@ -116,7 +116,7 @@ impl Zip {
         let logs = self.logs.iter_mut().enumerate();
         for (index, log) in logs.filter(|(_, log)| log.next() == Some(next)) {
             if let (offset, true) = next {
-                log.reached = log.reached + 1;
+                log.reached += 1;
                 self.offset = offset;
             } else if let Some(batch) = log.later.pop_front() {
                 log.batch = Some(batch);

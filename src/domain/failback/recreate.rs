@@ -489,7 +489,7 @@ mod tests {
                     Next::Delete { topic_id } => {
                         assert_eq!(there, Some(topic_id));
                         there = None;
-                        deleted = deleted + 1;
+                        deleted += 1;
                     }
                     Next::Create => there = Some(Y),
                     Next::Take { topic_id } => {

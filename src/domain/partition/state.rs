@@ -385,7 +385,7 @@ mod tests {
                         break;
                     };
                     state = after;
-                    steps = steps + 1;
+                    steps += 1;
                     assert!(steps < 6, "{first} does not become {desired:?}");
                 }
                 // A partition that does not copy need not be paused.

@@ -74,8 +74,8 @@ async fn nobody_is_told_that_a_state_is_unknown_before_it_is_loaded() {
                 }
                 14 => {
                     loading_since.get_or_insert_with(Instant::now);
-                    not_yet = not_yet + 1;
-                    missing = missing + 1;
+                    not_yet += 1;
+                    missing += 1;
                 }
                 16 => (nobody, missing) = (nobody + 1, missing + 1),
                 code => panic!("code {code}: {one:?}"),
