@@ -10,7 +10,7 @@ use tracing::warn;
 use truemirror_domain::address::Address;
 use truemirror_domain::assign::offers::Paths;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_kafka::cluster::Topics;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::topic_ends;
@@ -249,8 +249,8 @@ async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
         destination,
         ..
     } = context;
-    let mut first_ends = states.model().notes(Note::FirstEnds, mirror);
-    let mut acknowledged = states.model().notes(Note::Acknowledged, mirror);
+    let mut first_ends = states.model().first_ends(mirror);
+    let mut acknowledged = states.model().noted_topics(NoteKind::Acknowledged, mirror);
     let is_held = |name: &Arc<str>| {
         states
             .model()
@@ -258,11 +258,7 @@ async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
             .is_some_and(|record| record.is_held())
     };
     first_ends.retain(|name, _| is_held(name));
-    let names: Vec<_> = first_ends
-        .keys()
-        .chain(acknowledged.keys())
-        .cloned()
-        .collect();
+    let names: Vec<_> = first_ends.keys().chain(&acknowledged).cloned().collect();
     names.first()?;
     let metadata = destination
         .refresh(Topics::Named(names.clone()))
@@ -276,15 +272,12 @@ async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
                 .get(name)
                 .is_some_and(|now| first.iter().all(|(index, end)| now.get(index) >= Some(end)))
     });
-    acknowledged.retain(|name, _| metadata.id_of(name).is_none());
-    for (note, topics) in [
-        (Note::FirstEnds, first_ends),
-        (Note::Acknowledged, acknowledged),
+    acknowledged.retain(|name| metadata.id_of(name).is_none());
+    for (kind, topics) in [
+        (NoteKind::FirstEnds, first_ends.into_keys().collect()),
+        (NoteKind::Acknowledged, Vec::from_iter(acknowledged)),
     ] {
-        states
-            .set_notes(mirror, note, topics.into_keys().collect(), None)
-            .await
-            .ok()?;
+        states.remove_notes(mirror, topics, kind).await.ok()?;
     }
     Some(())
 }

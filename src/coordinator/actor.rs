@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::shard::{Draft, Shard};
-use truemirror_domain::state_topic::notes::AnyRecord;
+use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::values::{CoordinatorValue, StateKey, StateRecord, StateValue};
 use truemirror_host::random::random;
 use truemirror_kafka::network::backoff::Backoff;
@@ -144,7 +144,7 @@ impl Actor {
                 () = refuse(&mut self.jobs, LEASE_PAUSE) => {}
             }
         }
-        let mut first: Vec<AnyRecord> = shard.overtaken().into_iter().map(Into::into).collect();
+        let mut first: Vec<ShardRecord> = shard.overtaken().into_iter().map(Into::into).collect();
         if !shard.is_taken_over() {
             self.log.confirm_topic().await?;
             let restored = self.model.restored(self.index, shard);
@@ -193,7 +193,7 @@ impl Actor {
                     let mut draft = Draft::new(shard);
                     let results: Vec<Reply> =
                         jobs.into_iter().map(|job| (job.0)(&mut draft)).collect();
-                    let records = draft.into_all_records();
+                    let records = draft.finish();
                     if !records.is_empty() {
                         // Never cancel this append: a stop waits for it, at most for its time
                         // limit.
@@ -227,7 +227,7 @@ impl Actor {
         }
     }
 
-    fn coordinator_record(&self) -> Vec<AnyRecord> {
+    fn coordinator_record(&self) -> Vec<ShardRecord> {
         vec![
             StateRecord {
                 key: StateKey::Coordinator,

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use truemirror_domain::claims::{AclClaims, GroupConfigClaims, QuotaNotes};
 use truemirror_domain::state_topic::group_records::copied_configs;
-use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::state::DesiredState;
 
 use crate::ReadModel;
@@ -51,7 +50,7 @@ impl ReadModel {
         let others = self.mirrors_of_other_sources(mirror).into_iter();
         others
             .filter(|other| self.is_copying(other))
-            .map(|other| self.notes(Note::Quota, &other))
+            .map(|other| self.quota_notes(&other))
             .collect()
     }
 

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::records::compaction::{CompactionNotes, is_about};
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::records::compaction::CompactionNotes;
+use truemirror_domain::side::BySide;
 use truemirror_domain::types::TopicId;
 
 use super::{Earlier, ReadModel};
@@ -18,9 +18,14 @@ pub fn compaction_notes(
     topic: &Arc<str>,
     ids: [TopicId; 2],
 ) -> CompactionNotes {
+    let [source, destination] = ids;
+    let ids = BySide {
+        source,
+        destination,
+    };
     let noted_in = |model: &ReadModel| {
-        let mut notes = model.notes_about(Note::Compacted, topic);
-        notes.retain(|_, note| is_about(note, ids));
+        let mut notes = model.compactions(topic);
+        notes.retain(|_, note| note.is_about(ids));
         notes
     };
 
@@ -46,9 +51,9 @@ impl Earlier<'_> {
 
 #[cfg(test)]
 mod tests {
-    use truemirror_domain::records::compaction::{closed_note, open_note};
+    use truemirror_domain::records::compaction::Compaction;
     use truemirror_domain::shard::{Draft, Shard};
-    use truemirror_domain::state_topic::group_records::Ends;
+    use truemirror_domain::state_topic::notes::Note;
 
     use super::*;
 
@@ -57,27 +62,31 @@ mod tests {
     const OTHER: TopicId = TopicId([3; 16]);
 
     /// A state topic with these notes, each with its mirror and its topic.
-    fn model(notes: &[(&str, &str, &Ends)]) -> ReadModel {
+    fn model(notes: &[(&str, &str, &Compaction)]) -> ReadModel {
         let shard = Shard::default();
         let mut draft = Draft::new(&shard);
-        for (mirror, topic, ends) in notes {
-            let key = Note::Compacted.of(&(*mirror).into(), &(*topic).into());
-            draft.set_note(key, Some((*ends).clone()));
+        for (mirror, topic, compaction) in notes {
+            let note = Note::Compacted((*compaction).clone());
+            draft.set_note(&(*mirror).into(), &(*topic).into(), note);
         }
 
         let model = ReadModel::default();
         model.begin(1);
-        let records = (0..).zip(draft.into_all_records()).collect();
+        let records = (0..).zip(draft.finish()).collect();
         model.take(0, records, 9, true);
         model
     }
 
     #[test]
     fn the_notes_of_all_mirrors_at_both_clusters_count_if_they_name_one_of_the_topics() {
-        let own = open_note([A, B]);
-        let earlier = closed_note([(0, 5)].into(), [A, B]);
-        let reverse = closed_note([(0, 7)].into(), [B, A]);
-        let unrelated = open_note([OTHER, OTHER]);
+        let ids = |source, destination| BySide {
+            source,
+            destination,
+        };
+        let own = Compaction::open(ids(A, B));
+        let earlier = Compaction::closed([(0, 5)].into(), ids(A, B));
+        let reverse = Compaction::closed([(0, 7)].into(), ids(B, A));
+        let unrelated = Compaction::open(ids(OTHER, OTHER));
         let here = model(&[
             ("a", "s", &own),
             ("m", "s", &earlier),

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::access::acls::{AclRule, ResourceType};
-use truemirror_domain::state_topic::late_start;
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{Cluster, Metadata};
@@ -33,8 +33,15 @@ impl ReadModel {
     /// True if the start of this copy is recorded. `ids` has the source first.
     #[doc(hidden)]
     pub fn has_late_start(&self, mirror: &Arc<str>, topic: &Arc<str>, ids: [TopicId; 2]) -> bool {
-        self.note(&Note::LateStart.of(mirror, topic))
-            .is_some_and(|note| late_start::is_about(&note, ids))
+        let [source, destination] = ids;
+        let note = self.note(&NoteKind::LateStart.of(mirror, topic));
+        let start = note.as_ref().and_then(Note::late_start);
+        start.is_some_and(|start| {
+            start.is_about(BySide {
+                source,
+                destination,
+            })
+        })
     }
 
     /// For the state topic of a source with a prefix: its mirrors from `destination`. Their copies

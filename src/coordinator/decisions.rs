@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::quotas::QuotaValue;
 use truemirror_domain::shard::{Command, EpochChange, FenceChange, Refusal, Selected, StopOptions};
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::commands::Commands;
 use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords, GroupValue};
-use truemirror_domain::state_topic::late_start;
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::late_start::LateStart;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::source_watch::SourceWatch;
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use truemirror_domain::state_topic::values::{Addition, MirrorValue, TopicValue};
@@ -193,37 +195,56 @@ decisions! {
         }
     }
 
-    /// Gives topics a note, or removes it.
+    /// Gives a note to each of these topics.
     #[doc(hidden)]
-    fn set_notes(draft, mirror: &Arc<str>, note: Note, topics: Vec<Arc<str>>, ends: Option<Ends>) -> () {
+    fn set_notes(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>, note: Note) -> () {
         for topic in &topics {
-            draft.set_note(note.of(mirror, topic), ends.clone());
+            draft.set_note(mirror, topic, note.clone());
+        }
+    }
+
+    /// Removes a note from each of these topics.
+    #[doc(hidden)]
+    fn remove_notes(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>, kind: NoteKind) -> () {
+        for topic in &topics {
+            draft.remove_note(kind.of(mirror, topic));
         }
     }
 
     /// The current note of a topic.
     #[doc(hidden)]
-    fn note_here(draft, mirror: &Arc<str>, note: Note, topic: Arc<str>) -> Option<Ends> {
-        draft.note(&note.of(mirror, &topic)).cloned()
+    fn note_here(draft, mirror: &Arc<str>, kind: NoteKind, topic: Arc<str>) -> Option<Note> {
+        draft.note(&kind.of(mirror, &topic)).cloned()
     }
 
     /// Records the start of the copy with these `ids`, unless it has one. Replaces the note of an
     /// earlier copy. True if the note is new.
     #[doc(hidden)]
-    fn note_late_start(draft, mirror: &Arc<str>, topic: Arc<str>, ids: [TopicId; 2], offsets: Ends) -> bool {
-        let key = Note::LateStart.of(mirror, &topic);
-        let is_new = !draft.note(&key).is_some_and(|note| late_start::is_about(note, ids));
-        if is_new {
-            draft.set_note(key, Some(late_start::note(offsets, ids)));
+    fn note_late_start(
+        draft,
+        mirror: &Arc<str>,
+        topic: Arc<str>,
+        ids: BySide<TopicId>,
+        offsets: Ends
+    ) -> bool {
+        let noted = draft.note(&NoteKind::LateStart.of(mirror, &topic));
+        if noted.and_then(Note::late_start).is_some_and(|start| start.is_about(ids)) {
+            return false;
         }
-        is_new
+
+        let start = LateStart::new(offsets, ids.source, ids.destination);
+        draft.set_note(mirror, &topic, Note::LateStart(start));
+        true
     }
 
     /// Sets the notes of these quotas; `None` removes a note.
     #[doc(hidden)]
-    fn note_quotas(draft, mirror: &Arc<str>, notes: Vec<(Arc<str>, Option<Ends>)>) -> () {
+    fn note_quotas(draft, mirror: &Arc<str>, notes: Vec<(Arc<str>, Option<QuotaValue>)>) -> () {
         for (name, value) in notes {
-            draft.set_note(Note::Quota.of(mirror, &name), value);
+            match value {
+                Some(value) => draft.set_note(mirror, &name, Note::Quota(value)),
+                None => draft.remove_note(NoteKind::Quota.of(mirror, &name)),
+            }
         }
     }
 
@@ -232,7 +253,7 @@ decisions! {
     fn end_topics(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32)>) -> () {
         for (topic, state_epoch) in &topics {
             if draft.topic(mirror, topic).is_some_and(|one| one.state_epoch == *state_epoch) {
-                draft.set_note(Note::Ended.of(mirror, topic), Some(Ends::new()));
+                draft.set_note(mirror, topic, Note::Ended);
             }
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use truemirror_domain::shard::Shard;
-use truemirror_domain::state_topic::notes::{Note, NoteKey};
+use truemirror_domain::state_topic::notes::{NoteKey, NoteKind};
 use truemirror_domain::state_topic::route;
 
 use super::Coordinators;
@@ -36,8 +36,11 @@ impl Coordinators {
     fn marked(&self) -> BTreeSet<Marked> {
         let mut marked = BTreeSet::new();
         for (mirror, value) in self.model.mirrors() {
-            let ended = self.model.notes(Note::Ended, &mirror).into_keys();
-            marked.extend(ended.map(|topic| Marked::Topic(Note::Ended.of(&mirror, &topic))));
+            let ended = self
+                .model
+                .noted_topics(NoteKind::Ended, &mirror)
+                .into_iter();
+            marked.extend(ended.map(|topic| Marked::Topic(NoteKind::Ended.of(&mirror, &topic))));
             marked.extend(value.deleting.then_some(Marked::Mirror(mirror)));
         }
         marked

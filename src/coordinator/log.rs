@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tracing::warn;
 use truemirror_domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
 use truemirror_domain::shard::Shard;
-use truemirror_domain::state_topic::notes::AnyRecord;
+use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Topics};
 use truemirror_kafka::offsets::OffsetKind;
@@ -17,8 +17,8 @@ use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
 use truemirror_metrics::Metrics;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::note_record;
 use truemirror_wire::records::Record;
+use truemirror_wire::shard_record;
 use truemirror_wire::state_record::StateRecordError;
 
 /// Bytes of one read while a partition loads (KIP-1279: `mirror.coordinator.load.buffer.size`). A
@@ -170,7 +170,7 @@ impl StateLog {
             for (offset, record) in
                 decoded(batch.records, |offset, error| self.left_out(offset, &error))
             {
-                shard.apply_any(offset, record);
+                shard.apply(offset, record);
             }
         }
         self.position = end;
@@ -223,7 +223,7 @@ impl StateLog {
     pub(super) async fn append(
         &mut self,
         shard: &mut Shard,
-        records: Vec<AnyRecord>,
+        records: Vec<ShardRecord>,
     ) -> Result<(), LogError> {
         let mut waiting = records.into_iter().peekable();
         while waiting.peek().is_some() {
@@ -231,7 +231,7 @@ impl StateLog {
             let mut encoded = Vec::new();
             let mut size_bytes = 0_usize;
             while let Some(record) = waiting.next_if(|_| size_bytes < BATCH_BYTES) {
-                let (key, value) = note_record::encode(&record)?;
+                let (key, value) = shard_record::encode(&record)?;
                 size_bytes = size_bytes
                     .saturating_add(key.len())
                     .saturating_add(value.as_ref().map_or(0, Bytes::len));
@@ -257,7 +257,7 @@ impl StateLog {
             match appended {
                 Appended::Yes { base_offset } => {
                     for (offset, record) in (base_offset..).zip(batch) {
-                        shard.apply_any(offset, record);
+                        shard.apply(offset, record);
                         self.position = offset.saturating_add(1);
                     }
                 }
@@ -288,9 +288,9 @@ pub(super) async fn log_start(
 pub(super) fn decoded(
     records: impl IntoIterator<Item = Record>,
     mut unknown: impl FnMut(i64, StateRecordError),
-) -> impl Iterator<Item = (i64, AnyRecord)> {
+) -> impl Iterator<Item = (i64, ShardRecord)> {
     records.into_iter().filter_map(move |record| {
-        match note_record::decode(record.key.as_ref(), record.value.as_ref()) {
+        match shard_record::decode(record.key.as_ref(), record.value.as_ref()) {
             Ok(decoded) => Some((record.offset, decoded)),
             Err(error) => {
                 unknown(record.offset, error);

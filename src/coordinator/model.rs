@@ -7,18 +7,22 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use tokio::sync::watch;
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::claims::QuotaNotes;
 use truemirror_domain::failback::history::History;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::FillStage;
+use truemirror_domain::records::compaction::Compaction;
 use truemirror_domain::shard::Shard;
 use truemirror_domain::state_topic::group_records::{Ends, GroupKey, GroupRecords};
-use truemirror_domain::state_topic::notes::{AnyRecord, Note, NoteKey, notes_about};
+use truemirror_domain::state_topic::late_start::LateStart;
+use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind, notes_about};
+use truemirror_domain::state_topic::route;
+use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{
     CoordinatorValue, LastMirrorEpochsValue, MirrorPartition, MirrorValue, PartitionValue,
     StateKey, StateRecord, StateValue, StoppedTopicValue, TopicValue,
 };
-use truemirror_domain::state_topic::{late_start, route};
 use truemirror_domain::topics::cleaning::{is_recorded, topic_stage};
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::{TopicId, TopicPartition};
@@ -47,8 +51,8 @@ impl Followed {
         self.remembered.as_ref().unwrap_or(&self.shard)
     }
 
-    fn apply(&mut self, offset: i64, record: AnyRecord) {
-        if let AnyRecord::Released(record) = &record
+    fn apply(&mut self, offset: i64, record: ShardRecord) {
+        if let ShardRecord::State(record) = &record
             && let StateKey::Mirror { mirror } = &record.key
         {
             if record.value.is_some() {
@@ -57,7 +61,7 @@ impl Followed {
                 self.deleted.insert(Arc::clone(mirror));
             }
         }
-        self.shard.apply_any(offset, record);
+        self.shard.apply(offset, record);
     }
 
     /// Starts to read the log of a new topic.
@@ -119,22 +123,30 @@ impl ReadModel {
     /// the original first.
     #[doc(hidden)]
     pub fn first_offset(&self, name: &TopicPartition, ids: [TopicId; 2]) -> i64 {
+        let [original, copy] = ids;
         let shards = self.read();
-        let first = Note::LateStart.of(&Arc::default(), &Arc::default());
+        let first = NoteKind::LateStart.of(&Arc::default(), &Arc::default());
         let notes = shards
             .iter()
             .flat_map(|followed| followed.shown().notes().range(&first..));
-        let notes = notes.filter(|(key, _)| key.note == Note::LateStart && key.topic == name.topic);
+        let notes =
+            notes.filter(|(key, _)| key.kind == NoteKind::LateStart && key.topic == name.topic);
         notes
-            .map(|(_, note)| late_start::first_offset(note, name.partition, ids))
+            .filter_map(|(_, note)| note.late_start())
+            .map(|start| start.first_offset(name.partition, original, copy))
             .max()
             .unwrap_or(0)
     }
 
-    /// The notes of one kind about a topic, by mirror. Includes deleted mirrors.
-    pub(super) fn notes_about(&self, note: Note, topic: &Arc<str>) -> BTreeMap<Arc<str>, Ends> {
-        let in_shard = |followed: &Followed| notes_about(followed.shown().notes(), note, topic);
-        self.read().iter().flat_map(in_shard).collect()
+    /// The notes about the compaction of a topic, by mirror. Includes deleted mirrors.
+    pub(super) fn compactions(&self, topic: &Arc<str>) -> BTreeMap<Arc<str>, Compaction> {
+        let shards = self.read();
+        let notes = shards
+            .iter()
+            .flat_map(|followed| notes_about(followed.shown().notes(), NoteKind::Compacted, topic));
+        notes
+            .filter_map(|(mirror, note)| Some((mirror, note.compaction()?.clone())))
+            .collect()
     }
 
     /// Starts to read a topic with this many partitions. Shows the states of an earlier topic,
@@ -158,7 +170,7 @@ impl ReadModel {
     }
 
     /// The notes and the records of commands of an earlier topic in this partition.
-    pub(super) fn restored_notes(&self, partition: i32) -> Vec<AnyRecord> {
+    pub(super) fn restored_notes(&self, partition: i32) -> Vec<ShardRecord> {
         let shards = self.read();
         let remembered = usize::try_from(partition)
             .ok()
@@ -168,9 +180,10 @@ impl ReadModel {
         };
 
         let notes = remembered.notes().iter();
-        let notes = notes.map(|(key, ends)| AnyRecord::Note(key.clone(), Some(ends.clone())));
+        let notes = notes.map(|(key, note)| ShardRecord::Note(key.clone(), Some(note.clone())));
         let commands = remembered.commands().iter();
-        let commands = commands.map(|(key, value)| AnyRecord::Commands(key.clone(), Some(*value)));
+        let commands =
+            commands.map(|(key, value)| ShardRecord::Commands(key.clone(), Some(*value)));
         notes.chain(commands).collect()
     }
 
@@ -183,17 +196,47 @@ impl ReadModel {
     }
 
     #[doc(hidden)]
-    pub fn note(&self, key: &NoteKey) -> Option<Ends> {
+    pub fn note(&self, key: &NoteKey) -> Option<Note> {
         self.at_home(&key.mirror, |shard| shard.notes().get(key).cloned())?
     }
 
-    /// The topics of a mirror that have this note.
+    /// The topics of a mirror that have a note of this kind.
     #[doc(hidden)]
-    pub fn notes(&self, note: Note, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Ends> {
+    pub fn noted_topics(&self, kind: NoteKind, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
+        self.note_values(kind, mirror, |_| Some(&()))
+            .into_keys()
+            .collect()
+    }
+
+    /// The values of [`Note::FirstEnds`], by topic.
+    #[doc(hidden)]
+    pub fn first_ends(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Ends> {
+        self.note_values(NoteKind::FirstEnds, mirror, Note::ends)
+    }
+
+    /// The values of [`Note::LateStart`], by topic.
+    #[doc(hidden)]
+    pub fn late_starts(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, LateStart> {
+        self.note_values(NoteKind::LateStart, mirror, Note::late_start)
+    }
+
+    /// The quotas that a mirror claims.
+    #[doc(hidden)]
+    pub fn quota_notes(&self, mirror: &Arc<str>) -> QuotaNotes {
+        self.note_values(NoteKind::Quota, mirror, Note::quota)
+    }
+
+    fn note_values<T: Clone>(
+        &self,
+        kind: NoteKind,
+        mirror: &Arc<str>,
+        value_of: fn(&Note) -> Option<&T>,
+    ) -> BTreeMap<Arc<str>, T> {
         let shards = self.read();
-        let all = shards.iter().flat_map(|followed| followed.shown().notes());
-        let all = all.filter(|(key, _)| (key.note, &key.mirror) == (note, mirror));
-        all.map(|(key, ends)| (Arc::clone(&key.topic), ends.clone()))
+        let notes = shards.iter().flat_map(|followed| followed.shown().notes());
+        notes
+            .filter(|(key, _)| key.kind == kind && key.mirror == *mirror)
+            .filter_map(|(key, note)| Some((Arc::clone(&key.topic), value_of(note)?.clone())))
             .collect()
     }
 
@@ -201,9 +244,10 @@ impl ReadModel {
     /// the copy never got.
     #[doc(hidden)]
     pub fn never_copied(&self, mirror: &Arc<str>, topic: &Arc<str>) -> i64 {
-        let first_ends = self
-            .note(&Note::FirstEnds.of(mirror, topic))
-            .unwrap_or_default();
+        let Some(Note::FirstEnds(first_ends)) = self.note(&NoteKind::FirstEnds.of(mirror, topic))
+        else {
+            return 0;
+        };
         let missing = first_ends.into_iter().map(|(index, end)| {
             let history = self.history(&MirrorPartition::new(mirror, topic, index));
             end.saturating_sub(history.map_or(0, |history| history.copied_end))
@@ -217,7 +261,7 @@ impl ReadModel {
     pub(super) fn take(
         &self,
         partition: i32,
-        records: Vec<(i64, impl Into<AnyRecord>)>,
+        records: Vec<(i64, impl Into<ShardRecord>)>,
         end: i64,
         caught_up: bool,
     ) {
@@ -788,7 +832,7 @@ mod tests {
         );
         model.take(2, vec![(0, coordinator(Some("a")))], 1, false);
         assert_eq!((model.unread(), model.keys()), (vec![0, 2], 2));
-        model.take(0, Vec::<(_, AnyRecord)>::new(), 0, true);
+        model.take(0, Vec::<(_, ShardRecord)>::new(), 0, true);
         model.take(2, vec![(1, coordinator(None))], 2, true);
         assert_eq!(
             (model.unread(), model.keys(), model.is_loaded()),

@@ -17,7 +17,7 @@ use truemirror_domain::failback::snapshot::{
 };
 use truemirror_domain::shard::Command;
 use truemirror_domain::state_topic::commands::{Cause, Commands, Scope};
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::status::PairStatus;
@@ -257,8 +257,8 @@ impl Pairing {
             names.extend(theirs.names().cloned());
         }
 
-        let chosen = self.here.notes(Note::Chosen, mirror);
-        let repairs_allowed = self.here.notes(Note::RepairAllowed, mirror);
+        let chosen = self.here.noted_topics(NoteKind::Chosen, mirror);
+        let repairs_allowed = self.here.noted_topics(NoteKind::RepairAllowed, mirror);
         let mut topics = BTreeMap::new();
         for name in names {
             let held_configs = if !self.may_be_released(&name) {
@@ -273,8 +273,8 @@ impl Pairing {
                 destination: ours.take_site(&name, listings.destination.as_ref()),
                 is_selected: listings.selected.contains(&name),
                 held_configs,
-                is_chosen: chosen.contains_key(&name),
-                is_repair_allowed: repairs_allowed.contains_key(&name),
+                is_chosen: chosen.contains(&name),
+                is_repair_allowed: repairs_allowed.contains(&name),
             };
             topics.insert(name, facts);
         }
@@ -436,7 +436,7 @@ impl<'m> Records<'m> {
             mirror,
             topics,
             commands: model.commands(mirror),
-            ended: model.notes(Note::Ended, mirror).into_keys().collect(),
+            ended: model.noted_topics(NoteKind::Ended, mirror),
         }
     }
 

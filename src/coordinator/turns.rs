@@ -125,7 +125,7 @@ impl Handle {
                     draft.continue_topics(mirror, &topic, theirs);
                 }
                 if started_by == StartedBy::Operator {
-                    draft.set_note(Note::Chosen.of(mirror, &topic), Some([].into()));
+                    draft.set_note(mirror, &topic, Note::Chosen);
                 }
                 started.insert(topic);
             }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use crate::access::acls::{AclChanges, AclRule};
 use crate::access::quotas::{QuotaEntity, QuotaValue, Quotas};
-use crate::state_topic::group_records::Ends;
 use crate::topics::desired::{Values, Wanted};
 
 /// The ACLs that the other mirrors have recorded.
@@ -75,9 +74,8 @@ impl GroupConfigClaims {
     }
 }
 
-/// Quotas as notes. The name of a note has the entity and the key, and its only number has the bits
-/// of the value.
-pub type QuotaNotes = BTreeMap<Arc<str>, Ends>;
+/// The quotas that a mirror claims, by the name of their note: the entity and the key.
+pub type QuotaNotes = BTreeMap<Arc<str>, QuotaValue>;
 
 fn note_name(entity: &QuotaEntity, key: &str) -> Arc<str> {
     format!("{entity} {key}").into()
@@ -88,8 +86,7 @@ pub fn quota_notes(source: &Quotas) -> QuotaNotes {
     let mut notes = QuotaNotes::new();
     for (entity, values) in source {
         for (key, value) in values {
-            let bits = i64::from_be_bytes(value.0.to_be_bytes());
-            notes.insert(note_name(entity, key), Ends::from([(0, bits)]));
+            notes.insert(note_name(entity, key), *value);
         }
     }
     notes
@@ -101,8 +98,8 @@ pub fn with_highest_quotas(mut source: Quotas, others: &[QuotaNotes]) -> Quotas 
     for (entity, values) in &mut source {
         for (key, value) in values {
             let name = note_name(entity, key);
-            let claimed = others.iter().filter_map(|notes| notes.get(&name)?.get(&0));
-            let claimed = claimed.map(|bits| f64::from_be_bytes(bits.to_be_bytes()));
+            let claimed = others.iter().filter_map(|notes| notes.get(&name));
+            let claimed = claimed.map(|claim| claim.0);
             *value = QuotaValue(claimed.fold(value.0, f64::max));
         }
     }

@@ -14,7 +14,6 @@ use tracing::{debug, info, warn};
 use truemirror_coordinator::{ReadModel, Unavailable, Upstream};
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::shard::FenceChange;
-use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{MirrorValue, TopicValue};
@@ -330,12 +329,7 @@ impl WriteFence {
             // Without a pair, the removal is the last step of a migration.
             if states.pairing(mirror).is_some() {
                 states
-                    .set_notes(
-                        mirror,
-                        Note::FenceRemoved,
-                        topics.clone(),
-                        Some(Ends::new()),
-                    )
+                    .set_notes(mirror, topics.clone(), Note::FenceRemoved)
                     .await?;
             }
         }

@@ -7,8 +7,6 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::state_topic::late_start::first_offset;
-use truemirror_domain::state_topic::notes::Note;
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::offsets::read_groups;
@@ -18,8 +16,8 @@ use crate::verdict::{Finding, Severity};
 
 impl Direction<'_> {
     pub(crate) async fn of_late_start(&self, used: &BTreeSet<Arc<str>>) -> Option<Finding> {
-        let mut notes = self.states.notes(Note::LateStart, self.mirror);
-        notes.retain(|name, note| used.contains(name) && note.range(0..).next().is_some());
+        let mut notes = self.states.late_starts(self.mirror);
+        notes.retain(|name, note| used.contains(name) && !note.first_offsets.is_empty());
         notes.first_key_value()?;
         // The copy of such a commit stands at the start.
         let has_source = self.source.listing.is_some();
@@ -59,11 +57,11 @@ impl Direction<'_> {
             };
             for (group, offsets) in found.offsets {
                 for (name, commit) in offsets.into_iter().flatten() {
-                    let ids = [self.source, self.destination]
+                    let [original, copy] = [self.source, self.destination]
                         .map(|seen| seen.cluster.leaders().topic_id(&name.topic));
                     let start = notes
                         .get(&name.topic)
-                        .map_or(0, |note| first_offset(note, name.partition, ids));
+                        .map_or(0, |note| note.first_offset(name.partition, original, copy));
                     if start > 0 && (commit.offset < start || !has_source && commit.offset == start)
                     {
                         groups.insert(in_prose(&group));

@@ -10,7 +10,6 @@ use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::snapshot::{Direction as Side, Link};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::group_records::Ends;
-use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::topics::desired::another_source;
 use truemirror_kafka::offsets::OffsetKind;
 
@@ -213,7 +212,7 @@ impl Direction<'_> {
         depth: Depth,
         verdict: &mut Verdict,
     ) -> Vec<Finding> {
-        let mut first_ends = self.states.notes(Note::FirstEnds, self.mirror);
+        let mut first_ends = self.states.first_ends(self.mirror);
         let topics: Vec<_> = used
             .iter()
             .filter(|name| depth == Depth::Lag || first_ends.contains_key(*name))

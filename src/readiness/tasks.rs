@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use truemirror_coordinator::Pairing;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::topics::rescue::{is_rescue_topic, rescue_prefix};
 use truemirror_domain::topics::write_fence::KEEP_FENCE;
 use truemirror_kafka::offsets::OffsetKind;
@@ -22,7 +22,7 @@ impl Direction<'_> {
         let mirror = self.mirror;
         let source = self.source.name;
         let records = states.topics(mirror);
-        let acknowledged = states.notes(Note::Acknowledged, mirror);
+        let acknowledged = states.noted_topics(NoteKind::Acknowledged, mirror);
         let mut findings = Vec::new();
         // The words are those of the first topic.
         let mut add = |code, found: BTreeMap<Arc<str>, String>, remedy: &str| {
@@ -42,7 +42,7 @@ impl Direction<'_> {
         };
         let stopped = records
             .iter()
-            .filter(|(name, record)| !record.is_unfinished() && !acknowledged.contains_key(*name));
+            .filter(|(name, record)| !record.is_unfinished() && !acknowledged.contains(*name));
         let incomplete = stopped
             .map(|(name, _)| (name, states.never_copied(mirror, name)))
             .filter(|(name, missing)| *missing > 0 && !is_continued(name));
@@ -77,7 +77,9 @@ impl Direction<'_> {
             "tell the owners of the topic",
         );
 
-        let unfenced = states.notes(Note::FenceRemoved, mirror).into_keys();
+        let unfenced = states
+            .noted_topics(NoteKind::FenceRemoved, mirror)
+            .into_iter();
         add(
             Code::FenceRemoved,
             unfenced
@@ -104,9 +106,7 @@ impl Direction<'_> {
             .iter()
             .flat_map(|all| all.topics.keys());
         let rescued: Vec<_> = listed
-            .filter(|name| {
-                is_rescue_topic(name) && is_ours(name) && !acknowledged.contains_key(*name)
-            })
+            .filter(|name| is_rescue_topic(name) && is_ours(name) && !acknowledged.contains(*name))
             .cloned()
             .collect();
         for (name, ends) in self

@@ -8,7 +8,7 @@ use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::{Act, Reason as PlanReason};
 use truemirror_domain::failback::snapshot::Direction as Side;
 use truemirror_domain::reasons::{Code, Reason};
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::status::with_command;
@@ -171,7 +171,7 @@ impl Direction<'_> {
 
     /// The names whose old records are in the way.
     fn ended(&self) -> BTreeSet<Arc<str>> {
-        let marked = self.states.notes(Note::Ended, self.mirror);
+        let marked = self.states.noted_topics(NoteKind::Ended, self.mirror);
         let mut records = self.states.topics(self.mirror);
         records.retain(|name, record| {
             let [source, destination] = [self.source, self.destination]
@@ -180,7 +180,7 @@ impl Direction<'_> {
                 || source.flatten().is_some()
                 || destination.flatten().is_some();
             matters
-                && (marked.contains_key(name)
+                && (marked.contains(name)
                     || has_ended(
                         record,
                         source,

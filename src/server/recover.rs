@@ -7,8 +7,7 @@ use std::sync::Arc;
 use truemirror_coordinator::messages::{refused, unavailable};
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::shard::{PartitionWrite, Refusal};
-use truemirror_domain::state_topic::group_records::Ends;
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{
     DataLoss, MirrorPartition, PartitionValue, TopicValue,
@@ -37,7 +36,9 @@ impl MirrorService {
                         && model.never_copied(&mirror, topic) > 0)
             };
             is_rescue_topic(topic)
-                || model.note(&Note::FenceRemoved.of(&mirror, topic)).is_some()
+                || model
+                    .note(&NoteKind::FenceRemoved.of(&mirror, topic))
+                    .is_some()
                 || model.topic(&mirror, topic).is_some_and(is_alarmed)
         };
         let mut failed: Vec<(MirrorPartition, PartitionValue)> = model
@@ -142,12 +143,9 @@ impl MirrorService {
             let outcome = response.error_code.ok();
             return outcome.map_err(|code| (code, response.error_message));
         }
-        let allowing = self.states.set_notes(
-            mirror,
-            Note::RepairAllowed,
-            given_up.into_iter().collect(),
-            Some(Ends::new()),
-        );
+        let allowing =
+            self.states
+                .set_notes(mirror, given_up.into_iter().collect(), Note::RepairAllowed);
         allowing.await.map_err(unavailable)?;
         self.states
             .acknowledge(mirror, topics.to_vec())

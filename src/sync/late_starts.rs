@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::sleep;
 use tracing::warn;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::desired::TopicGate;
@@ -80,6 +81,8 @@ async fn round(context: &MirrorContext, start: Start) -> Option<()> {
         offsets.retain(|_, offset| is_first_copy && *offset > 0);
 
         writes.push(async move {
+            let [source, destination] = ids;
+            let ids = BySide { source, destination };
             let is_new = states.note_late_start(mirror, Arc::clone(&topic), ids, offsets.clone()).await;
             if is_new.is_ok_and(|is_new| is_new) && !offsets.is_empty() {
                 warn!(%mirror, %topic, ?offsets, "the copy begins at these offsets and never gets older records (mirror.topics.start)");

@@ -144,11 +144,11 @@ fn from_fields(fields: &CommandsFields) -> Commands {
 
 #[cfg(test)]
 mod tests {
-    use truemirror_domain::state_topic::notes::AnyRecord;
+    use truemirror_domain::state_topic::shard_record::ShardRecord;
     use truemirror_domain::types::TopicId;
 
     use super::*;
-    use crate::{note_record, state_record};
+    use crate::{shard_record, state_record};
 
     #[test]
     fn commands_come_back_and_released_versions_leave_them_alone() {
@@ -170,12 +170,12 @@ mod tests {
         ];
         for (scope, bytes) in keys {
             for commands in [None, Some(Commands::default()), Some(promoted)] {
-                let record = AnyRecord::Commands(scope.clone().of(&"m".into()), commands);
-                let (key, value) = note_record::encode(&record).unwrap();
+                let record = ShardRecord::Commands(scope.clone().of(&"m".into()), commands);
+                let (key, value) = shard_record::encode(&record).unwrap();
 
                 assert_eq!(key, bytes);
                 assert_eq!(
-                    note_record::decode(Some(&key), value.as_ref()).unwrap(),
+                    shard_record::decode(Some(&key), value.as_ref()).unwrap(),
                     record
                 );
                 let released = state_record::decode(Some(&key), value.as_ref());

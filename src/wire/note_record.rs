@@ -1,91 +1,233 @@
-//! Any record of the state topic, as bytes and back. A note has the key and the value of type 10.
-//! Must not interpret a record.
+//! A note as bytes and back. Must not interpret a note.
+//!
+//! Each kind of note has its own record type, but all share the layout of type 10: a key with a
+//! mirror and a topic, and a value with a number for each of some partitions.
+//!
+//! | note | numbers |
+//! |---|---|
+//! | a flag | none |
+//! | ends | an offset for each partition |
+//! | a late start, a compaction | offsets, and two short topic ids at the partitions -1 and -2 |
+//! | a quota | the bits of the float at partition 0 |
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use truemirror_domain::state_topic::notes::{AnyRecord, Note};
+use truemirror_domain::access::quotas::QuotaValue;
+use truemirror_domain::records::compaction::Compaction;
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::late_start::LateStart;
+use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind};
+use truemirror_domain::state_topic::short_id::ShortId;
 use truemirror_domain::state_topic::values::{
     GroupKey, GroupValue, StateKey, StateRecord, StateValue,
 };
 
 use crate::bounded::EncodeError;
-use crate::commands_record::{
-    COMMANDS, {self},
-};
 use crate::group_record::INHERITED;
-use crate::state_record::{
-    StateRecordError, {self},
-};
+use crate::state_record::{self, StateRecordError};
 
-fn with_type(key: &Bytes, type_id: i16) -> Bytes {
-    let mut new = BytesMut::new();
-    new.put_i16(type_id);
-    new.put_slice(key.get(size_of::<i16>()..).unwrap_or_default());
-    new.freeze()
-}
+/// The stored value of a note, by partition.
+type Numbers = BTreeMap<i32, i64>;
 
-/// Key and value of a record; no value for a tombstone.
-pub fn encode(record: &AnyRecord) -> Result<(Bytes, Option<Bytes>), EncodeError> {
-    let (note, ends) = match record {
-        AnyRecord::Released(record) => return state_record::encode(record),
-        AnyRecord::Commands(key, value) => return commands_record::encode(key, value.as_ref()),
-        AnyRecord::Note(note, ends) => (note, ends),
-    };
-    let mirror = Arc::clone(&note.mirror);
-    let topic = Arc::clone(&note.topic);
-    let (key, value) = state_record::encode(&StateRecord {
-        key: StateKey::Group {
-            mirror,
-            key: GroupKey::Inherited { topic },
-        },
-        value: ends
-            .clone()
-            .map(|ends| StateValue::Group(GroupValue::Inherited(ends))),
-    })?;
-    Ok((with_type(&key, note.note.type_id()), value))
-}
+const FIRST_ID_PLACE: i32 = -1;
+const SECOND_ID_PLACE: i32 = -2;
+const QUOTA_PLACE: i32 = 0;
 
-pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<AnyRecord, StateRecordError> {
-    let type_id = match state_record::decode(key, value) {
-        Err(StateRecordError::UnknownType(type_id)) => type_id,
-        released => return released.map(Into::into),
-    };
-    if let (COMMANDS, Some(key)) = (type_id, key) {
-        let (key, commands) = commands_record::decode(key, value)?;
-        return Ok(AnyRecord::Commands(key, commands));
+const KINDS: [NoteKind; 10] = [
+    NoteKind::Ended,
+    NoteKind::FirstEnds,
+    NoteKind::Repaired,
+    NoteKind::RepairAllowed,
+    NoteKind::FenceRemoved,
+    NoteKind::Acknowledged,
+    NoteKind::LateStart,
+    NoteKind::Chosen,
+    NoteKind::Quota,
+    NoteKind::Compacted,
+];
+
+const fn type_id_of(kind: NoteKind) -> i16 {
+    match kind {
+        NoteKind::Ended => 30,
+        NoteKind::FirstEnds => 31,
+        NoteKind::Repaired => 32,
+        NoteKind::RepairAllowed => 33,
+        NoteKind::FenceRemoved => 34,
+        NoteKind::Acknowledged => 35,
+        NoteKind::LateStart => 36,
+        NoteKind::Chosen => 37,
+        NoteKind::Quota => 50,
+        NoteKind::Compacted => 60,
     }
+}
 
-    let note = Note::ALL.into_iter().find(|note| note.type_id() == type_id);
-    let note = note.ok_or(StateRecordError::UnknownType(type_id))?;
-    let record = state_record::decode(key.map(|key| with_type(key, INHERITED)).as_ref(), value)?;
+pub(crate) fn encode(
+    key: &NoteKey,
+    note: Option<&Note>,
+) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+    let as_type_10 = StateRecord {
+        key: StateKey::Group {
+            mirror: Arc::clone(&key.mirror),
+            key: GroupKey::Inherited {
+                topic: Arc::clone(&key.topic),
+            },
+        },
+        value: note.map(|note| StateValue::Group(GroupValue::Inherited(pack(note)))),
+    };
+
+    let (key_bytes, value_bytes) = state_record::encode(&as_type_10)?;
+    Ok((with_type(&key_bytes, type_id_of(key.kind)), value_bytes))
+}
+
+pub(crate) fn decode(
+    type_id: i16,
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<(NoteKey, Option<Note>), StateRecordError> {
+    let kind = KINDS.into_iter().find(|kind| type_id_of(*kind) == type_id);
+    let kind = kind.ok_or(StateRecordError::UnknownType(type_id))?;
+
+    let as_type_10 = state_record::decode(Some(&with_type(key, INHERITED)), value)?;
     let StateKey::Group {
         mirror,
         key: GroupKey::Inherited { topic },
-    } = record.key
+    } = as_type_10.key
     else {
         return Err(StateRecordError::UnknownType(type_id));
     };
-    let ends = match record.value {
-        Some(StateValue::Group(GroupValue::Inherited(ends))) => Some(ends),
+
+    let note = match as_type_10.value {
+        Some(StateValue::Group(GroupValue::Inherited(numbers))) => Some(unpack(kind, numbers)),
         _ => None,
     };
-    Ok(AnyRecord::Note(note.of(&mirror, &topic), ends))
+    Ok((
+        NoteKey {
+            kind,
+            mirror,
+            topic,
+        },
+        note,
+    ))
+}
+
+/// The same key with another record type.
+fn with_type(key: &Bytes, type_id: i16) -> Bytes {
+    let mut retyped = BytesMut::new();
+    retyped.put_i16(type_id);
+    retyped.put_slice(key.get(size_of::<i16>()..).unwrap_or_default());
+    retyped.freeze()
+}
+
+fn pack(note: &Note) -> Numbers {
+    match note {
+        Note::Ended
+        | Note::RepairAllowed
+        | Note::FenceRemoved
+        | Note::Acknowledged
+        | Note::Chosen => Numbers::new(),
+        Note::FirstEnds(ends) | Note::Repaired(ends) => ends.clone(),
+        Note::LateStart(start) => with_ids(&start.first_offsets, start.original, start.copy),
+        Note::Compacted(Compaction { ids, ends }) => with_ids(ends, ids.source, ids.destination),
+        Note::Quota(value) => [(QUOTA_PLACE, i64::from_be_bytes(value.0.to_be_bytes()))].into(),
+    }
+}
+
+fn unpack(kind: NoteKind, mut numbers: Numbers) -> Note {
+    let mut take = |place| numbers.remove(&place).unwrap_or(0).to_be_bytes();
+
+    match kind {
+        NoteKind::Ended => Note::Ended,
+        NoteKind::RepairAllowed => Note::RepairAllowed,
+        NoteKind::FenceRemoved => Note::FenceRemoved,
+        NoteKind::Acknowledged => Note::Acknowledged,
+        NoteKind::Chosen => Note::Chosen,
+        NoteKind::FirstEnds => Note::FirstEnds(numbers),
+        NoteKind::Repaired => Note::Repaired(numbers),
+        NoteKind::LateStart => Note::LateStart(LateStart {
+            original: ShortId(take(FIRST_ID_PLACE)),
+            copy: ShortId(take(SECOND_ID_PLACE)),
+            first_offsets: numbers,
+        }),
+        NoteKind::Compacted => Note::Compacted(Compaction {
+            ids: BySide {
+                source: ShortId(take(FIRST_ID_PLACE)),
+                destination: ShortId(take(SECOND_ID_PLACE)),
+            },
+            ends: numbers,
+        }),
+        NoteKind::Quota => Note::Quota(QuotaValue(f64::from_be_bytes(take(QUOTA_PLACE)))),
+    }
+}
+
+fn with_ids(offsets: &Numbers, first: ShortId, second: ShortId) -> Numbers {
+    let mut numbers = offsets.clone();
+    numbers.insert(FIRST_ID_PLACE, i64::from_be_bytes(first.0));
+    numbers.insert(SECOND_ID_PLACE, i64::from_be_bytes(second.0));
+    numbers
 }
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::state_topic::shard_record::ShardRecord;
+    use truemirror_domain::types::TopicId;
+
     use super::*;
+    use crate::shard_record;
+
+    /// Each kind with its record type and its stored numbers.
+    fn examples() -> Vec<(Note, u8, Numbers)> {
+        let ends = Numbers::from([(2, 7)]);
+        let [source, destination] =
+            [0xa_u128 << 64 | 1, 0xb << 64 | 2].map(|id| TopicId(id.to_be_bytes()));
+        let ids = BySide {
+            source,
+            destination,
+        };
+        let late_start = LateStart::new(ends.clone(), source, destination);
+        let closed = Compaction::closed(ends.clone(), ids);
+        let ends_and_ids = Numbers::from([(-2, 2), (-1, 1), (2, 7)]);
+
+        vec![
+            (Note::Ended, 30, [].into()),
+            (Note::FirstEnds(ends.clone()), 31, ends.clone()),
+            (Note::Repaired(ends.clone()), 32, ends),
+            (Note::Repaired([].into()), 32, [].into()),
+            (Note::RepairAllowed, 33, [].into()),
+            (Note::FenceRemoved, 34, [].into()),
+            (Note::Acknowledged, 35, [].into()),
+            (Note::LateStart(late_start), 36, ends_and_ids.clone()),
+            (Note::Chosen, 37, [].into()),
+            (Note::Quota(QuotaValue(2.0)), 50, [(0, 1 << 62)].into()),
+            (Note::Compacted(closed), 60, ends_and_ids),
+            (
+                Note::Compacted(Compaction::open(ids)),
+                60,
+                [(-2, 2), (-1, 1)].into(),
+            ),
+        ]
+    }
+
+    #[test]
+    fn notes_keep_their_stored_numbers() {
+        for (note, _, numbers) in examples() {
+            assert_eq!(pack(&note), numbers, "{note:?}");
+        }
+    }
 
     #[test]
     fn notes_come_back_and_released_versions_leave_them_alone() {
-        let type_ids = (30_u8..=37).chain([50, 60]);
-        for (note, type_id) in Note::ALL.into_iter().zip(type_ids) {
-            for ends in [None, Some([].into()), Some([(2, 7)].into())] {
-                let record = AnyRecord::Note(note.of(&"m".into(), &"t".into()), ends);
-                let (key, value) = encode(&record).unwrap();
+        for (note, type_id, _) in examples() {
+            let key = note.kind().of(&"m".into(), &"t".into());
+            for note in [None, Some(note)] {
+                let record = ShardRecord::Note(key.clone(), note);
+                let (key, value) = shard_record::encode(&record).unwrap();
                 assert_eq!(*key, [0, type_id, 0, 1, b'm', 0, 1, b't']);
-                assert_eq!(decode(Some(&key), value.as_ref()).unwrap(), record);
+                assert_eq!(
+                    shard_record::decode(Some(&key), value.as_ref()).unwrap(),
+                    record
+                );
                 let released = state_record::decode(Some(&key), value.as_ref());
                 assert!(matches!(released, Err(StateRecordError::UnknownType(_))));
             }

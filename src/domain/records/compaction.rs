@@ -6,57 +6,71 @@
 //! change it is *closed*: it has the ends of the source's partitions at that time.
 
 use super::align::Shared;
+use crate::side::BySide;
 use crate::state_topic::group_records::Ends;
-use crate::state_topic::notes::{ID_PLACES, packed_id, with_ids};
+use crate::state_topic::short_id::ShortId;
 use crate::types::TopicId;
 
 /// The bound of a topic that is still compacted.
 pub const ALL_OFFSETS: i64 = i64::MAX;
 
-/// The note of a topic that is compacted now. `ids` has the source first.
-pub fn open_note(ids: [TopicId; 2]) -> Ends {
-    with_ids(Ends::new(), ids)
+/// The note of a topic that is or was compacted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Compaction {
+    pub ids: BySide<ShortId>,
+    /// The ends of the partitions when the compaction ended. Empty while the note is open.
+    pub ends: Ends,
 }
 
-/// The note of a topic whose compaction has ended when its partitions had these `ends`.
-pub fn closed_note(ends: Ends, ids: [TopicId; 2]) -> Ends {
-    with_ids(ends, ids)
-}
+impl Compaction {
+    /// The note of a topic that is compacted now.
+    pub fn open(ids: BySide<TopicId>) -> Self {
+        Self::closed(Ends::new(), ids)
+    }
 
-/// True if the note has no end of a partition.
-pub fn is_open(note: &Ends) -> bool {
-    note.keys().all(|place| ID_PLACES.contains(place))
-}
+    /// The note of a topic whose compaction has ended when its partitions had these `ends`.
+    pub fn closed(ends: Ends, ids: BySide<TopicId>) -> Self {
+        Self {
+            ids: ids.map(ShortId::from),
+            ends,
+        }
+    }
 
-/// True if the note names one of these topics, in either role. One is enough: a log keeps its holes
-/// when the other topic is created again.
-pub fn is_about(note: &Ends, ids: [TopicId; 2]) -> bool {
-    let is_noted = |id: TopicId| {
-        let mut noted = ID_PLACES.iter().filter_map(|place| note.get(place));
-        !id.is_zero() && noted.any(|packed| *packed == packed_id(id))
-    };
-    ids.into_iter().any(is_noted)
+    pub fn is_open(&self) -> bool {
+        self.ends.is_empty()
+    }
+
+    /// True if the note names one of these topics, in either role. One is enough: a log keeps its
+    /// holes when the other topic is created again.
+    pub fn is_about(&self, ids: BySide<TopicId>) -> bool {
+        let noted = [self.ids.source, self.ids.destination];
+        let is_noted = |id: TopicId| !id.is_zero() && noted.contains(&id.into());
+        is_noted(ids.source) || is_noted(ids.destination)
+    }
+
+    /// The end of the compacted offsets of a partition. `None` while the note is open.
+    fn end(&self, partition: i32) -> Option<i64> {
+        if self.is_open() {
+            return None;
+        }
+        // A partition that was added after the change has no end in the note.
+        Some(self.ends.get(&partition).copied().unwrap_or(0))
+    }
 }
 
 /// The notes about the compaction of one topic, from the state topics of both clusters.
 #[derive(Clone, Debug, Default)]
 pub struct CompactionNotes {
     /// The note of the mirror that compares the logs.
-    pub own: Option<Ends>,
+    pub own: Option<Compaction>,
     /// The notes of other mirrors, such as the one in the opposite direction.
-    pub others: Vec<Ends>,
+    pub others: Vec<Compaction>,
 }
 
 impl CompactionNotes {
     /// Below this offset a cleaner may have removed records from either log of the partition. 0 if
     /// the topic was never seen compacted.
     pub fn compacted_below(&self, partition: i32, shared: Shared) -> i64 {
-        let bound = |note: &Ends, while_open: i64| match is_open(note) {
-            true => while_open,
-            // A partition that was added after the change has no end in the note.
-            false => note.get(&partition).copied().unwrap_or(0),
-        };
-
         // A stopped or deleted mirror does not close its note. So that note counts only for the
         // offsets of earlier rounds.
         let of_earlier_rounds = match (shared.running(), shared.fact) {
@@ -65,9 +79,12 @@ impl CompactionNotes {
             (None, None) => 0,
         };
 
-        let own = self.own.iter().map(|note| bound(note, ALL_OFFSETS));
+        let own = self
+            .own
+            .iter()
+            .map(|note| note.end(partition).unwrap_or(ALL_OFFSETS));
         let others = self.others.iter();
-        let others = others.map(|note| bound(note, of_earlier_rounds));
+        let others = others.map(|note| note.end(partition).unwrap_or(of_earlier_rounds));
         own.chain(others).max().unwrap_or(0)
     }
 }
@@ -81,6 +98,13 @@ mod tests {
     const B: TopicId = TopicId([2; 16]);
     const NEW: TopicId = TopicId([3; 16]);
 
+    fn ids([source, destination]: [TopicId; 2]) -> BySide<TopicId> {
+        BySide {
+            source,
+            destination,
+        }
+    }
+
     #[test]
     fn a_note_counts_in_both_directions_until_both_topics_are_replaced() {
         let none = TopicId::default();
@@ -91,14 +115,18 @@ mod tests {
             ([A, B], [NEW, NEW], false),
             ([none, B], [none, NEW], false),
         ] {
-            assert_eq!(is_about(&open_note(noted), asked), counts, "{asked:?}");
+            assert_eq!(
+                Compaction::open(ids(noted)).is_about(ids(asked)),
+                counts,
+                "{asked:?}"
+            );
         }
     }
 
     #[test]
     fn only_the_offsets_from_the_time_of_the_compaction_count() {
-        let open = open_note([A, B]);
-        let closed = closed_note([(0, 80)].into(), [A, B]);
+        let open = Compaction::open(ids([A, B]));
+        let closed = Compaction::closed([(0, 80)].into(), ids([A, B]));
         let round = |author, log_end| {
             let history = History {
                 written_from: 50,

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use super::Draft;
-use crate::state_topic::group_records::Ends;
-use crate::state_topic::notes::Note;
+use crate::state_topic::notes::{Note, NoteKind};
 use crate::state_topic::state::DesiredState;
 use crate::topics::rescue::is_rescue_topic;
 
@@ -13,14 +12,14 @@ impl Draft<'_> {
     #[doc(hidden)]
     pub fn acknowledge(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.acknowledge_late_writes(mirror, topic);
-        self.set_note(Note::FenceRemoved.of(mirror, topic), None);
+        self.remove_note(NoteKind::FenceRemoved.of(mirror, topic));
         let is_stopped = self
             .topic(mirror, topic)
             .is_some_and(|one| one.desired == DesiredState::Stopped);
         if is_rescue_topic(topic)
-            || (is_stopped && self.note(&Note::FirstEnds.of(mirror, topic)).is_some())
+            || (is_stopped && self.note(&NoteKind::FirstEnds.of(mirror, topic)).is_some())
         {
-            self.set_note(Note::Acknowledged.of(mirror, topic), Some(Ends::new()));
+            self.set_note(mirror, topic, Note::Acknowledged);
         }
     }
 
@@ -33,7 +32,7 @@ impl Draft<'_> {
             .iter()
             .filter(|(_, one)| !one.is_unfinished())
         {
-            self.set_note(Note::Ended.of(mirror, topic), Some(Ends::new()));
+            self.set_note(mirror, topic, Note::Ended);
         }
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::{Shard, topic_key};
 use crate::state_topic::commands::{Commands, CommandsKey};
-use crate::state_topic::group_records::Ends;
-use crate::state_topic::notes::NoteKey;
+use crate::state_topic::notes::{Note, NoteKey};
+use crate::state_topic::shard_record::ShardRecord;
 use crate::state_topic::values::{
     LastMirrorEpochsValue, MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord,
     StateValue, TopicValue,
@@ -17,7 +17,7 @@ use crate::state_topic::values::{
 pub struct Draft<'s> {
     pub(super) shard: &'s Shard,
     records: Vec<StateRecord>,
-    pub(super) notes: BTreeMap<NoteKey, Option<Ends>>,
+    pub(super) notes: BTreeMap<NoteKey, Option<Note>>,
     pub(super) commands: BTreeMap<CommandsKey, Option<Commands>>,
     pub(super) latest: HashMap<StateKey, usize>,
 }
@@ -34,9 +34,38 @@ impl<'s> Draft<'s> {
         }
     }
 
-    /// The records to append, in order.
+    /// The records to append, in order. A large decision takes several appends, so a note or a
+    /// record of commands is written before the states and removed after them.
+    #[doc(hidden)]
+    pub fn finish(self) -> Vec<ShardRecord> {
+        let notes = self
+            .notes
+            .into_iter()
+            .map(|(key, note)| ShardRecord::Note(key, note));
+        let commands = self
+            .commands
+            .into_iter()
+            .map(|(key, commands)| ShardRecord::Commands(key, commands));
+        let is_removal = |record: &ShardRecord| {
+            matches!(
+                record,
+                ShardRecord::Note(_, None) | ShardRecord::Commands(_, None)
+            )
+        };
+        let (removals, mut records): (Vec<_>, Vec<_>) = notes.chain(commands).partition(is_removal);
+
+        records.extend(self.records.into_iter().map(ShardRecord::State));
+        records.extend(removals);
+        records
+    }
+
+    /// The records of states to append, in order.
     pub fn into_records(self) -> Vec<StateRecord> {
-        self.records
+        let states = self.finish().into_iter().filter_map(|record| match record {
+            ShardRecord::State(state) => Some(state),
+            ShardRecord::Note(..) | ShardRecord::Commands(..) => None,
+        });
+        states.collect()
     }
 
     pub(super) fn get(&self, key: &StateKey) -> Option<&StateValue> {

@@ -63,7 +63,7 @@ impl Draft<'_> {
     /// Writes a tombstone for each key of the mirror in this state partition. Keeps a record of its
     /// stopped topics, which belong to clients, with the history of their partitions.
     pub fn forget_mirror(&mut self, mirror: &Arc<str>) {
-        self.remove_notes(|key| key.mirror == *mirror && !key.note.outlives_mirror());
+        self.remove_notes(|key| key.mirror == *mirror && !key.kind.outlives_mirror());
         self.remove_commands(mirror);
         let keys = self.keys_of(mirror);
         let mut stopped: BTreeMap<&Arc<str>, StoppedTopicValue> = BTreeMap::new();

@@ -38,8 +38,8 @@ pub use write_fence::FenceChange;
 
 use self::topics::topic_key;
 use crate::state_topic::commands::{Commands, CommandsKey};
-use crate::state_topic::group_records::Ends;
-use crate::state_topic::notes::NoteKey;
+use crate::state_topic::notes::{Note, NoteKey};
+use crate::state_topic::shard_record::ShardRecord;
 use crate::state_topic::values::{
     MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord, StateValue,
     StoppedTopicValue, TopicValue,
@@ -54,7 +54,7 @@ pub struct Shard {
     /// Boxed, because a value is large and the nodes of the tree are half empty.
     values: BTreeMap<StateKey, Box<Stored>>,
     overtaken: BTreeSet<StateKey>,
-    notes: BTreeMap<NoteKey, Ends>,
+    notes: BTreeMap<NoteKey, Note>,
     commands: BTreeMap<CommandsKey, Commands>,
 }
 
@@ -66,10 +66,21 @@ struct Stored {
 }
 
 impl Shard {
-    /// Applies the record at `offset` of the log. A record with an older state epoch than the known
-    /// value changes nothing. But the known value must then be written again
-    /// ([`Shard::overtaken`]), because compaction keeps the last record, not the newest state.
-    pub fn apply(&mut self, offset: i64, record: StateRecord) {
+    /// Applies the record at `offset` of the log.
+    pub fn apply(&mut self, offset: i64, record: impl Into<ShardRecord>) {
+        match record.into() {
+            ShardRecord::State(record) => self.apply_state(offset, record),
+            ShardRecord::Note(key, Some(note)) => drop(self.notes.insert(key, note)),
+            ShardRecord::Note(key, None) => drop(self.notes.remove(&key)),
+            ShardRecord::Commands(key, Some(commands)) => drop(self.commands.insert(key, commands)),
+            ShardRecord::Commands(key, None) => drop(self.commands.remove(&key)),
+        }
+    }
+
+    /// A record with an older state epoch than the known value changes nothing. But the known value
+    /// must then be written again ([`Shard::overtaken`]), because compaction keeps the last record,
+    /// not the newest state.
+    fn apply_state(&mut self, offset: i64, record: StateRecord) {
         let Some(value) = record.value else {
             self.values.remove(&record.key);
             self.overtaken.remove(&record.key);

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Draft, Shard};
-use crate::state_topic::group_records::Ends;
-use crate::state_topic::notes::{AnyRecord, Note, NoteKey};
+use crate::state_topic::notes::{Note, NoteKey, NoteKind};
 use crate::state_topic::values::{GroupKey, StateKey};
 
 /// True for a key that ends with the topic of the note.
@@ -27,18 +26,7 @@ fn ends_with(key: &StateKey, note: &NoteKey) -> bool {
 
 impl Shard {
     #[doc(hidden)]
-    pub fn apply_any(&mut self, offset: i64, record: AnyRecord) {
-        match record {
-            AnyRecord::Released(record) => self.apply(offset, record),
-            AnyRecord::Note(key, Some(ends)) => drop(self.notes.insert(key, ends)),
-            AnyRecord::Note(key, None) => drop(self.notes.remove(&key)),
-            AnyRecord::Commands(key, Some(commands)) => drop(self.commands.insert(key, commands)),
-            AnyRecord::Commands(key, None) => drop(self.commands.remove(&key)),
-        }
-    }
-
-    #[doc(hidden)]
-    pub fn notes(&self) -> &BTreeMap<NoteKey, Ends> {
+    pub fn notes(&self) -> &BTreeMap<NoteKey, Note> {
         &self.notes
     }
 
@@ -50,72 +38,57 @@ impl Shard {
 }
 
 impl Draft<'_> {
-    /// The records to append. A large decision takes several appends, so a note or a record of
-    /// commands comes first and goes last.
     #[doc(hidden)]
-    pub fn into_all_records(mut self) -> Vec<AnyRecord> {
-        let notes = std::mem::take(&mut self.notes)
-            .into_iter()
-            .map(|(key, ends)| AnyRecord::Note(key, ends));
-        let commands = std::mem::take(&mut self.commands)
-            .into_iter()
-            .map(|(key, commands)| AnyRecord::Commands(key, commands));
-        let is_removal = |record: &AnyRecord| {
-            matches!(
-                record,
-                AnyRecord::Note(_, None) | AnyRecord::Commands(_, None)
-            )
-        };
-
-        let (removed, mut all): (Vec<_>, Vec<_>) = notes.chain(commands).partition(is_removal);
-        all.extend(
-            self.into_records()
-                .into_iter()
-                .map(Into::into)
-                .chain(removed),
-        );
-        all
-    }
-
-    #[doc(hidden)]
-    pub fn note(&self, key: &NoteKey) -> Option<&Ends> {
+    pub fn note(&self, key: &NoteKey) -> Option<&Note> {
         self.notes
             .get(key)
             .map_or_else(|| self.shard.notes.get(key), Option::as_ref)
     }
 
     #[doc(hidden)]
-    pub fn set_note(&mut self, key: NoteKey, ends: Option<Ends>) {
-        if self.note(&key) != ends.as_ref() {
-            self.notes.insert(key, ends);
+    pub fn set_note(&mut self, mirror: &Arc<str>, topic: &Arc<str>, note: Note) {
+        let key = note.kind().of(mirror, topic);
+        if self.note(&key) != Some(&note) {
+            self.notes.insert(key, Some(note));
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn remove_note(&mut self, key: NoteKey) {
+        if self.note(&key).is_some() {
+            self.notes.insert(key, None);
         }
     }
 
     /// True while the coordinators remove the records of the topic. A change of them would be lost.
     pub(super) fn has_ended(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
-        self.note(&Note::Ended.of(mirror, topic)).is_some()
+        self.note(&NoteKind::Ended.of(mirror, topic)).is_some()
     }
 
     pub(super) fn remove_notes(&mut self, fits: impl Fn(&NoteKey) -> bool) {
         let all = self.shard.notes.keys().chain(self.notes.keys());
         for key in all.filter(|key| fits(key)).cloned().collect::<Vec<_>>() {
-            self.set_note(key, None);
+            self.remove_note(key);
         }
     }
 
     /// Removes the notes that a stop or a start of the topic outdates.
     pub(super) fn outdate_notes(&mut self, mirror: &Arc<str>, topic: &Arc<str>, stops: bool) {
-        let notes: &[Note] = match stops {
+        let notes: &[NoteKind] = match stops {
             true => &[
-                Note::FenceRemoved,
-                Note::Repaired,
-                Note::RepairAllowed,
-                Note::Chosen,
+                NoteKind::FenceRemoved,
+                NoteKind::Repaired,
+                NoteKind::RepairAllowed,
+                NoteKind::Chosen,
             ],
-            false => &[Note::FenceRemoved, Note::FirstEnds, Note::Acknowledged],
+            false => &[
+                NoteKind::FenceRemoved,
+                NoteKind::FirstEnds,
+                NoteKind::Acknowledged,
+            ],
         };
         for note in notes {
-            self.set_note(note.of(mirror, topic), None);
+            self.remove_note(note.of(mirror, topic));
         }
     }
 

@@ -8,7 +8,7 @@ use super::{Draft, Refusal, StopOptions};
 use crate::failback::direction::{new_topics_after_command, topic_after_command};
 use crate::failback::snapshot::{Site, Snapshot, TopicFacts};
 use crate::state_topic::commands::{Cause, Commands, Scope};
-use crate::state_topic::notes::Note;
+use crate::state_topic::notes::NoteKind;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Addition, Claim, TopicValue};
 
@@ -32,8 +32,10 @@ impl Draft<'_> {
         snapshot.destination_commands = self.commands(&Scope::NewTopics.of(mirror));
         for (topic, facts) in &mut snapshot.topics {
             self.renew_site(mirror, topic, &mut facts.destination);
-            facts.is_chosen = self.note(&Note::Chosen.of(mirror, topic)).is_some();
-            facts.is_repair_allowed = self.note(&Note::RepairAllowed.of(mirror, topic)).is_some();
+            facts.is_chosen = self.note(&NoteKind::Chosen.of(mirror, topic)).is_some();
+            facts.is_repair_allowed = self
+                .note(&NoteKind::RepairAllowed.of(mirror, topic))
+                .is_some();
         }
     }
 

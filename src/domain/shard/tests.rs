@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::access::acls::example_rule as rule;
-use crate::state_topic::notes::Note;
+use crate::state_topic::notes::{Note, NoteKind};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::state::PartitionState::{
     Failed, LogTruncation, Mirroring, Paused, Pausing, Stopped, Stopping, Unknown, {self},
@@ -419,13 +419,12 @@ fn the_notes_of_a_repair_end_with_the_copy() {
         first_partitions: Some(1),
         ..TopicValue::default()
     };
-    let notes = [Note::Repaired, Note::RepairAllowed].map(|note| note.of(&mirror, &topic));
+    let notes = [NoteKind::Repaired, NoteKind::RepairAllowed].map(|note| note.of(&mirror, &topic));
     let shard = Shard::default();
     let mut draft = Draft::new(&shard);
     draft.remember_topic(&mirror, &topic, with_copy(1));
-    for note in &notes {
-        draft.set_note(note.clone(), Some([].into()));
-    }
+    draft.set_note(&mirror, &topic, Note::Repaired([].into()));
+    draft.set_note(&mirror, &topic, Note::RepairAllowed);
 
     // truemirror recreates the topic itself, and must remember that it has done so.
     let source_id = TopicId::default();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Draft, Refusal};
-use crate::state_topic::notes::Note;
+use crate::state_topic::notes::NoteKind;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Raise, StateKey, StateValue, TopicValue};
 use crate::topics::cleaning;
@@ -149,8 +149,8 @@ impl Draft<'_> {
         // remove from it.
         let old_id = old.map(|old| old.destination_topic_id).unwrap_or_default();
         if !old_id.is_zero() && old_id != new.destination_topic_id {
-            self.set_note(Note::Repaired.of(mirror, topic), None);
-            self.set_note(Note::RepairAllowed.of(mirror, topic), None);
+            self.remove_note(NoteKind::Repaired.of(mirror, topic));
+            self.remove_note(NoteKind::RepairAllowed.of(mirror, topic));
         }
         self.put_topic(mirror, topic, new);
     }

@@ -1,7 +1,8 @@
 //! A copy that begins behind the start of its source. Must not look up offsets.
 
+use crate::side::BySide;
 use crate::state_topic::group_records::Ends;
-use crate::state_topic::notes::{ID_PLACES, packed_id, with_ids};
+use crate::state_topic::short_id::ShortId;
 use crate::types::TopicId;
 
 /// `mirror.topics.start`
@@ -14,32 +15,42 @@ pub enum Start {
     Time(i64),
 }
 
-/// The note for these first offsets. `ids` has the original first.
-pub fn note(offsets: Ends, ids: [TopicId; 2]) -> Ends {
-    with_ids(offsets, ids)
+/// Where a copy begins, and the two topics for which that holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LateStart {
+    pub first_offsets: Ends,
+    pub original: ShortId,
+    pub copy: ShortId,
 }
 
-/// A cluster that shows no topic id can have any.
-fn has_ids(note: &Ends, ids: [TopicId; 2]) -> bool {
-    ID_PLACES
-        .iter()
-        .zip(ids)
-        .all(|(place, id)| id.is_zero() || note.get(place) == Some(&packed_id(id)))
-}
+impl LateStart {
+    pub fn new(first_offsets: Ends, original: TopicId, copy: TopicId) -> Self {
+        Self {
+            first_offsets,
+            original: original.into(),
+            copy: copy.into(),
+        }
+    }
 
-/// True if the note is about these two topics, and not about earlier topics of their name. The
-/// order does not matter: on a way back, the note has the destination as the original.
-pub fn is_about(note: &Ends, ids: [TopicId; 2]) -> bool {
-    let [source, destination] = ids;
-    has_ids(note, ids) || has_ids(note, [destination, source])
-}
+    /// True if the start is about these two topics, and not about earlier topics of their name.
+    /// Either can be the original: on a way back, the destination is.
+    pub fn is_about(&self, ids: BySide<TopicId>) -> bool {
+        self.has_ids(ids.source, ids.destination) || self.has_ids(ids.destination, ids.source)
+    }
 
-/// The first offset of the copy of a partition. 0 if one of the topics has been replaced, so that
-/// no record is left out by mistake.
-pub fn first_offset(note: &Ends, partition: i32, ids: [TopicId; 2]) -> i64 {
-    match note.get(&partition) {
-        Some(offset) if has_ids(note, ids) => *offset,
-        _ => 0,
+    /// The first offset of the copy of a partition. 0 if one of the topics has been replaced, so
+    /// that no record is left out by mistake.
+    pub fn first_offset(&self, partition: i32, original: TopicId, copy: TopicId) -> i64 {
+        match self.first_offsets.get(&partition) {
+            Some(offset) if self.has_ids(original, copy) => *offset,
+            _ => 0,
+        }
+    }
+
+    fn has_ids(&self, original: TopicId, copy: TopicId) -> bool {
+        // A cluster that shows no topic id can have any.
+        let fits = |id: TopicId, noted: ShortId| id.is_zero() || ShortId::from(id) == noted;
+        fits(original, self.original) && fits(copy, self.copy)
     }
 }
 
@@ -50,7 +61,7 @@ mod tests {
     #[test]
     fn a_start_holds_only_for_its_topics_and_partitions() {
         let [unknown, original, copy, other] = [0, 1, 2, 3].map(|byte| TopicId([byte; 16]));
-        let note = note([(0, 7)].into(), [original, copy]);
+        let note = LateStart::new([(0, 7)].into(), original, copy);
         for (partition, ids, wanted) in [
             (0, [original, copy], 7),
             (0, [unknown, copy], 7),
@@ -58,18 +69,24 @@ mod tests {
             (0, [other, copy], 0),
             (0, [original, other], 0),
         ] {
-            assert_eq!(first_offset(&note, partition, ids), wanted);
+            assert_eq!(note.first_offset(partition, ids[0], ids[1]), wanted);
         }
     }
 
     #[test]
     fn the_note_of_an_earlier_copy_is_not_about_a_new_one() {
         let [original, copy, other] = [1, 2, 3].map(|byte| TopicId([byte; 16]));
-        let note = note(Ends::new(), [original, copy]);
+        let note = LateStart::new(Ends::new(), original, copy);
+        let is_about = |source, destination| {
+            note.is_about(BySide {
+                source,
+                destination,
+            })
+        };
 
-        assert!(is_about(&note, [original, copy]));
-        assert!(is_about(&note, [copy, original]));
-        assert!(!is_about(&note, [original, other]));
-        assert!(!is_about(&note, [other, copy]));
+        assert!(is_about(original, copy));
+        assert!(is_about(copy, original));
+        assert!(!is_about(original, other));
+        assert!(!is_about(other, copy));
     }
 }

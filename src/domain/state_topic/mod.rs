@@ -7,6 +7,8 @@ pub mod leader_epochs;
 pub mod notes;
 pub mod round;
 pub mod route;
+pub mod shard_record;
+pub mod short_id;
 pub mod source_watch;
 pub mod state;
 pub mod switch;

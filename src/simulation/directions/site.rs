@@ -6,7 +6,8 @@ use std::sync::{Arc, LazyLock};
 use truemirror_domain::failback::snapshot;
 use truemirror_domain::shard::{Draft, Shard};
 use truemirror_domain::state_topic::commands::{Commands, Scope};
-use truemirror_domain::state_topic::notes::{AnyRecord, Note};
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::values::{
     MirrorValue, StateKey, StateRecord, StateValue, TopicValue,
 };
@@ -58,9 +59,9 @@ impl Stored {
         let mut draft = Draft::new(&shard);
         let outcome = decision(&mut draft);
 
-        for record in draft.into_all_records() {
+        for record in draft.finish() {
             match record {
-                AnyRecord::Released(StateRecord { value, .. }) => {
+                ShardRecord::State(StateRecord { value, .. }) => {
                     self.record = value.map(|value| match value {
                         StateValue::Topic(topic) => TopicValue {
                             state_epoch: 0,
@@ -69,13 +70,13 @@ impl Stored {
                         other => panic!("an unexpected record: {other:?}"),
                     });
                 }
-                AnyRecord::Commands(key, commands) => match key.scope {
+                ShardRecord::Commands(key, commands) => match key.scope {
                     Scope::NewTopics => self.new_topics = commands,
                     Scope::Topic(_) => self.commands = commands,
                 },
-                AnyRecord::Note(key, ends) => {
-                    assert_eq!(key.note, Note::Chosen);
-                    self.is_chosen = ends.is_some();
+                ShardRecord::Note(key, note) => {
+                    assert_eq!(key.kind, NoteKind::Chosen);
+                    self.is_chosen = note.is_some();
                 }
             }
         }
@@ -99,17 +100,17 @@ impl Stored {
             },
             value: self.record.clone().map(StateValue::Topic),
         };
-        let chosen = self.is_chosen.then(|| [].into());
+        let chosen = self.is_chosen.then_some(Note::Chosen);
 
         let mut shard = Shard::default();
         for record in [
             mirror.into(),
             topic.into(),
-            AnyRecord::Commands(Scope::Topic(Arc::clone(&TOPIC)).of(&MIRROR), self.commands),
-            AnyRecord::Commands(Scope::NewTopics.of(&MIRROR), self.new_topics),
-            AnyRecord::Note(Note::Chosen.of(&MIRROR, &TOPIC), chosen),
+            ShardRecord::Commands(Scope::Topic(Arc::clone(&TOPIC)).of(&MIRROR), self.commands),
+            ShardRecord::Commands(Scope::NewTopics.of(&MIRROR), self.new_topics),
+            ShardRecord::Note(NoteKind::Chosen.of(&MIRROR, &TOPIC), chosen),
         ] {
-            shard.apply_any(0, record);
+            shard.apply(0, record);
         }
         shard
     }

@@ -378,7 +378,7 @@ impl World {
                 draft.continue_topics(&MIRROR, &TOPIC, &theirs);
             }
             if is_started && take.is_by_operator {
-                draft.set_note(Note::Chosen.of(&MIRROR, &TOPIC), Some([].into()));
+                draft.set_note(&MIRROR, &TOPIC, Note::Chosen);
             }
             is_started
         });

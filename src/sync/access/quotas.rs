@@ -12,7 +12,6 @@ use truemirror_coordinator::Unavailable;
 use truemirror_domain::access::quotas::quota_changes;
 use truemirror_domain::claims::{QuotaNotes, quota_notes, with_highest_quotas};
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_kafka::admin::AdminError;
@@ -61,7 +60,7 @@ pub async fn withdraw_claims(context: MirrorContext) {
 
 /// Makes `claimed` the mirror's notes of quotas. Writes only the differences.
 async fn record_claims(context: &MirrorContext, claimed: QuotaNotes) -> Result<(), Unavailable> {
-    let mut recorded = context.states.model().notes(Note::Quota, &context.mirror);
+    let mut recorded = context.states.model().quota_notes(&context.mirror);
     let mut changes = Vec::new();
     for (name, value) in claimed {
         if recorded.remove(&name).as_ref() != Some(&value) {

@@ -13,7 +13,6 @@ use truemirror_domain::access::acls::{AclRule, Permission};
 use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::names::abridged;
 use truemirror_domain::shard::FenceChange;
-use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::write_fence::{KEEP_FENCE, denial, is_taking_over, may_take_over};
@@ -200,7 +199,7 @@ impl StandbyFence {
             let is_set_again = self.is_wanted;
             warn!(%mirror, topics, is_set_again, "somebody has removed the write fence of the standby. {KEEP_FENCE}");
             states
-                .set_notes(mirror, Note::FenceRemoved, removed, Some(Ends::new()))
+                .set_notes(mirror, removed, Note::FenceRemoved)
                 .await?;
         }
         let mut all = BTreeSet::new();

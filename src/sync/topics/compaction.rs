@@ -5,25 +5,23 @@ use std::sync::Arc;
 
 use tracing::info;
 use truemirror_coordinator::compaction_notes;
-use truemirror_domain::records::compaction::{
-    CompactionNotes, closed_note, is_about, is_open, open_note,
-};
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::records::compaction::{Compaction, CompactionNotes};
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::offsets::OffsetKind;
 
 use super::context::Context;
 use super::step_error::StepError;
 
-/// Opens the note of a compacted source topic. Must come before the copy is compacted too. `ids`
-/// has the source first.
+/// Opens the note of a compacted source topic. Must come before the copy is compacted too.
 pub(super) async fn note_compaction(
     context: &Context,
     topic: &Arc<str>,
-    ids: [TopicId; 2],
+    ids: BySide<TopicId>,
 ) -> Result<(), StepError> {
-    let note = Some(open_note(ids));
-    context.set_note(Note::Compacted, topic, note).await
+    let note = Note::Compacted(Compaction::open(ids));
+    context.set_note(topic, note).await
 }
 
 /// Closes an open note. Must come after the leaders of both clusters have ended the compaction: no
@@ -31,19 +29,20 @@ pub(super) async fn note_compaction(
 pub(super) async fn note_end_of_compaction(
     context: &Context,
     topic: &Arc<str>,
-    ids: [TopicId; 2],
+    ids: BySide<TopicId>,
 ) -> Result<(), StepError> {
     let mirror = &context.mirror;
     let note = context
         .states
-        .note_here(mirror, Note::Compacted, Arc::clone(topic));
-    let Some(note) = note.await?.filter(is_open) else {
-        return Ok(());
+        .note_here(mirror, NoteKind::Compacted, Arc::clone(topic));
+    let note = match note.await? {
+        Some(Note::Compacted(note)) if note.is_open() => note,
+        _ => return Ok(()),
     };
 
     // Both topics were created again since, so no log has the holes that the note explains.
-    if !is_about(&note, ids) {
-        return context.set_note(Note::Compacted, topic, None).await;
+    if !note.is_about(ids) {
+        return context.remove_note(topic, NoteKind::Compacted).await;
     }
 
     // A partition without a leader must not hold up the copy of the others. The note then stays
@@ -55,8 +54,8 @@ pub(super) async fn note_end_of_compaction(
         return Ok(());
     };
 
-    let closed = Some(closed_note(ends, ids));
-    context.set_note(Note::Compacted, topic, closed).await?;
+    let closed = Note::Compacted(Compaction::closed(ends, ids));
+    context.set_note(topic, closed).await?;
     info!(%mirror, %topic, "topic is not compacted any more: holes below its present ends count as no difference");
     Ok(())
 }

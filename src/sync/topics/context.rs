@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_coordinator::{Handle, Pairing, Upstream};
-use truemirror_domain::state_topic::group_records::Ends;
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_kafka::cluster::Cluster;
@@ -100,20 +99,22 @@ impl Context {
     pub(super) fn has_ended(&self, topic: &Arc<str>) -> bool {
         self.states
             .model()
-            .note(&Note::Ended.of(&self.mirror, topic))
+            .note(&NoteKind::Ended.of(&self.mirror, topic))
             .is_some()
     }
 
-    pub(super) async fn set_note(
+    pub(super) async fn set_note(&self, topic: &Arc<str>, note: Note) -> Result<(), StepError> {
+        let topics = vec![Arc::clone(topic)];
+        Ok(self.states.set_notes(&self.mirror, topics, note).await?)
+    }
+
+    pub(super) async fn remove_note(
         &self,
-        note: Note,
         topic: &Arc<str>,
-        ends: Option<Ends>,
+        kind: NoteKind,
     ) -> Result<(), StepError> {
-        Ok(self
-            .states
-            .set_notes(&self.mirror, note, vec![Arc::clone(topic)], ends)
-            .await?)
+        let topics = vec![Arc::clone(topic)];
+        Ok(self.states.remove_notes(&self.mirror, topics, kind).await?)
     }
 
     /// The other mirror that has the topic.

@@ -10,6 +10,7 @@ use tracing::info;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::release::missing_signs;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::configs::to_be_held;
@@ -163,7 +164,10 @@ async fn hold(
     };
     context.write_record(topic, remembered).await?;
 
-    let ids = [source_topic_id, destination_topic_id];
+    let ids = BySide {
+        source: source_topic_id,
+        destination: destination_topic_id,
+    };
     let is_compacted = tombstones_kept(&source.effective).is_some();
     if is_compacted {
         note_compaction(context, topic, ids).await?;

@@ -10,8 +10,8 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::recreate::{OnDivergence, divergence};
 use truemirror_domain::failback::restraint::{Difference, Restraint};
 use truemirror_domain::state_topic::group_records::Ends;
-use truemirror_domain::state_topic::late_start;
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::late_start::LateStart;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::offsets::OffsetKind;
@@ -66,30 +66,25 @@ pub(super) async fn note_late_start(
     if offsets.is_empty() {
         return Ok(());
     }
-    context
-        .set_note(
-            Note::LateStart,
-            topic,
-            Some(late_start::note(offsets, [ids.1, ids.0])),
-        )
-        .await
+
+    // On the way back, the destination has the original.
+    let (source_id, destination_id) = ids;
+    let start = LateStart::new(offsets, destination_id, source_id);
+    context.set_note(topic, Note::LateStart(start)).await
 }
 
 /// Records the ends that a new copy must reach to be complete.
 pub(super) async fn note_first_ends(context: &Context, topic: &Arc<str>) -> Result<(), StepError> {
     // A partition without a leader must not hold up the others.
-    let found = context
+    let ends = context
         .requests
-        .ends(&context.source, topic, OffsetKind::LastStable)
-        .await
-        .ok();
-    context
-        .set_note(
-            Note::FirstEnds,
-            topic,
-            found.filter(|ends| ends.values().any(|end| *end > 0)),
-        )
-        .await
+        .ends(&context.source, topic, OffsetKind::LastStable);
+    match ends.await {
+        Ok(ends) if ends.values().any(|end| *end > 0) => {
+            context.set_note(topic, Note::FirstEnds(ends)).await
+        }
+        _ => context.remove_note(topic, NoteKind::FirstEnds).await,
+    }
 }
 
 pub(super) async fn note_repair(
@@ -106,8 +101,8 @@ pub(super) async fn note_repair(
                 .await?
         }
     };
-    context.set_note(Note::Repaired, topic, Some(ends)).await?;
-    context.set_note(Note::RepairAllowed, topic, None).await
+    context.set_note(topic, Note::Repaired(ends)).await?;
+    context.remove_note(topic, NoteKind::RepairAllowed).await
 }
 
 /// Why the topic must stay.
@@ -121,8 +116,8 @@ pub(super) async fn restraint(
             .states
             .note_here(&context.mirror, note, Arc::clone(topic))
     };
-    let repaired = note(Note::Repaired).await?;
-    let is_allowed = note(Note::RepairAllowed).await?.is_some();
+    let repaired = note(NoteKind::Repaired).await?;
+    let is_allowed = note(NoteKind::RepairAllowed).await?.is_some();
     let pair = context.upstream.model().zip(context.pair());
     let never_copied = pair.map_or(0, |(there, pair)| there.never_copied(pair, topic));
     let ids = (
@@ -158,6 +153,7 @@ pub(super) async fn restraint(
             adopted_below: Some(value.adopted_below).filter(|end| *end >= 0),
             repaired_end: repaired
                 .as_ref()
+                .and_then(Note::ends)
                 .map(|ends| ends.get(index).copied().unwrap_or(0)),
             never_copied,
         };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tracing::info;
 use truemirror_domain::failback::recreate::divergence;
-use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::values::{Claim, MirrorPartition, PartitionValue};
 use truemirror_kafka::cluster::Metadata;
 
@@ -114,8 +114,11 @@ impl TopicTable {
 
     /// Removes the topics whose records the coordinators remove. True while there are such records.
     pub(super) fn remove_ended(&mut self, context: &Context) -> bool {
-        let ended = context.states.model().notes(Note::Ended, &context.mirror);
-        self.topics.retain(|name, _| !ended.contains_key(name));
+        let ended = context
+            .states
+            .model()
+            .noted_topics(NoteKind::Ended, &context.mirror);
+        self.topics.retain(|name, _| !ended.contains(name));
         !ended.is_empty()
     }
 

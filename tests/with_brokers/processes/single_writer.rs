@@ -10,8 +10,8 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use truemirror::domain::state_log::{StateKey, StateValue};
-use truemirror_domain::state_topic::notes::AnyRecord;
-use truemirror_wire::note_record;
+use truemirror_domain::state_topic::shard_record::ShardRecord;
+use truemirror_wire::shard_record;
 
 /// State partitions of [`config`](crate::support::daemon::config).
 pub(crate) const STATE_PARTITIONS: i32 = 4;
@@ -49,8 +49,8 @@ pub(crate) fn assert_one_story(bootstrap: &str, topic: &str) -> usize {
         let mut epochs: BTreeMap<StateKey, i32> = BTreeMap::new();
         for (key, value) in state_log(bootstrap, topic, partition) {
             // Notes have no state epoch.
-            let AnyRecord::Released(record) =
-                note_record::decode(key.as_ref(), value.as_ref()).unwrap()
+            let ShardRecord::State(record) =
+                shard_record::decode(key.as_ref(), value.as_ref()).unwrap()
             else {
                 continue;
             };

@@ -1,0 +1,23 @@
+//! A record of a state partition, of any type.
+
+use super::commands::{Commands, CommandsKey};
+use super::notes::{Note, NoteKey};
+use super::values::StateRecord;
+
+/// A record that a [`Shard`](crate::shard::Shard) applies. A new type of record is a variant of
+/// this enum, because [`StateRecord`] is released and cannot grow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "most records are states")]
+pub enum ShardRecord {
+    State(StateRecord),
+    /// `None` removes the note.
+    Note(NoteKey, Option<Note>),
+    /// `None` removes the record.
+    Commands(CommandsKey, Option<Commands>),
+}
+
+impl From<StateRecord> for ShardRecord {
+    fn from(record: StateRecord) -> Self {
+        Self::State(record)
+    }
+}

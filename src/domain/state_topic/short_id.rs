@@ -1,0 +1,13 @@
+//! The form in which a note names a topic.
+
+use crate::types::TopicId;
+
+/// The last eight bytes of a topic id. They tell a topic from an earlier one of the same name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShortId(pub [u8; 8]);
+
+impl From<TopicId> for ShortId {
+    fn from(id: TopicId) -> Self {
+        Self(id.0.last_chunk().copied().unwrap_or_default())
+    }
+}

@@ -1,0 +1,32 @@
+//! A record of a state partition, of any type, as bytes and back. Must not interpret a record.
+
+use bytes::Bytes;
+use truemirror_domain::state_topic::shard_record::ShardRecord;
+
+use crate::bounded::EncodeError;
+use crate::state_record::StateRecordError;
+use crate::{commands_record, note_record, state_record};
+
+/// The key and the value of a record. A tombstone has no value.
+pub fn encode(record: &ShardRecord) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+    match record {
+        ShardRecord::State(record) => state_record::encode(record),
+        ShardRecord::Note(key, note) => note_record::encode(key, note.as_ref()),
+        ShardRecord::Commands(key, commands) => commands_record::encode(key, commands.as_ref()),
+    }
+}
+
+pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<ShardRecord, StateRecordError> {
+    let (type_id, key) = match (state_record::decode(key, value), key) {
+        (Err(StateRecordError::UnknownType(type_id)), Some(key)) => (type_id, key),
+        (state, _) => return state.map(ShardRecord::State),
+    };
+
+    if type_id == commands_record::COMMANDS {
+        let (key, commands) = commands_record::decode(key, value)?;
+        return Ok(ShardRecord::Commands(key, commands));
+    }
+
+    let (key, note) = note_record::decode(type_id, key, value)?;
+    Ok(ShardRecord::Note(key, note))
+}
