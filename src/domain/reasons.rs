@@ -4,6 +4,8 @@
 //! Released records, calls and types have room for a text only. So a reason begins with its code,
 //! as in `[gap] the source removed ...`, and processes of older versions pass it on unchanged.
 
+pub mod value;
+
 use std::fmt::Display;
 
 macro_rules! codes {
@@ -105,6 +107,31 @@ codes! {
 }
 
 impl Code {
+    /// True for the state of a repair. It changes while the difference stays.
+    pub const fn is_of_repair(self) -> bool {
+        matches!(
+            self,
+            Self::RepairWaits | Self::RepairGivenUp | Self::Recreating | Self::Truncating
+        )
+    }
+
+    /// True if the remedy can be a new destination topic. `recover` must then compare both logs, or
+    /// their beginning would count as a gap.
+    pub const fn may_need_new_copy(self) -> bool {
+        matches!(
+            self,
+            Self::RepairGivenUp
+                | Self::VerificationFailed
+                | Self::Incomparable
+                | Self::OpenTransaction
+                | Self::Gap
+                | Self::MissedDeletions
+                | Self::PrefixLimit
+                | Self::SourceTopicRecreated
+                | Self::DestinationTopicReplaced
+        )
+    }
+
     /// A reason with this code. If `text` has a code, that code stays behind it as the cause.
     pub fn with(self, text: impl Display) -> String {
         format!("[{}] {text}", self.name())

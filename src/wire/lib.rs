@@ -20,6 +20,7 @@ pub mod join;
 pub mod mirror_rpc;
 mod note_record;
 pub mod paths;
+pub mod reason_text;
 pub mod recode;
 pub mod records;
 pub mod sasl;

@@ -1,0 +1,217 @@
+//! Why a partition, a topic or a switch fails or waits, as a value. Must not know the stored form
+//! of a reason: `wire::reason_text` does.
+
+use super::Code;
+use crate::status::with_command;
+
+/// Why something fails or waits.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reason {
+    pub label: Option<Label>,
+    /// The label of the difference, while `label` has the state of its repair.
+    pub cause: Option<Label>,
+    /// What has happened, in words.
+    pub facts: String,
+    /// What an operator can do, or what truemirror does about it.
+    pub remedy: Option<String>,
+    pub obstacle: Option<RepairObstacle>,
+}
+
+/// The code of a reason, from whichever version of truemirror has made it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Label {
+    Known(Code),
+    /// The name of a code that only a later version knows. It is passed on unchanged.
+    Later(String),
+    /// The code that fits the words of a reason that was stored without one. It is never stored.
+    Inferred(Code),
+}
+
+/// What keeps truemirror from repairing a destination topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RepairObstacle {
+    /// truemirror tries again until the obstacle is gone.
+    Waits(String),
+    /// An operator must remove the obstacle.
+    GivenUp(String),
+}
+
+/// Converts between a reason and the text that records and released types have in its place.
+/// `wire` has the two functions, and `domain` cannot depend on it.
+#[derive(Clone, Copy, Debug)]
+pub struct ReasonCodec {
+    pub encode: fn(&Reason) -> String,
+    pub decode: fn(&str) -> Reason,
+}
+
+impl Label {
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Known(code) | Self::Inferred(code) => code.name(),
+            Self::Later(name) => name,
+        }
+    }
+}
+
+impl Reason {
+    pub fn new(code: Code, facts: impl Into<String>) -> Self {
+        Self {
+            label: Some(Label::Known(code)),
+            ..Self::without_code(facts)
+        }
+    }
+
+    pub fn without_code(facts: impl Into<String>) -> Self {
+        Self {
+            facts: facts.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds a remedy, behind the one that the reason may have.
+    #[must_use]
+    pub fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
+        let remedy = remedy.into();
+        self.remedy = Some(match self.remedy {
+            Some(first) => format!("{first}; {remedy}"),
+            None => remedy,
+        });
+        self
+    }
+
+    /// Gives this code to a reason that has none.
+    #[must_use]
+    pub fn or_code(mut self, code: Code) -> Self {
+        self.label.get_or_insert(Label::Known(code));
+        self
+    }
+
+    /// Puts the code of a repair in front. The present label becomes the cause.
+    #[must_use]
+    pub fn under_repair(self, code: Code) -> Self {
+        let difference = self.without_repair();
+        Self {
+            label: Some(Label::Known(code)),
+            cause: difference.label.clone(),
+            ..difference
+        }
+    }
+
+    /// The reason without the code and the obstacle of a repair. The cause becomes the label.
+    #[must_use]
+    pub fn without_repair(self) -> Self {
+        let is_repair = |label: &Label| matches!(label, Label::Known(code) if code.is_of_repair());
+        Self {
+            label: self.cause.or(self.label).filter(|label| !is_repair(label)),
+            cause: None,
+            obstacle: None,
+            ..self
+        }
+    }
+
+    /// Adds mirror and topic to `truemirror recover`, so that operators can paste the command.
+    #[must_use]
+    pub fn with_command(self, mirror: &str, topic: &str) -> Self {
+        let complete = |text: &str| with_command(text, mirror, topic);
+
+        // A message that has one complete command stays as it is, in all of its parts.
+        let message = self.message();
+        if complete(&message) == message {
+            return self;
+        }
+
+        Self {
+            facts: complete(&self.facts),
+            remedy: self.remedy.as_deref().map(complete),
+            ..self
+        }
+    }
+
+    /// One reason of several, with the label of the first that has one. `None` without any part.
+    pub fn join(parts: impl IntoIterator<Item = Self>) -> Option<Self> {
+        parts.into_iter().reduce(|first, second| Self {
+            facts: format!("{}; {}", first.message(), second.message()),
+            label: first.label.or(second.label),
+            ..Self::default()
+        })
+    }
+
+    /// `None` also for a code of a later version.
+    pub const fn code(&self) -> Option<Code> {
+        match self.label {
+            Some(Label::Known(code) | Label::Inferred(code)) => Some(code),
+            Some(Label::Later(_)) | None => None,
+        }
+    }
+
+    /// The name of the code, also of one that this version does not know.
+    pub fn code_name(&self) -> Option<&str> {
+        self.label.as_ref().map(Label::name)
+    }
+
+    pub fn is(&self, code: Code) -> bool {
+        self.code() == Some(code)
+    }
+
+    /// The reason in words, without its code.
+    pub fn message(&self) -> String {
+        let mut parts = vec![self.facts.as_str()];
+        if let Some(remedy) = &self.remedy {
+            parts.extend(["; ", remedy]);
+        }
+        match &self.obstacle {
+            Some(RepairObstacle::Waits(obstacle)) => {
+                parts.extend(["; truemirror waits at an obstacle: ", obstacle])
+            }
+            Some(RepairObstacle::GivenUp(obstacle)) => {
+                parts.extend([", which cannot be done: ", obstacle])
+            }
+            None => {}
+        }
+        parts.concat()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn joined_reasons_have_one_code() {
+        let parts = [
+            Reason::without_code("a"),
+            Reason::new(Code::SlowHoles, "b"),
+            Reason::new(Code::Gap, "c").with_remedy("d"),
+        ];
+        assert_eq!(
+            Reason::join(parts),
+            Some(Reason::new(Code::SlowHoles, "a; b; c; d"))
+        );
+        assert_eq!(Reason::join([]), None);
+    }
+
+    #[test]
+    fn the_codes_of_repairs_replace_each_other_and_keep_the_cause() {
+        let difference = Reason::new(Code::DestinationAhead, "x");
+        let waits = difference
+            .clone()
+            .under_repair(Code::Truncating)
+            .under_repair(Code::RepairWaits);
+
+        assert!(waits.is(Code::RepairWaits));
+        assert_eq!(waits.without_repair(), difference);
+    }
+
+    #[test]
+    fn the_command_is_completed_once() {
+        let reason = Reason::without_code("x")
+            .with_remedy("run truemirror recover")
+            .with_command("m", "t");
+
+        assert_eq!(
+            reason.message(),
+            "x; run truemirror recover --mirror m --topics t"
+        );
+        assert_eq!(reason.clone().with_command("m", "t"), reason);
+    }
+}

@@ -1,0 +1,256 @@
+//! A reason as text and back. Must not word a reason.
+//!
+//! Released records, calls and types have room for a text only. So the text begins with the code,
+//! as in `[gap] the source removed ...`, and processes of older versions pass it on unchanged. The
+//! code of a repair has the code of its cause behind it: `[truncating] [destination-ahead] ...`.
+//! Version 0.2.0 and earlier wrote no code, so their words decide.
+
+use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::{Label, Reason, ReasonCodec, RepairObstacle};
+
+/// [`encode`] and [`decode`], for decisions of `domain` that read or write a stored reason.
+pub const CODEC: ReasonCodec = ReasonCodec { encode, decode };
+
+/// The words in front of an obstacle that truemirror tries again.
+const WAITS: &str = "; truemirror waits at an obstacle: ";
+
+/// The beginnings of the remedies for a difference. Only earlier versions wrote the last one.
+const REMEDIES: [&str; 4] = [
+    "; do not delete the destination topic by hand",
+    "; the destination topic is to be deleted",
+    "; the records that only the destination has are to be removed",
+    "; delete the destination topic, then run",
+];
+
+/// The code of a text without one is that of the first row whose words it contains. The words are
+/// in stored records, so they stay when a message changes.
+const WORDS_OF_CODES: &[(Code, &str)] = &[
+    (Code::RecordsMissing, "acknowledges this"),
+    (Code::OldFormat, "mirrors format 2"),
+    (Code::RepairWaits, "waits at an obstacle"),
+    (Code::RepairGivenUp, "which cannot be done"),
+    (Code::Recreating, "is to be deleted and mirrored again"),
+    (Code::Truncating, "are to be removed"),
+    (Code::AwaitsRepair, "being deleted and created anew"),
+    (
+        Code::AwaitsRepair,
+        "removes records that only the destination topic has",
+    ),
+    (
+        Code::RecordsDiffer,
+        "source and destination differ at offset",
+    ),
+    (Code::ForeignWriter, "changed by another writer"),
+    (
+        Code::CopyRecordsDeleted,
+        "records were deleted on the destination",
+    ),
+    (Code::DestinationAhead, "the destination is ahead"),
+    (Code::SourceLogReplaced, "the source's log was replaced"),
+    (Code::SourceLogReplaced, "was replaced or lost its tail"),
+    (
+        Code::VerificationFailed,
+        "is not equal to the source at offset",
+    ),
+    (Code::Incomparable, "cannot be compared"),
+    (Code::OpenTransaction, "holds an open transaction"),
+    (Code::Gap, "the source removed offsets"),
+    (Code::MissedDeletions, "some may have been missed"),
+    (Code::PrefixLimit, "mirror.fill.prefix_limit allows"),
+    (Code::ControlRecordsDenied, "needs a control batch"),
+    (Code::FetchRefused, "the source refuses Fetch"),
+    (Code::BatchRefused, "the destination refuses the batch"),
+    (Code::BatchTooLarge, "max.message.bytes is"),
+    (Code::TopicRequestRefused, "CreateTopics"),
+    (Code::TopicRequestRefused, "CreatePartitions"),
+    (Code::TopicRequestRefused, "AlterConfigs"),
+    (Code::TopicRequestRefused, "DescribeConfigs"),
+    (Code::ConfigsNotHeld, "are not in force after"),
+    (
+        Code::ControlRecordsUnsupported,
+        "does not support WriteTxnMarkers",
+    ),
+    (Code::CorruptBatch, "there is no whole batch"),
+    (Code::RecodeFailed, "must encode a batch again"),
+    (Code::SourceDamaged, "names the unknown codec"),
+    (Code::SourceDamaged, "is the source log damaged"),
+    (Code::SourceTopicDeleted, "the source topic was deleted"),
+    (
+        Code::SourceTopicRecreated,
+        "deleted and created again on the source",
+    ),
+    (
+        Code::DestinationTopicReplaced,
+        "the destination topic was deleted",
+    ),
+    (
+        Code::DestinationTopicReplaced,
+        "deleted and created again on the destination",
+    ),
+    (Code::TooManyPartitions, "partitions, the source's has"),
+    (Code::OtherSourceCluster, "the source is cluster"),
+    (Code::MirrorLoop, "mirror loop"),
+    (Code::MirroredElsewhere, "mirrors this topic; exclude it"),
+    (Code::StoppedElsewhere, "has stopped this topic"),
+    (Code::CleanerStuck, "which is stuck"),
+    (
+        Code::ReplicaHasFillers,
+        "is not in sync and can have fillers",
+    ),
+    (
+        Code::GapNotRemoved,
+        "cannot remove the empty records of a gap",
+    ),
+    (
+        Code::TakeoverFailed,
+        "cannot lead the partition as a broker",
+    ),
+    (Code::SlowGap, "this gap takes control records"),
+    (Code::SlowHoles, "control records fill the holes"),
+    (Code::TopicPaused, "is paused; resume it first"),
+    (Code::TopicStopped, "was stopped by another command"),
+    (
+        Code::BrokerIdBusy,
+        "another truemirror process works as this broker",
+    ),
+];
+
+pub fn encode(reason: &Reason) -> String {
+    let mut text = String::new();
+    for label in reason.label.iter().chain(&reason.cause) {
+        if !matches!(label, Label::Inferred(_)) {
+            text.extend(["[", label.name(), "] "]);
+        }
+    }
+    text + &reason.message()
+}
+
+/// The text has no mark between the facts and the remedy. So only the parts that a repair replaces
+/// come back as parts: the remedy for a difference, and the obstacle at which the repair waits.
+/// All other words count as facts.
+pub fn decode(text: &str) -> Reason {
+    let (names, message) = split_code_names(text);
+    let (label, cause) = match names.as_slice() {
+        [] => (infer_code(message).map(Label::Inferred), None),
+        [only] => (Some(label_of(only)), None),
+        [first, .., last] => (Some(label_of(first)), Some(label_of(last))),
+    };
+
+    let (message, obstacle) = match message.split_once(WAITS) {
+        Some((message, obstacle)) => (message, Some(RepairObstacle::Waits(obstacle.to_owned()))),
+        None => (message, None),
+    };
+    let (facts, remedy) = split_remedy(message);
+
+    Reason {
+        label,
+        cause,
+        facts: facts.to_owned(),
+        remedy: remedy.map(str::to_owned),
+        obstacle,
+    }
+}
+
+/// [`Code::may_need_new_copy`] for a stored reason. Without a code, it is true for each reason that
+/// asks for a recover.
+pub fn may_need_new_copy(text: &str) -> bool {
+    match decode(text).label {
+        Some(Label::Known(code)) => code.may_need_new_copy(),
+        Some(Label::Later(_)) => false,
+        Some(Label::Inferred(_)) | None => text.contains("truemirror recover"),
+    }
+}
+
+/// The names in brackets at the beginning of a text, and the message behind them.
+fn split_code_names(mut text: &str) -> (Vec<&str>, &str) {
+    let is_name = |name: &str| name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'-'));
+
+    let mut names = Vec::new();
+    while let Some(opened) = text.strip_prefix('[')
+        && let Some((name, rest)) = opened.split_once("] ")
+        && is_name(name)
+    {
+        names.push(name);
+        text = rest;
+    }
+    (names, text)
+}
+
+fn label_of(name: &str) -> Label {
+    match Code::ALL.iter().find(|code| code.name() == name) {
+        Some(code) => Label::Known(*code),
+        None => Label::Later(name.to_owned()),
+    }
+}
+
+fn infer_code(message: &str) -> Option<Code> {
+    let row = WORDS_OF_CODES
+        .iter()
+        .find(|(_, words)| message.contains(words));
+    row.map(|(code, _)| *code)
+}
+
+/// The facts and the remedy. The facts can quote a record, so the last remedy counts.
+fn split_remedy(message: &str) -> (&str, Option<&str>) {
+    let starts = REMEDIES.iter().filter_map(|words| message.rfind(words));
+    match starts
+        .max()
+        .and_then(|start| message.split_at_checked(start))
+    {
+        Some((facts, remedy)) => (facts, remedy.strip_prefix("; ")),
+        None => (message, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_code_decides_whatever_a_record_in_the_text_says() {
+        let facts = "value [gap] the source removed offsets, run truemirror recover";
+        for code in Code::ALL {
+            let reason = Reason::new(*code, facts);
+            let text = encode(&reason);
+
+            assert_eq!(text, format!("[{}] {facts}", code.name()));
+            assert_eq!(decode(&text), reason);
+        }
+        assert!(!may_need_new_copy("[batch-refused] truemirror recover"));
+        assert!(may_need_new_copy("[gap] other words"));
+    }
+
+    #[test]
+    fn a_reason_of_another_version_keeps_its_meaning_and_its_text() {
+        for (text, name, needs_new_copy) in [
+            (
+                "the source removed offsets 5 to 9, then run truemirror recover",
+                Some("gap"),
+                true,
+            ),
+            (
+                "the destination is ahead; truemirror waits at an obstacle: x",
+                Some("repair-waits"),
+                false,
+            ),
+            ("the source refuses Fetch", Some("fetch-refused"), false),
+            ("[::1] does not answer", None, false),
+            (
+                "[of-a-later-version] mirror loop",
+                Some("of-a-later-version"),
+                false,
+            ),
+            (
+                "[truncating] [of-a-later-version] x; the destination topic is to be deleted",
+                Some("truncating"),
+                false,
+            ),
+        ] {
+            let reason = decode(text);
+
+            assert_eq!(reason.code_name(), name);
+            assert_eq!(may_need_new_copy(text), needs_new_copy);
+            assert_eq!(encode(&reason), text);
+        }
+    }
+}
