@@ -20,6 +20,18 @@ pub enum AclError {
     Round(RoundError),
 }
 
+impl AclError {
+    /// See [`RoundError::Failed`].
+    pub(crate) fn failed(message: impl Into<String>) -> Self {
+        Self::Round(RoundError::Failed(message.into()))
+    }
+
+    /// See [`RoundError::Unreached`].
+    pub(crate) fn unreached(what: impl Into<String>) -> Self {
+        Self::Round(RoundError::Unreached(what.into()))
+    }
+}
+
 impl From<ConnectError> for AclError {
     fn from(error: ConnectError) -> Self {
         Self::Round(RoundError::unreached(error))
@@ -28,15 +40,16 @@ impl From<ConnectError> for AclError {
 
 impl From<Unavailable> for AclError {
     fn from(error: Unavailable) -> Self {
-        Self::Round(RoundError::Unreached(error.to_string()))
+        Self::unreached(error.to_string())
     }
 }
 
-/// Makes an error of a cluster's response. If a right is missing, the text names the command that
-/// grants `operation` on the cluster.
+/// Classifies the error of a request. If a right is missing, the text names the command that grants
+/// `operation` on the cluster.
 pub fn acl_error(tools: &Tools, error: &AdminError, operation: &str) -> AclError {
     let side = tools.side();
     let message = chain(error).to_string();
+
     AclError::Round(match error.code() {
         None if matches!(error, AdminError::Request(_)) => RoundError::Unreached(message),
         Some(ErrorCode::SECURITY_DISABLED) => return AclError::NoAuthorizer(side),
@@ -65,7 +78,7 @@ pub(crate) fn remedy(tools: &Tools, refusal: &Refusal) -> String {
 }
 
 /// True if the ACL was certainly not created. After other errors it may exist.
-pub(crate) fn is_certain(refusal: &Refusal) -> bool {
+pub(crate) fn is_certainly_not_created(refusal: &Refusal) -> bool {
     matches!(
         refusal.code,
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED

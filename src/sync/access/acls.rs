@@ -22,7 +22,7 @@ use truemirror_coordinator::Upstream;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
 use truemirror_domain::claims::AclClaims;
 use truemirror_domain::failback::snapshot::Link;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::read_only::is_probe;
@@ -34,11 +34,13 @@ use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::connection::Connection;
 
-use crate::access::acl_error::{AclError, acl_error, at_destination, is_certain, remedy};
+use crate::access::acl_error::{
+    AclError, acl_error, at_destination, is_certainly_not_created, remedy,
+};
 use crate::access::denials::Denials;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
-use crate::jobs::rounds::{Round, Schedule, rounds};
+use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 
 /// Thousands of ACLs take a while. The next round does the rest.
 const DEADLINE: Duration = Duration::from_secs(300);
@@ -61,7 +63,7 @@ pub async fn run(context: MirrorContext, filter: AclFilter, upstream: Upstream) 
         unwanted: BTreeSet::new(),
         without_authorizer: None,
     };
-    rounds(&context, JobName::Acls, schedule, job).await;
+    run_rounds(&context, JobName::Acls, schedule, job).await;
 }
 
 /// The results of one round.
@@ -70,15 +72,14 @@ struct RoundStats {
     copied: u64,
     removed: u64,
     refused: u64,
-    /// The first refusal, as a message.
-    first: Option<String>,
+    first_refusal: Option<String>,
 }
 
 impl RoundStats {
     fn refused(&mut self, tools: &Tools, what: &str, rule: &AclRule, refusal: &Refusal) {
         self.refused += 1;
         let remedy = remedy(tools, refusal);
-        self.first
+        self.first_refusal
             .get_or_insert_with(|| format!("cannot {what} {rule}: {refusal}{remedy}"));
     }
 }
@@ -95,13 +96,14 @@ struct AclCopy {
     without_authorizer: Option<Side>,
 }
 
-impl Round for AclCopy {
+impl ReportedJob for AclCopy {
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         if !self.is_due() {
             debug!(mirror = %self.context.mirror, "nothing is mirrored, ACLs stay as they are");
             self.unwanted.clear();
             return None;
         }
+
         match self.copy().await {
             Ok(()) => {
                 self.without_authorizer = None;
@@ -132,79 +134,134 @@ impl AclCopy {
     }
 
     async fn copy(&mut self) -> Result<(), AclError> {
-        let limit = self.context.request_timeout;
-        let (from, to) = tokio::try_join!(
+        let (source, destination) = tokio::try_join!(
             self.context.source.any(Lane::Control),
             self.context.destination.any(Lane::Control)
         )?;
-        let (source, destination) =
-            tokio::join!(describe_acls(&from, limit), describe_acls(&to, limit));
-        let source =
-            source.map_err(|error| acl_error(&self.context.source.tools(), &error, "Describe"))?;
-        let destination =
-            destination.map_err(|error| at_destination(&self.context.destination, &error))?;
+        let acls = self.describe(&source, &destination).await?;
+
         let mirror = Arc::clone(&self.context.mirror);
         let mut owned = self.context.states.copied_acls_here(mirror).await?;
         // The ACLs that test for a super user are not copies: `sync::access::super_user` removes
         // them.
         owned.retain(|rule| !is_probe(rule));
-        let returning = self.returning().await?;
-        let is_meant = |rule: &AclRule| self.filter.matches(rule) && !returning.contains(rule);
-        let pairing = self.context.states.pairing(&self.context.mirror);
+        let returning = self.returning_acls().await?;
+
         let claims = self.context.states.model().acl_claims(&self.context.mirror);
-        let mut changes = match pairing.as_ref().and_then(|pairing| pairing.acls()) {
-            Some(paired) => paired.changes(&source, &destination, &owned, is_meant),
-            // A process that has just started does not know yet which cluster decides.
-            None if pairing.is_some_and(|pairing| pairing.link() == Link::Unreadable)
-                && self.begun.elapsed() < LOAD_TIMEOUT =>
-            {
-                return Err(AclError::Round(RoundError::Unreached(
-                    "the state topic of the source".to_owned(),
-                )));
-            }
-            None => {
-                let mut changes = AclChanges::between(&source, &destination, &owned, is_meant);
-                let existing = source
-                    .intersection(&destination)
-                    .filter(|rule| is_meant(rule));
-                claims.join(existing, &owned, &mut changes);
-                changes
-            }
-        };
-        self.own(changes.own.difference(&changes.create).cloned().collect())
-            .await?;
+        let mut changes = self.decide(&acls, &owned, &returning, &claims)?;
+
+        let owned_without_creation = changes.own.difference(&changes.create).cloned().collect();
+        self.own(owned_without_creation).await?;
         if changes.create.iter().any(is_denial) {
             let copied = self.denials_of_administrators().await?;
             changes
                 .create
                 .retain(|rule| !is_denial(rule) || copied.contains(rule));
         }
-        let unwanted = changes.remove.union(&changes.forget).cloned().collect();
-        let before = std::mem::replace(&mut self.unwanted, unwanted);
-        changes.remove.retain(|rule| before.contains(rule));
-        changes.forget.retain(|rule| before.contains(rule));
+        self.retain_unwanted_twice(&mut changes);
+
         // If all topics were stopped meanwhile, the mirror has failed over, and its ACLs stay.
         if changes.is_empty() || !self.is_due() {
             return Ok(());
         }
+
         self.leave_to_others(&claims, &mut changes.remove).await?;
-        if !(changes.create.is_empty() && changes.remove.is_empty()) {
-            may_alter(&self.context.destination, &to, limit).await?;
+        if !changes.create.is_empty() || !changes.remove.is_empty() {
+            let limit = self.context.request_timeout;
+            require_alter(&self.context.destination, &destination, limit).await?;
         }
+        self.apply_and_report(&destination, changes).await
+    }
+
+    /// All ACLs of both clusters.
+    async fn describe(
+        &self,
+        source: &Connection,
+        destination: &Connection,
+    ) -> Result<BySide<BTreeSet<AclRule>>, AclError> {
+        let limit = self.context.request_timeout;
+        let (source, destination) = tokio::join!(
+            describe_acls(source, limit),
+            describe_acls(destination, limit)
+        );
+
+        let source =
+            source.map_err(|error| acl_error(&self.context.source.tools(), &error, "Describe"))?;
+        let destination =
+            destination.map_err(|error| at_destination(&self.context.destination, &error))?;
+        Ok(BySide {
+            source,
+            destination,
+        })
+    }
+
+    /// Compares the clusters: by the rules of a pair if the mirror has one that knows its direction.
+    fn decide(
+        &self,
+        acls: &BySide<BTreeSet<AclRule>>,
+        owned: &BTreeSet<AclRule>,
+        returning: &BTreeSet<AclRule>,
+        claims: &AclClaims,
+    ) -> Result<AclChanges, AclError> {
+        let BySide {
+            source,
+            destination,
+        } = acls;
+        let is_selected = |rule: &AclRule| self.filter.matches(rule) && !returning.contains(rule);
+
+        if let Some(pairing) = self.context.states.pairing(&self.context.mirror) {
+            if let Some(paired) = pairing.acls() {
+                return Ok(paired.changes(source, destination, owned, is_selected));
+            }
+            // A process that has just started does not know yet which cluster decides.
+            if pairing.link() == Link::Unreadable && self.begun.elapsed() < LOAD_TIMEOUT {
+                return Err(AclError::unreached("the state topic of the source"));
+            }
+        }
+
+        let mut changes = AclChanges::between(source, destination, owned, is_selected);
+        let existing = source
+            .intersection(destination)
+            .filter(|rule| is_selected(rule));
+        claims.join(existing, owned, &mut changes);
+        Ok(changes)
+    }
+
+    /// Postpones the removals that the previous round did not find due.
+    fn retain_unwanted_twice(&mut self, changes: &mut AclChanges) {
+        let unwanted = changes.remove.union(&changes.forget).cloned().collect();
+        let unwanted_before = std::mem::replace(&mut self.unwanted, unwanted);
+        changes.remove.retain(|rule| unwanted_before.contains(rule));
+        changes.forget.retain(|rule| unwanted_before.contains(rule));
+    }
+
+    async fn apply_and_report(
+        &self,
+        connection: &Connection,
+        changes: AclChanges,
+    ) -> Result<(), AclError> {
         let mut stats = RoundStats::default();
-        let outcome = self.apply(&to, changes, &mut stats).await;
-        let copied = stats.copied;
-        let removed = stats.removed;
-        let refused = stats.refused;
+        let outcome = self.apply(connection, changes, &mut stats).await;
+
+        let RoundStats {
+            copied,
+            removed,
+            refused,
+            first_refusal,
+        } = stats;
         if copied + removed > 0 {
-            info!(mirror = %self.context.mirror, copied, removed, refused, "ACLs copied to the destination");
+            info!(
+                mirror = %self.context.mirror, copied, removed, refused,
+                "ACLs copied to the destination"
+            );
         }
+
         outcome?;
-        match stats.first {
+        match first_refusal {
             None => Ok(()),
-            Some(first) => Err(AclError::Round(RoundError::Failed(format!(
+            Some(first) => Err(AclError::failed(format!(
                 "the destination refused {refused} changes of ACLs, the first: {first}"
-            )))),
+            ))),
         }
     }
 
@@ -214,28 +271,27 @@ impl AclCopy {
         claims: &AclClaims,
         unwanted: &mut BTreeSet<AclRule>,
     ) -> Result<(), AclError> {
-        let shared: Vec<_> = unwanted
+        let claimed: Vec<_> = unwanted
             .iter()
             .filter(|rule| claims.has(rule))
             .cloned()
             .collect();
-        if shared.is_empty() {
+        if claimed.is_empty() {
             return Ok(());
         }
-        self.forget(shared.clone()).await?;
+        self.forget(claimed.clone()).await?;
 
         // Two mirrors can give up an ACL at the same moment, and then nobody would remove it. Each
         // reads the lists again after its own write, so at least one of them finds the ACL on no
         // list.
         let states = &self.context.states;
         if !states.read_to_end(self.context.request_timeout).await {
-            self.own(shared).await?;
-            let unread = "the state topic of the destination".to_owned();
-            return Err(AclError::Round(RoundError::Unreached(unread)));
+            self.own(claimed).await?;
+            return Err(AclError::unreached("the state topic of the destination"));
         }
         let claims = states.model().acl_claims(&self.context.mirror);
         let (left, unclaimed): (Vec<_>, Vec<_>) =
-            shared.into_iter().partition(|rule| claims.has(rule));
+            claimed.into_iter().partition(|rule| claims.has(rule));
 
         for rule in &left {
             unwanted.remove(rule);
@@ -250,27 +306,24 @@ impl AclCopy {
         let is_loading = self
             .upstream
             .model()
-            .is_some_and(|there| !there.is_loaded());
+            .is_some_and(|model| !model.is_loaded());
         (!is_listed || is_loading) && self.begun.elapsed() < LOAD_TIMEOUT
     }
 
     /// The ACLs that the source has from the destination. Their copies would bring a revoked right
     /// back.
-    async fn returning(&self) -> Result<BTreeSet<AclRule>, AclError> {
+    async fn returning_acls(&self) -> Result<BTreeSet<AclRule>, AclError> {
         if self.context.source.view().prefix().is_empty() {
             return Ok(BTreeSet::new());
         }
         if self.awaits_source_states() {
-            return Err(AclError::Round(RoundError::Unreached(
-                "the state topic of the source".to_owned(),
-            )));
+            return Err(AclError::unreached("the state topic of the source"));
         }
+
         self.upstream.catch_up(&self.context.source).await;
-        Ok(self
-            .upstream
-            .model()
-            .map(|there| there.acls_from(&self.context.destination))
-            .unwrap_or_default())
+        let source_model = self.upstream.model();
+        let returning = source_model.map(|model| model.acls_from(&self.context.destination));
+        Ok(returning.unwrap_or_default())
     }
 
     /// The ACLs of the source that deny Write and belong to no write fence. A copy of a fence would
@@ -279,13 +332,12 @@ impl AclCopy {
         if self.awaits_source_states() {
             return Ok(BTreeSet::new());
         }
+
         self.upstream.catch_up(&self.context.source).await;
-        let fences = self
-            .context
-            .states
-            .model()
-            .fence_rules(self.upstream.model());
-        // The ACL of a fence goes before its record. So the ACLs are read again after the records.
+        let model = self.context.states.model();
+        let fences = model.fence_rules(self.upstream.model());
+
+        // A fence loses its ACL before its record, so the ACLs are read again after the records.
         let denials = Denials {
             cluster: &self.context.source,
             timeout: self.context.request_timeout,
@@ -295,33 +347,32 @@ impl AclCopy {
 
     async fn apply(
         &self,
-        to: &Connection,
+        connection: &Connection,
         changes: AclChanges,
         stats: &mut RoundStats,
     ) -> Result<(), AclError> {
         let create: Vec<AclRule> = changes.create.into_iter().collect();
         for rules in create.chunks(ACLS_AT_ONCE) {
-            let new = rules.iter().filter(|rule| changes.own.contains(*rule));
-            if !self.own(new.cloned().collect()).await? {
+            let (owned_first, owned_afterwards) = rules
+                .iter()
+                .cloned()
+                .partition(|rule| changes.own.contains(rule));
+            if !self.own(owned_first).await? {
                 return Ok(());
             }
-            self.create(to, rules, stats).await?;
-            // While both clusters are active, an ACL is recorded when it exists.
+            self.create(connection, rules, stats).await?;
+
+            // While both clusters are active, an ACL is recorded only when it exists.
             if stats.refused == 0 {
-                self.own(
-                    rules
-                        .iter()
-                        .filter(|rule| !changes.own.contains(*rule))
-                        .cloned()
-                        .collect(),
-                )
-                .await?;
+                self.own(owned_afterwards).await?;
             }
         }
+
         let remove: Vec<AclRule> = changes.remove.into_iter().collect();
         for rules in remove.chunks(ACLS_AT_ONCE) {
-            self.remove(to, rules, stats).await?;
+            self.remove(connection, rules, stats).await?;
         }
+
         self.forget(changes.forget.into_iter().collect()).await
     }
 
@@ -346,15 +397,16 @@ impl AclCopy {
 
     async fn create(
         &self,
-        to: &Connection,
+        connection: &Connection,
         rules: &[AclRule],
         stats: &mut RoundStats,
     ) -> Result<(), AclError> {
-        let responses = create_acls(to, rules, self.context.request_timeout).await;
+        let responses = create_acls(connection, rules, self.context.request_timeout).await;
         let responses =
             responses.map_err(|error| at_destination(&self.context.destination, &error))?;
+
         let mut copied = 0;
-        let mut not_there = Vec::new();
+        let mut not_created = Vec::new();
         for (rule, response) in rules.iter().zip(responses) {
             match response {
                 Ok(()) => {
@@ -364,30 +416,32 @@ impl AclCopy {
                 Err(refusal) => {
                     // Forget the ACL: if an operator creates it by hand now, it is not the
                     // mirror's.
-                    if is_certain(&refusal) {
-                        not_there.push(rule.clone());
+                    if is_certainly_not_created(&refusal) {
+                        not_created.push(rule.clone());
                     }
                     stats.refused(&self.context.destination.tools(), "create", rule, &refusal);
                 }
             }
         }
+
         let metric = &self.context.metrics.acls_copied;
         metric
             .with_label_values(&[&self.context.mirror])
             .inc_by(copied);
         stats.copied += copied;
-        self.forget(not_there).await
+        self.forget(not_created).await
     }
 
     async fn remove(
         &self,
-        to: &Connection,
+        connection: &Connection,
         rules: &[AclRule],
         stats: &mut RoundStats,
     ) -> Result<(), AclError> {
-        let responses = delete_acls(to, rules, self.context.request_timeout).await;
+        let responses = delete_acls(connection, rules, self.context.request_timeout).await;
         let responses =
             responses.map_err(|error| at_destination(&self.context.destination, &error))?;
+
         let mut removed = 0;
         let mut gone = Vec::new();
         for (rule, response) in rules.iter().zip(responses) {
@@ -402,6 +456,7 @@ impl AclCopy {
                 }
             }
         }
+
         let metric = &self.context.metrics.acls_removed;
         metric
             .with_label_values(&[&self.context.mirror])
@@ -413,19 +468,20 @@ impl AclCopy {
 
 /// Checks the right to change ACLs before any is written down. Otherwise every round would write
 /// down ACLs that are then refused.
-async fn may_alter(
+async fn require_alter(
     destination: &Cluster,
-    to: &Connection,
+    connection: &Connection,
     limit: Duration,
 ) -> Result<(), AclError> {
-    let cluster = describe_cluster(to, limit).await;
+    let cluster = describe_cluster(connection, limit).await;
     let cluster = cluster.map_err(|error| at_destination(destination, &error))?;
+
     if lacks(cluster.cluster_authorized_operations, ALTER) {
         let message = format!(
             "ACLs may not be changed; {}",
             destination.tools().remedy(&["Alter"], &["--cluster"])
         );
-        return Err(AclError::Round(RoundError::Failed(message)));
+        return Err(AclError::failed(message));
     }
     Ok(())
 }
@@ -454,7 +510,7 @@ mod tests {
                 &rule("t"),
                 &refusal,
             );
-            assert!(is_certain(&refusal));
+            assert!(is_certainly_not_created(&refusal));
         }
         let first = stats.first.unwrap();
         assert!(

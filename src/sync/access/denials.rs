@@ -18,7 +18,13 @@ use truemirror_wire::error_code::ErrorCode;
 
 use crate::access::acl_error::{AclError, acl_error, remedy};
 use crate::access::super_user::wait_for_rules;
-use crate::jobs::RoundError;
+
+/// What a broker shows when it has applied a change of ACLs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expected {
+    Present,
+    Absent,
+}
 
 /// The ACLs of one cluster that deny Write on a topic.
 #[derive(Clone, Copy, Debug)]
@@ -50,10 +56,10 @@ impl Denials<'_> {
     /// Creates denials. Does not wait for the brokers: see [`Self::wait_until_applied`].
     pub async fn create(self, rules: &[AclRule]) -> Result<(), AclError> {
         let connection = self.cluster.any(Lane::Control).await?;
-        for some in rules.chunks(ACLS_AT_ONCE) {
-            let responses = create_acls(&connection, some, self.timeout).await;
+        for chunk in rules.chunks(ACLS_AT_ONCE) {
+            let responses = create_acls(&connection, chunk, self.timeout).await;
             let responses = responses.map_err(|error| self.error(&error))?;
-            self.accepted("create", some, responses)?;
+            self.check_responses("create", chunk, responses)?;
         }
         Ok(())
     }
@@ -61,50 +67,54 @@ impl Denials<'_> {
     /// Waits until every broker applies these denials. An unreachable broker is an error: clients
     /// may still reach it.
     pub async fn wait_until_applied(self, rules: &[AclRule]) -> Result<(), AclError> {
-        self.wait(rules, true).await
+        self.wait(rules, Expected::Present).await
     }
 
     /// Removes denials, and waits until no reachable broker applies them.
     pub async fn remove(self, rules: &[AclRule]) -> Result<(), AclError> {
         let connection = self.cluster.any(Lane::Control).await?;
-        for some in rules.chunks(ACLS_AT_ONCE) {
-            match delete_acls(&connection, some, self.timeout).await {
-                Ok(responses) => self.accepted("remove", some, responses)?,
+        for chunk in rules.chunks(ACLS_AT_ONCE) {
+            match delete_acls(&connection, chunk, self.timeout).await {
+                Ok(responses) => self.check_responses("remove", chunk, responses)?,
                 // Without an authorizer nobody is denied anything.
                 Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => return Ok(()),
                 Err(error) => return Err(self.error(&error)),
             }
         }
-        self.wait(rules, false).await
+
+        self.wait(rules, Expected::Absent).await
     }
 
-    fn accepted(
+    /// Fails with the first refusal.
+    fn check_responses(
         self,
         what: &str,
         rules: &[AclRule],
         responses: Vec<Result<(), Refusal>>,
     ) -> Result<(), AclError> {
-        let mut all = rules.iter().zip(responses);
-        let first = all.find_map(|(rule, response)| Some((rule, response.err()?)));
+        let mut outcomes = rules.iter().zip(responses);
+        let first = outcomes.find_map(|(rule, response)| Some((rule, response.err()?)));
         let Some((rule, refusal)) = first else {
             return Ok(());
         };
+
         let tools = self.cluster.tools();
-        Err(AclError::Round(RoundError::Failed(format!(
+        Err(AclError::failed(format!(
             "the {} refuses to {what} {rule}: {refusal}{}",
             tools.side(),
             remedy(&tools, &refusal)
-        ))))
+        )))
     }
 
-    async fn wait(self, rules: &[AclRule], must_exist: bool) -> Result<(), AclError> {
+    async fn wait(self, rules: &[AclRule], expected: Expected) -> Result<(), AclError> {
         if rules.is_empty() {
             return Ok(());
         }
+
         let rules: BTreeSet<AclRule> = rules.iter().cloned().collect();
         let mut waits = Vec::new();
         for broker in self.cluster.leaders().brokers.keys() {
-            waits.push(self.wait_at(*broker, &rules, must_exist));
+            waits.push(self.wait_at(*broker, &rules, expected));
         }
         try_join_all(waits).await.map(drop)
     }
@@ -113,20 +123,21 @@ impl Denials<'_> {
         self,
         broker: BrokerId,
         rules: &BTreeSet<AclRule>,
-        must_exist: bool,
+        expected: Expected,
     ) -> Result<(), AclError> {
         let connection = match self.cluster.broker(broker, Lane::Control).await {
             Ok(connection) => connection,
-            Err(_) if !must_exist => return Ok(()),
+            Err(_) if expected == Expected::Absent => return Ok(()),
             Err(error) => {
                 self.cluster.request_refresh();
                 return Err(error.into());
             }
         };
-        let fits = |there: &BTreeSet<AclRule>| match must_exist {
-            true => rules.is_subset(there),
-            false => rules.is_disjoint(there),
+
+        let is_applied = |shown: &BTreeSet<AclRule>| match expected {
+            Expected::Present => rules.is_subset(shown),
+            Expected::Absent => rules.is_disjoint(shown),
         };
-        wait_for_rules(self.cluster, self.timeout, &connection, rules, fits).await
+        wait_for_rules(self.cluster, self.timeout, &connection, rules, is_applied).await
     }
 }

@@ -22,8 +22,27 @@ use crate::jobs::context::MirrorContext;
 /// The most topics that a message names.
 const NAMED: usize = 5;
 
-/// Removes the fences of these stopped topics. The error says what the operator must do.
-pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<(), String> {
+/// Why stopped topics may still have a write fence. The text says what the operator must do.
+#[derive(Debug, thiserror::Error)]
+pub enum LiftError {
+    #[error(
+        "the topics are stopped, but {cluster} does not show whether they have a write fence: \
+         {error}; repeat the command"
+    )]
+    Unread { cluster: String, error: String },
+    #[error(
+        "the topics are stopped, but truemirror cannot remove the write fence of {topics} at \
+         {cluster}; repeat the command, or run: {command}"
+    )]
+    NotRemoved {
+        topics: String,
+        cluster: String,
+        command: String,
+    },
+}
+
+/// Removes the fences of these stopped topics.
+pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<(), LiftError> {
     let mirror = &context.mirror;
     let Some(pairing) = context.states.pairing(mirror) else {
         return Ok(());
@@ -40,10 +59,10 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
         // A pair that may not read the ACLs of this cluster cannot have fenced it.
         Err(AclError::Round(RoundError::Failed(_) | RoundError::Said(_))) => return Ok(()),
         Err(AclError::Round(RoundError::Unreached(error) | RoundError::Passing(error))) => {
-            return Err(format!(
-                "the topics are stopped, but {destination} does not show whether they have a \
-                 write fence: {error}; repeat the command"
-            ));
+            return Err(LiftError::Unread {
+                cluster: destination.to_string(),
+                error,
+            });
         }
     };
 
@@ -69,16 +88,18 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
     let rules: Vec<AclRule> = topics.iter().map(rule).collect();
     let names = abridged(&topics, NAMED);
     if denials.remove(&rules).await.is_err() {
-        return Err(format!(
-            "the topics are stopped, but truemirror cannot remove the write fence of {names} at \
-             {destination}; repeat the command, or run: {}",
-            context.destination.tools().allow_writes_to_each(&topics)
-        ));
+        return Err(LiftError::NotRemoved {
+            topics: names,
+            cluster: destination.to_string(),
+            command: context.destination.tools().allow_writes_to_each(&topics),
+        });
     }
+
     warn!(
         %mirror, topics = names,
-        "the failover has removed the ACL that denied Write to all users at {destination}, as the write fence of a switch does. If an \
-         administrator had closed these topics, create the ACL again"
+        "the failover has removed the ACL that denied Write to all users at {destination}, as the \
+         write fence of a switch does. If an administrator had closed these topics, create the ACL \
+         again"
     );
     Ok(())
 }

@@ -30,12 +30,12 @@ use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::access::acl_error::{AclError, at_destination, is_certain, remedy};
+use crate::access::acl_error::{AclError, at_destination, is_certainly_not_created, remedy};
 use crate::access::standbys::standbys;
 use crate::access::super_user::{Principal, wait_for_rules};
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
-use crate::jobs::rounds::{Round, Schedule, rounds};
+use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 
 /// Pause between checks of the state topic.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
@@ -63,17 +63,22 @@ pub struct ReadOnly {
     lock: RwLock<()>,
 }
 
-/// An error that names the first of several refusals.
-fn refused(tools: &Tools, what: &str, refused: &[(&Arc<str>, Refusal)]) -> Result<(), AclError> {
-    let Some((topic, refusal)) = refused.first() else {
+/// Fails with an error that names the first of the `refusals`.
+fn fail_if_refused(
+    tools: &Tools,
+    what: &str,
+    refusals: &[(&Arc<str>, Refusal)],
+) -> Result<(), AclError> {
+    let Some((topic, refusal)) = refusals.first() else {
         return Ok(());
     };
+
     let remedy = remedy(tools, refusal);
-    Err(AclError::Round(RoundError::Failed(format!(
+    Err(AclError::failed(format!(
         "the destination refuses to {what} {}: {refusal} ({} topics){remedy}",
         rule(topic),
-        refused.len()
-    ))))
+        refusals.len()
+    )))
 }
 
 impl ReadOnly {
@@ -108,47 +113,56 @@ impl ReadOnly {
         topics: &[(Arc<str>, Standby)],
     ) -> Result<(), AclError> {
         let _lock = self.exclusive_lock().await;
-        for some in topics.chunks(ACLS_AT_ONCE) {
-            let names = some.iter().map(|(name, _)| Arc::clone(name)).collect();
-            let ours = self
+        for chunk in topics.chunks(ACLS_AT_ONCE) {
+            let names = chunk.iter().map(|(name, _)| Arc::clone(name)).collect();
+            let recorded = self
                 .context
                 .states
                 .own_denials(self.mirror(), names)
                 .await?;
-            let ours: Vec<Arc<str>> = ours.into_iter().collect();
-            let rules: Vec<AclRule> = ours.iter().map(rule).collect();
-            if rules.is_empty() {
-                continue;
+            if !recorded.is_empty() {
+                self.create_denials(connection, Vec::from_iter(recorded))
+                    .await?;
             }
-            let responses = create_acls(connection, &rules, self.context.request_timeout).await;
-            let responses =
-                responses.map_err(|error| at_destination(&self.context.destination, &error))?;
-            let mut not_there = Vec::new();
-            let mut refusals = Vec::new();
-            for (topic, response) in ours.iter().zip(responses) {
-                match response {
-                    Ok(()) => {
-                        debug!(mirror = %self.context.mirror, %topic, "everybody is denied to write");
-                    }
-                    Err(refusal) => {
-                        if is_certain(&refusal) {
-                            not_there.push(Arc::clone(topic));
-                        }
-                        refusals.push((topic, refusal));
-                    }
-                }
-            }
-            self.forget(not_there).await?;
-            let denied = ours.len().saturating_sub(refusals.len());
-            if denied > 0 {
-                info!(
-                    mirror = %self.context.mirror, topics = denied,
-                    "mirrored topics are read-only: an ACL denies Write to everybody except super users"
-                );
-            }
-            refused(&self.context.destination.tools(), "create", &refusals)?;
         }
         Ok(())
+    }
+
+    /// Creates the ACLs of `topics` in one request. The caller has the exclusive lock.
+    async fn create_denials(
+        &self,
+        connection: &Connection,
+        topics: Vec<Arc<str>>,
+    ) -> Result<(), AclError> {
+        let mirror = &self.context.mirror;
+        let destination = &self.context.destination;
+        let rules: Vec<AclRule> = topics.iter().map(rule).collect();
+        let responses = create_acls(connection, &rules, self.context.request_timeout).await;
+        let responses = responses.map_err(|error| at_destination(destination, &error))?;
+
+        let mut not_created = Vec::new();
+        let mut refusals = Vec::new();
+        for (topic, response) in topics.iter().zip(responses) {
+            match response {
+                Ok(()) => debug!(%mirror, %topic, "everybody is denied to write"),
+                Err(refusal) => {
+                    if is_certainly_not_created(&refusal) {
+                        not_created.push(Arc::clone(topic));
+                    }
+                    refusals.push((topic, refusal));
+                }
+            }
+        }
+        self.forget(not_created).await?;
+
+        let denied = topics.len().saturating_sub(refusals.len());
+        if denied > 0 {
+            info!(
+                %mirror, topics = denied,
+                "mirrored topics are read-only: an ACL denies Write to everybody except super users"
+            );
+        }
+        fail_if_refused(&destination.tools(), "create", &refusals)
     }
 
     /// Removes the ACLs of these topics, so that clients can write to them again. Returns when the
@@ -157,66 +171,83 @@ impl ReadOnly {
     pub async fn lift(&self, topics: &[Arc<str>]) -> Result<(), AclError> {
         let _lock = self.shared_lock().await;
         let connection = self.context.destination.any(Lane::Control).await?;
-        for some in topics.chunks(ACLS_AT_ONCE) {
-            let rules: Vec<AclRule> = some.iter().map(rule).collect();
-            let responses = delete_acls(&connection, &rules, self.context.request_timeout).await;
-            let responses = match responses {
-                Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
-                    // Nobody is denied anything without an authorizer. The ACL may still be stored
-                    // and apply under a new authorizer: nobody can see that now.
-                    warn!(
-                        mirror = %self.context.mirror, topics = ?some,
-                        "topics are writable: the destination has no authorizer any more. If you enable an authorizer again, old ACLs may \
-                         deny Write on these topics to User:*. Look for them with {} --list",
-                        self.context.destination.tools().command("kafka-acls.sh")
-                    );
-                    self.forget(some.to_vec()).await?;
-                    continue;
-                }
-                responses => {
-                    responses.map_err(|error| at_destination(&self.context.destination, &error))?
-                }
-            };
-            let mut gone = Vec::new();
-            let mut refusals = Vec::new();
-            for (topic, response) in some.iter().zip(responses) {
-                match response {
-                    Ok(()) => gone.push(Arc::clone(topic)),
-                    Err(refusal) => refusals.push((topic, refusal)),
-                }
-            }
-            self.wait_until_gone(&gone).await?;
-            if !gone.is_empty() {
-                info!(
-                    mirror = %self.context.mirror, topics = ?gone,
-                    "topics are not read-only any more: truemirror removed the ACL that denied Write"
-                );
-            }
-            self.forget(gone).await?;
-            refused(&self.context.destination.tools(), "remove", &refusals)?;
+        for chunk in topics.chunks(ACLS_AT_ONCE) {
+            self.remove_denials(&connection, chunk).await?;
         }
         Ok(())
+    }
+
+    /// Removes the ACLs of `topics` in one request. The caller has the shared lock.
+    async fn remove_denials(
+        &self,
+        connection: &Connection,
+        topics: &[Arc<str>],
+    ) -> Result<(), AclError> {
+        let mirror = &self.context.mirror;
+        let destination = &self.context.destination;
+        let rules: Vec<AclRule> = topics.iter().map(rule).collect();
+        let responses = match delete_acls(connection, &rules, self.context.request_timeout).await {
+            Ok(responses) => responses,
+            Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
+                // Nobody is denied anything without an authorizer. The ACL may still be stored and
+                // apply under a new authorizer, but no request shows that.
+                warn!(
+                    %mirror, ?topics,
+                    "topics are writable: the destination has no authorizer any more. If you \
+                     enable an authorizer again, old ACLs may deny Write on these topics to \
+                     User:*. Look for them with {} --list",
+                    destination.tools().command("kafka-acls.sh")
+                );
+                return self.forget(topics.to_vec()).await;
+            }
+            Err(error) => return Err(at_destination(destination, &error)),
+        };
+
+        let mut gone = Vec::new();
+        let mut refusals = Vec::new();
+        for (topic, response) in topics.iter().zip(responses) {
+            match response {
+                Ok(()) => gone.push(Arc::clone(topic)),
+                Err(refusal) => refusals.push((topic, refusal)),
+            }
+        }
+
+        self.wait_until_gone(&gone).await?;
+        if !gone.is_empty() {
+            info!(
+                %mirror, topics = ?gone,
+                "topics are not read-only any more: truemirror removed the ACL that denied Write"
+            );
+        }
+        self.forget(gone).await?;
+        fail_if_refused(&destination.tools(), "remove", &refusals)
     }
 
     /// Waits until the topics' leaders do not apply these ACLs any more. Skips an unreachable
     /// broker: it refuses nobody.
     async fn wait_until_gone(&self, topics: &[Arc<str>]) -> Result<(), AclError> {
         let rules: BTreeSet<AclRule> = topics.iter().map(rule).collect();
-        let known = self.context.destination.leaders();
-        let led = topics.iter().filter_map(|topic| known.topics.get(topic));
-        let leaders: BTreeSet<BrokerId> = led
-            .flat_map(|topic| topic.partitions.values().filter_map(|p| p.leader))
+        let metadata = self.context.destination.leaders();
+        let leaders: BTreeSet<BrokerId> = topics
+            .iter()
+            .filter_map(|topic| metadata.topics.get(topic))
+            .flat_map(|topic| topic.partitions.values())
+            .filter_map(|partition| partition.leader)
             .collect();
+
         for leader in leaders {
             match self.context.destination.broker(leader, Lane::Control).await {
                 Ok(connection) => {
-                    let is_gone = |there: &BTreeSet<AclRule>| there.is_disjoint(&rules);
+                    let is_gone = |shown: &BTreeSet<AclRule>| shown.is_disjoint(&rules);
                     let cluster = &self.context.destination;
                     let timeout = self.context.request_timeout;
                     wait_for_rules(cluster, timeout, &connection, &rules, is_gone).await?;
                 }
                 Err(error) => {
-                    debug!(mirror = %self.context.mirror, broker = %leader, error = %chain(&error), "a broker cannot be asked");
+                    debug!(
+                        mirror = %self.context.mirror, broker = %leader, error = %chain(&error),
+                        "a broker cannot be asked"
+                    );
                 }
             }
         }
@@ -227,11 +258,8 @@ impl ReadOnly {
         if topics.is_empty() {
             return Ok(());
         }
-        Ok(self
-            .context
-            .states
-            .forget_denials(self.mirror(), topics)
-            .await?)
+        let states = &self.context.states;
+        Ok(states.forget_denials(self.mirror(), topics).await?)
     }
 }
 
@@ -250,7 +278,7 @@ pub async fn run(read_only: Arc<ReadOnly>) {
         checks: Checks::new(Instant::now()),
         principal: None,
     };
-    rounds(&context, JobName::ReadOnly, schedule, job).await;
+    run_rounds(&context, JobName::ReadOnly, schedule, job).await;
 }
 
 /// When to check the ACLs.
@@ -261,7 +289,7 @@ struct Checks {
     /// The latest time of the next check.
     next: Instant,
     /// Topics whose ACL is still to be created or removed. A further topic is checked at once.
-    open: BTreeSet<Arc<str>>,
+    pending: BTreeSet<Arc<str>>,
 }
 
 impl Checks {
@@ -269,14 +297,15 @@ impl Checks {
         Self {
             swept: false,
             next: now,
-            open: BTreeSet::new(),
+            pending: BTreeSet::new(),
         }
     }
 
     /// True if a further topic needs a change, or if the last check is long ago.
-    fn is_due(&mut self, open: BTreeSet<Arc<str>>, now: Instant, interval: Duration) -> bool {
-        let is_new = !open.is_subset(&self.open);
-        self.open = open;
+    fn is_due(&mut self, pending: BTreeSet<Arc<str>>, now: Instant, interval: Duration) -> bool {
+        let is_new = !pending.is_subset(&self.pending);
+        self.pending = pending;
+
         let is_due = is_new || now >= self.next;
         if is_due {
             self.next = now + interval;
@@ -292,6 +321,20 @@ impl Checks {
     }
 }
 
+struct MirroredTopic {
+    name: Arc<str>,
+    record: TopicValue,
+    is_held: bool,
+}
+
+/// The change of its ACL that each topic needs, if truemirror `denies` writes or not.
+fn actions(topics: &[MirroredTopic], denies: bool) -> impl Iterator<Item = (&Arc<str>, AclAction)> {
+    topics.iter().map(move |topic| {
+        let action = acl_action(denies, &topic.record, topic.is_held);
+        (&topic.name, action)
+    })
+}
+
 struct ReadOnlyCheck {
     read_only: Arc<ReadOnly>,
     context: MirrorContext,
@@ -301,7 +344,7 @@ struct ReadOnlyCheck {
     principal: Option<(Principal, Instant)>,
 }
 
-impl Round for ReadOnlyCheck {
+impl ReportedJob for ReadOnlyCheck {
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let now = Instant::now();
         let outcome = self.check(now).await?;
@@ -331,93 +374,104 @@ fn round_error(error: AclError) -> RoundError {
 impl ReadOnlyCheck {
     /// `None` if there is nothing to do, or it is not time.
     async fn check(&mut self, now: Instant) -> Option<Result<(), RoundError>> {
-        let policy = self.read_only.policy;
         let interval = self.context.refresh_interval;
         if !self.checks.swept {
             if now < self.checks.next {
                 return None;
             }
-            match self.context.sweep().await {
-                Ok(()) => self.checks.swept = true,
-                Err(error) => {
-                    self.checks.next = now + interval;
-                    return Some(Err(round_error(error)));
-                }
+            if let Err(error) = self.context.remove_left_probes().await {
+                self.checks.next = now + interval;
+                return Some(Err(round_error(error)));
             }
+            self.checks.swept = true;
         }
+
         // An error means that the sender has ended: nothing has changed.
         let has_changed = self.states_version.has_changed().unwrap_or(false)
             || self.context.topics.has_changed().unwrap_or(false);
         if !has_changed && now < self.checks.next {
             return None;
         }
-        let denies = policy == ReadOnlyPolicy::Acl;
-        let topics = self.known();
-        let desired = |denies| {
-            topics
-                .iter()
-                .map(move |(topic, value, is_held)| (topic, acl_action(denies, value, *is_held)))
-        };
-        if desired(denies).all(|(_, step)| step == AclAction::Nothing) {
-            self.checks.open.clear();
+
+        let denies = self.read_only.policy == ReadOnlyPolicy::Acl;
+        let topics = self.read_topics();
+        if actions(&topics, denies).all(|(_, action)| action == AclAction::Nothing) {
+            self.checks.pending.clear();
             self.checks.next = now + interval;
             self.context.jobs.rest(JobName::ReadOnly);
             return None;
         }
-        let open =
-            desired(denies).filter(|(_, step)| matches!(step, AclAction::Deny | AclAction::Lift));
-        let open = open.map(|(topic, _)| Arc::clone(topic)).collect();
-        if !self.checks.is_due(open, now, interval) {
+
+        let pending = actions(&topics, denies)
+            .filter(|(_, action)| matches!(action, AclAction::Deny | AclAction::Lift))
+            .map(|(topic, _)| Arc::clone(topic))
+            .collect();
+        if !self.checks.is_due(pending, now, interval) {
             return None;
         }
-        let outcome = async {
-            let obstacle = if denies { self.obstacle().await? } else { None };
-            let denies = denies && obstacle.is_none();
-            self.work(denies, desired(denies)).await?;
-            obstacle.map_or(Ok(()), |reason| {
-                Err(AclError::Round(RoundError::Failed(reason)))
-            })
-        };
-        Some(outcome.await.map_err(round_error))
+        Some(self.enforce_policy(&topics).await.map_err(round_error))
     }
 
-    /// The mirror's topics with what the state topic says of each, and whether each is held now.
-    fn known(&mut self) -> Vec<(Arc<str>, TopicValue, bool)> {
+    /// The mirror's topics. Later changes count as new for the next check.
+    fn read_topics(&mut self) -> Vec<MirroredTopic> {
         self.states_version.mark_unchanged();
-        let set = Arc::clone(&self.context.topics.borrow_and_update());
-        let remembered = self.context.states.model().topics(&self.context.mirror);
-        let known = remembered.into_iter();
-        known
-            .map(|(topic, value)| {
-                let is_held = set.is_held(&topic);
-                (topic, value, is_held)
+        let prepared = Arc::clone(&self.context.topics.borrow_and_update());
+        let records = self.context.states.model().topics(&self.context.mirror);
+
+        records
+            .into_iter()
+            .map(|(name, record)| MirroredTopic {
+                is_held: prepared.is_held(&name),
+                name,
+                record,
             })
             .collect()
     }
 
+    /// If truemirror cannot deny writes, it still removes its ACLs, and then reports the obstacle.
+    async fn enforce_policy(&mut self, topics: &[MirroredTopic]) -> Result<(), AclError> {
+        let is_configured = self.read_only.policy == ReadOnlyPolicy::Acl;
+        let obstacle = if is_configured {
+            self.obstacle().await?
+        } else {
+            None
+        };
+
+        let denies = is_configured && obstacle.is_none();
+        self.change_acls(topics, denies).await?;
+        obstacle.map_or(Ok(()), |reason| Err(AclError::failed(reason)))
+    }
+
+    /// True if the last test of our principal still counts.
+    fn is_principal_known(&self) -> bool {
+        let metadata = self.context.destination.leaders();
+        match &self.principal {
+            None => false,
+            // Each broker reads `super.users` from its own file, so a new broker must be tested
+            // too.
+            Some((Principal::SuperUser(tested), _)) => metadata
+                .brokers
+                .keys()
+                .all(|broker| tested.contains(broker)),
+            Some((Principal::Ordinary(_), tested_at)) => tested_at.elapsed() < ORDINARY_FOR,
+        }
+    }
+
     /// Why truemirror cannot deny writes; `None` if it can.
     async fn obstacle(&mut self) -> Result<Option<String>, AclError> {
-        let brokers = self.context.destination.leaders();
-        let is_known = self
-            .principal
-            .as_ref()
-            .is_some_and(|(principal, at)| match principal {
-                // Each broker reads `super.users` from its own file, so a new broker must be tested
-                // too.
-                Principal::SuperUser(requested) => {
-                    brokers.brokers.keys().all(|id| requested.contains(id))
-                }
-                Principal::Ordinary(_) => at.elapsed() < ORDINARY_FOR,
-            });
-        if !is_known {
+        if !self.is_principal_known() {
             let now_ms = (self.context.wall_clock_ms)();
-            let principal = match self.context.principal(now_ms).await {
+            let principal = match self.context.test_principal(now_ms).await {
                 Err(AclError::NoAuthorizer(_)) => return Ok(Some(no_authorizer())),
                 principal => principal?,
             };
-            debug!(mirror = %self.context.mirror, ?principal, "what truemirror's principal is at the destination");
+            debug!(
+                mirror = %self.context.mirror, ?principal,
+                "what truemirror's principal is at the destination"
+            );
             self.principal = Some((principal, Instant::now()));
         }
+
         Ok(match &self.principal {
             Some((Principal::Ordinary(message), _)) => Some(format!(
                 "truemirror's principal is no super user at the destination ({message}). An ACL \
@@ -428,21 +482,18 @@ impl ReadOnlyCheck {
         })
     }
 
-    async fn work<'t>(
-        &self,
-        denies: bool,
-        desired: impl Iterator<Item = (&'t Arc<str>, AclAction)> + Send,
-    ) -> Result<(), AclError> {
+    async fn change_acls(&self, topics: &[MirroredTopic], denies: bool) -> Result<(), AclError> {
         let connection = self.context.destination.any(Lane::Control).await?;
-        let there = if denies {
+        let existing = if denies {
             let timeout = self.context.request_timeout;
             let like = rule(&"".into());
-            let there = describe_acls_like(&connection, &like, true, timeout).await;
-            there.map_err(|error| at_destination(&self.context.destination, &error))?
+            let existing = describe_acls_like(&connection, &like, true, timeout).await;
+            existing.map_err(|error| at_destination(&self.context.destination, &error))?
         } else {
             BTreeSet::new()
         };
-        let changes = ReadOnlyChanges::between(desired, &there);
+
+        let changes = ReadOnlyChanges::between(actions(topics, denies), &existing);
         self.read_only.lift(&changes.lift).await?;
         let standbys = standbys(&self.context, changes.deny).await?;
         self.read_only.deny(&connection, &standbys).await

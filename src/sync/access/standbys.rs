@@ -6,7 +6,6 @@ use std::sync::Arc;
 use truemirror_domain::failback::planner::{NoStandby, Standby};
 
 use super::acl_error::AclError;
-use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 
 /// The topics that may be fenced now. While the state topic of the source or the configs of a copy
@@ -19,22 +18,21 @@ pub(super) async fn standbys(
         return Ok(Vec::new());
     }
     let Some(pairing) = context.states.pairing(&context.mirror) else {
-        let all = topics
+        let standbys = topics
             .into_iter()
             .map(|topic| (topic, Standby::without_pair()));
-        return Ok(all.collect());
+        return Ok(standbys.collect());
     };
-    let unread = |reason: String| AclError::Round(RoundError::Unreached(reason));
 
     let plan = Box::pin(context.states.current_plan(&pairing)).await;
-    let plan = plan.map_err(|error| unread(error.to_string()))?;
+    let plan = plan.map_err(|error| AclError::unreached(error.to_string()))?;
 
     let mut standbys = Vec::new();
     for topic in topics {
         match plan.topics.get(&topic).map(|planned| planned.fence) {
             Some(Ok(standby)) => standbys.push((topic, standby)),
             Some(Err(NoStandby::Unread)) => {
-                return Err(unread(format!(
+                return Err(AclError::unreached(format!(
                     "it is not known yet whether topic {topic} is a standby"
                 )));
             }

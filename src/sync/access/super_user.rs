@@ -61,32 +61,38 @@ fn retriable(message: String) -> AclError {
 impl MirrorContext {
     /// Finds out whether our principal is a super user at every reachable broker. `now_ms` is the
     /// time, in milliseconds since 1970.
-    pub(crate) async fn principal(&self, now_ms: i64) -> Result<Principal, AclError> {
+    pub(crate) async fn test_principal(&self, now_ms: i64) -> Result<Principal, AclError> {
         let timeout = self.request_timeout;
         let connection = self.destination.any(Lane::Control).await?;
         let group = probe_group(random());
         let rule = probe(&group);
+
+        // These requests change nothing, and a super user passes them.
         match describe_acls_like(&connection, &rule, false, timeout).await {
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                 let message = "it may not describe ACLs";
                 return Ok(Principal::Ordinary(message.to_owned()));
             }
-            looked => looked.map_err(|error| at_destination(&self.destination, &error))?,
+            described => described.map_err(|error| at_destination(&self.destination, &error))?,
         };
-        let seen = no_super_user(&connection, &group, timeout).await;
-        if let Some(message) = seen.map_err(|error| at_destination(&self.destination, &error))? {
+        let evidence = no_super_user(&connection, &group, timeout).await;
+        if let Some(message) =
+            evidence.map_err(|error| at_destination(&self.destination, &error))?
+        {
             return Ok(Principal::Ordinary(message));
         }
+
         let mirror = Arc::clone(&self.mirror);
         let rules = vec![rule.clone()];
         let written = self.states.own_acls(mirror, rules, now_ms).await?;
         if written.is_err() {
             return Err(retriable("the mirror is being deleted".to_owned()));
         }
-        let found = self.deny_and_probe(&connection, &group, &rule).await;
+
+        let principal = self.deny_and_probe(&connection, &group, &rule).await;
         // Remove the test ACL after every outcome.
-        self.remove(&connection, &[rule]).await?;
-        found
+        self.remove_probes(&connection, &[rule]).await?;
+        principal
     }
 
     async fn deny_and_probe(
@@ -105,114 +111,128 @@ impl MirrorContext {
                 return Ok(Principal::Ordinary(message.to_owned()));
             }
             let message = format!("cannot create {rule}: {refusal}");
-            return Err(AclError::Round(RoundError::Failed(message)));
+            return Err(AclError::failed(message));
         }
-        let mut requested = BTreeSet::new();
+
+        let mut tested = BTreeSet::new();
         for broker in self.destination.leaders().brokers.keys().copied() {
             // Skip an unreachable broker: nobody else can use it either.
             let connection = match self.destination.broker(broker, Lane::Control).await {
                 Ok(connection) => connection,
                 Err(error) => {
-                    debug!(mirror = %self.mirror, %broker, error = %chain(&error), "a broker cannot be asked");
+                    debug!(
+                        mirror = %self.mirror, %broker, error = %chain(&error),
+                        "a broker cannot be asked"
+                    );
                     continue;
                 }
             };
-            if !self.may_in_spite_of(&connection, group, rule).await? {
+
+            if !self.is_exempt_from(&connection, group, rule).await? {
                 let message = format!(
                     "an ACL that denies access to everybody applies to it at broker {broker}"
                 );
                 return Ok(Principal::Ordinary(message));
             }
-            requested.insert(broker);
+            tested.insert(broker);
         }
-        if requested.is_empty() {
-            return Err(AclError::Round(RoundError::Unreached(
-                "no broker of the destination can be asked".to_owned(),
-            )));
+
+        if tested.is_empty() {
+            return Err(AclError::unreached(
+                "no broker of the destination can be asked",
+            ));
         }
-        Ok(Principal::SuperUser(requested))
+        Ok(Principal::SuperUser(tested))
     }
 
     /// Waits until a broker applies the test ACL. True if the broker lets us describe the group all
     /// the same.
-    async fn may_in_spite_of(
+    async fn is_exempt_from(
         &self,
         connection: &Connection,
         group: &Arc<str>,
         rule: &AclRule,
     ) -> Result<bool, AclError> {
         let rules = BTreeSet::from([rule.clone()]);
-        let goes_by = |there: &BTreeSet<AclRule>| there.contains(rule);
+        let is_applied = |shown: &BTreeSet<AclRule>| shown.contains(rule);
         wait_for_rules(
             &self.destination,
             self.request_timeout,
             connection,
             &rules,
-            goes_by,
+            is_applied,
         )
         .await?;
-        let may = may_describe_group(connection, group, self.request_timeout).await;
-        let may = may.map_err(|error| at_destination(&self.destination, &error))?;
+
+        let is_allowed = may_describe_group(connection, group, self.request_timeout).await;
+        let is_allowed = is_allowed.map_err(|error| at_destination(&self.destination, &error))?;
+
         // The response counts only if the ACL existed before and after it.
-        let there = describe_acls_like(connection, rule, false, self.request_timeout).await;
-        let there = there.map_err(|error| at_destination(&self.destination, &error))?;
-        if !there.contains(rule) {
+        let shown = describe_acls_like(connection, rule, false, self.request_timeout).await;
+        let shown = shown.map_err(|error| at_destination(&self.destination, &error))?;
+        if !shown.contains(rule) {
             return Err(retriable(format!("somebody has removed {rule}")));
         }
-        Ok(may)
+        Ok(is_allowed)
     }
 
     /// Removes test ACLs that an earlier process has left.
-    pub(crate) async fn sweep(&self) -> Result<(), AclError> {
+    pub(crate) async fn remove_left_probes(&self) -> Result<(), AclError> {
         let mirror = Arc::clone(&self.mirror);
         let owned = self.states.copied_acls_here(mirror).await?;
         let left: Vec<AclRule> = owned.into_iter().filter(is_probe).collect();
         if left.is_empty() {
             return Ok(());
         }
+
         let connection = self.destination.any(Lane::Control).await?;
-        self.remove(&connection, &left).await
+        self.remove_probes(&connection, &left).await
     }
 
-    async fn remove(&self, connection: &Connection, rules: &[AclRule]) -> Result<(), AclError> {
+    async fn remove_probes(
+        &self,
+        connection: &Connection,
+        rules: &[AclRule],
+    ) -> Result<(), AclError> {
         match delete_acls(connection, rules, self.request_timeout).await {
             Ok(responses) => {
-                let refused = rules.iter().zip(responses);
-                let refused = refused.filter_map(|(rule, response)| Some((rule, response.err()?)));
-                if let Some((rule, refusal)) = refused.into_iter().next() {
-                    let message = format!("cannot remove {rule}: {refusal}");
-                    return Err(AclError::Round(RoundError::Failed(message)));
+                let mut outcomes = rules.iter().zip(responses);
+                let refused = outcomes.find_map(|(rule, response)| Some((rule, response.err()?)));
+                if let Some((rule, refusal)) = refused {
+                    return Err(AclError::failed(format!("cannot remove {rule}: {refusal}")));
                 }
             }
             // Without an authorizer there are no rules.
             Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {}
             Err(error) => return Err(at_destination(&self.destination, &error)),
         }
+
         let mirror = Arc::clone(&self.mirror);
         Ok(self.states.forget_acls(mirror, rules.to_vec()).await?)
     }
 }
 
-/// Waits until the ACLs that a broker applies are as they should be. `rules` may differ only in the
-/// name of their resource, and in their principal.
+/// Waits until the broker of `connection` shows ACLs that satisfy `is_applied`. `rules` may differ
+/// only in the name of their resource, and in their principal.
 pub(crate) async fn wait_for_rules(
     cluster: &Cluster,
     timeout: Duration,
     connection: &Connection,
     rules: &BTreeSet<AclRule>,
-    is_as_it_should_be: impl Fn(&BTreeSet<AclRule>) -> bool + Send,
+    is_applied: impl Fn(&BTreeSet<AclRule>) -> bool + Send,
 ) -> Result<(), AclError> {
     let Some(first) = rules.first() else {
         return Ok(());
     };
+
     let mut polls = Polls::new(PAUSES, APPLIED_WITHIN);
     loop {
-        let there = match rules.len() {
+        let shown = match rules.len() {
             1 => describe_acls_like(connection, first, false, timeout).await,
             _ => describe_acls_of_kind(connection, first, timeout).await,
         };
-        let there = there.map_err(|error| acl_error(&cluster.tools(), &error, "Alter"))?;
-        if is_as_it_should_be(&there) {
+        let shown = shown.map_err(|error| acl_error(&cluster.tools(), &error, "Alter"))?;
+        if is_applied(&shown) {
             return Ok(());
         }
         if !polls.next().await {

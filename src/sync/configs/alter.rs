@@ -18,9 +18,16 @@ const TOPICS_AT_ONCE: usize = 200;
 pub(crate) struct Altered {
     pub(crate) taken: Vec<(Arc<str>, Wanted)>,
     /// Keys that the destination refuses with these values.
-    pub(crate) refused: Vec<(Arc<str>, Wanted, Refusal)>,
+    pub(crate) refused: Vec<RefusedChange>,
     /// Topics for which the destination refuses every change, now or for good.
     pub(crate) failed: Vec<(Arc<str>, Refusal)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct RefusedChange {
+    pub(crate) topic: Arc<str>,
+    pub(crate) change: Wanted,
+    pub(crate) refusal: Refusal,
 }
 
 /// Makes these changes, by topic.
@@ -33,26 +40,31 @@ pub(crate) async fn alter(
     for topics in changes.chunks(TOPICS_AT_ONCE) {
         let requested = topics.iter().map(|(topic, changes)| (topic, &**changes));
         let mut responses = alter_topic_configs(connection, requested, timeout).await?;
-        let mut trying = Vec::new();
+
+        let mut suspects = Vec::new();
         for (topic, changes) in topics {
-            let each = changes
+            let all_changes = changes
                 .iter()
                 .map(|change| (Arc::clone(topic), change.clone()));
             match (responses.remove(topic), &**changes) {
                 // The next round finds the difference again.
                 (None, _) => {}
-                (Some(Ok(())), _) => altered.taken.extend(each),
+                (Some(Ok(())), _) => altered.taken.extend(all_changes),
                 (Some(Err(refusal)), [change]) if refusal.code.blames_a_config() => {
-                    let refused = (Arc::clone(topic), change.clone(), refusal);
-                    altered.refused.push(refused);
+                    altered.refused.push(RefusedChange {
+                        topic: Arc::clone(topic),
+                        change: change.clone(),
+                        refusal,
+                    });
                 }
                 (Some(Err(refusal)), _) if refusal.code.blames_a_config() => {
-                    trying.push((Arc::clone(topic), OneByOne::new(changes.clone())));
+                    suspects.push((Arc::clone(topic), OneByOne::new(changes.clone())));
                 }
                 (Some(Err(refusal)), _) => altered.failed.push((Arc::clone(topic), refusal)),
             }
         }
-        try_each(connection, trying, timeout, &mut altered).await?;
+
+        try_each(connection, suspects, timeout, &mut altered).await?;
     }
     Ok(altered)
 }
@@ -61,28 +73,28 @@ pub(crate) async fn alter(
 /// every topic.
 async fn try_each(
     connection: &Connection,
-    mut trying: Vec<(Arc<str>, OneByOne<Refusal>)>,
+    mut suspects: Vec<(Arc<str>, OneByOne<Refusal>)>,
     timeout: Duration,
     altered: &mut Altered,
 ) -> Result<(), RequestError> {
     loop {
         let mut requested: Vec<(usize, Arc<str>, [Wanted; 1])> = Vec::new();
-        for (at, (topic, tries)) in trying.iter_mut().enumerate() {
-            requested.extend(
-                tries
-                    .next_change()
-                    .map(|one| (at, Arc::clone(topic), [one])),
-            );
+        for (position, (topic, tries)) in suspects.iter_mut().enumerate() {
+            if let Some(change) = tries.next_change() {
+                requested.push((position, Arc::clone(topic), [change]));
+            }
         }
         if requested.is_empty() {
             break;
         }
+
         let request = requested
             .iter()
             .map(|(_, topic, change)| (topic, &change[..]));
         let mut responses = alter_topic_configs(connection, request, timeout).await?;
-        for (at, topic, [change]) in requested {
-            let Some((_, tries)) = trying.get_mut(at) else {
+
+        for (position, topic, [change]) in requested {
+            let Some((_, tries)) = suspects.get_mut(position) else {
                 continue;
             };
             match responses.remove(&topic) {
@@ -94,13 +106,19 @@ async fn try_each(
             }
         }
     }
-    for (topic, tries) in trying {
+
+    for (topic, tries) in suspects {
         let (taken, refused) = tries.outcome();
-        let of_topic = |change| (Arc::clone(&topic), change);
-        altered.taken.extend(taken.into_iter().map(of_topic));
-        let refused = refused.into_iter();
-        let of_topic = |(change, refusal)| (Arc::clone(&topic), change, refusal);
-        altered.refused.extend(refused.map(of_topic));
+        for change in taken {
+            altered.taken.push((Arc::clone(&topic), change));
+        }
+        for (change, refusal) in refused {
+            altered.refused.push(RefusedChange {
+                topic: Arc::clone(&topic),
+                change,
+                refusal,
+            });
+        }
     }
     Ok(())
 }

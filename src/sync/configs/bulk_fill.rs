@@ -21,7 +21,7 @@ use truemirror_kafka::admin::{Refusal, describe_some_configs, passes, topic_conf
 use truemirror_kafka::cluster::{Lane, Topics};
 use truemirror_kafka::network::connection::Connection;
 
-use crate::configs::alter::alter;
+use crate::configs::alter::{RefusedChange, alter};
 use crate::jobs::context::MirrorContext;
 use crate::jobs::periodic::{Pause, Periodic, repeat};
 use crate::jobs::source_topics::is_same;
@@ -80,16 +80,22 @@ impl Periodic for FillConfigs {
         let Some(topics) = self.topics() else {
             return Pause::For(OBSERVE_EVERY);
         };
+
         // With very many partitions a read takes long, and the pause leaves time for other work.
         let pause = PAUSE.max(begun.elapsed().saturating_mul(10));
         if !topics.is_empty() && (topics != self.observed || self.next <= begun) {
             if let Err(error) = self.set_configs(&topics).await {
-                debug!(mirror = %self.context.mirror, error, "the configs of a bulk fill are set later");
+                debug!(
+                    mirror = %self.context.mirror, error,
+                    "the configs of a bulk fill are set later"
+                );
             }
             self.next = Instant::now() + OBSERVE_EVERY;
         }
+
         self.observed = topics;
-        Pause::UntilChange(pause, (!self.observed.is_empty()).then_some(self.next))
+        let deadline = (!self.observed.is_empty()).then_some(self.next);
+        Pause::UntilChange(pause, deadline)
     }
 }
 
@@ -102,14 +108,16 @@ impl FillConfigs {
         if !states.coordinates(mirror) || !states.model().is_loaded() {
             return None;
         }
-        let found = states
+
+        let recorded = states
             .model()
             .filled_topics(mirror, (&self.context.source, &self.context.destination));
-        self.rolls.retain(|topic, _| found.contains_key(topic));
-        self.logged.retain(|topic| found.contains_key(topic));
+        self.rolls.retain(|topic, _| recorded.contains_key(topic));
+        self.logged.retain(|topic| recorded.contains_key(topic));
+
         let now = self.begun.elapsed();
         let mut topics = BTreeMap::new();
-        for (topic, (record, stage)) in found {
+        for (topic, (record, stage)) in recorded {
             let rolls = self.rolls.entry(Arc::clone(&topic)).or_default();
             let filled = Filled {
                 topic_id: record.destination_topic_id,
@@ -129,6 +137,7 @@ impl FillConfigs {
         if differing.is_empty() {
             return Ok(());
         }
+
         let states = self.context.states.clone();
         let mirror = Arc::clone(&self.context.mirror);
         // The read model can lag. The coordinator's response has the values to restore, and gives
@@ -137,38 +146,46 @@ impl FillConfigs {
         let mut due: Vec<(Arc<str>, Vec<Wanted>)> = Vec::new();
         for (topic, own, restored) in recorded.map_err(message)? {
             let stage = topics.get(&topic).map(|filled| filled.stage);
-            let wanted = changes(stage.unwrap_or_default(), &own, &restored);
-            if !wanted.is_empty() {
-                due.push((topic, wanted));
+            let changes_of_topic = changes(stage.unwrap_or_default(), &own, &restored);
+            if !changes_of_topic.is_empty() {
+                due.push((topic, changes_of_topic));
             }
         }
+
         let altered = alter(&connection, &due, self.context.request_timeout).await;
         let altered = altered.map_err(message)?;
-        for (topic, (key, value), refusal) in &altered.refused {
+        for RefusedChange {
+            topic,
+            change,
+            refusal,
+        } in &altered.refused
+        {
+            let (key, value) = change;
             self.log_refusal(topic, &in_words(key, value.as_deref()), refusal);
         }
         for (topic, refusal) in &altered.failed {
             self.log_refusal(topic, "AlterConfigs", refusal);
         }
+
         let mut finished = Vec::new();
-        for (topic, wanted) in due {
-            let taken = altered.taken.iter().filter(|(one, _)| *one == topic);
-            if taken.count() < wanted.len() {
+        for (topic, changes_of_topic) in due {
+            let taken = altered.taken.iter().filter(|(name, _)| *name == topic);
+            if taken.count() < changes_of_topic.len() {
                 continue;
             }
-            let set = wanted.iter();
+
+            let set = changes_of_topic.iter();
             let set = set.map(|(key, value)| in_words(key, value.as_deref()));
             let set = set.collect::<Vec<_>>().join(" ");
-            if topics
-                .get(&topic)
-                .is_some_and(|one| one.stage.needs_cleaner())
-            {
+            let stage = topics.get(&topic).map(|filled| filled.stage);
+            if stage.is_some_and(FillStage::needs_cleaner) {
                 info!(%mirror, %topic, set, "topic configs set for a bulk fill");
             } else {
                 info!(%mirror, %topic, set, "topic configs set back after a bulk fill");
                 finished.push(topic);
             }
         }
+
         if !finished.is_empty() {
             let forgotten = states.forget_fill_configs(&mirror, finished).await;
             forgotten.map_err(message)?;
@@ -204,6 +221,7 @@ impl FillConfigs {
                 }
             }
         }
+
         if !differing.is_empty() {
             // Another topic may have the name by now.
             let names = differing.iter().map(|(topic, ..)| Arc::clone(topic));
@@ -211,8 +229,8 @@ impl FillConfigs {
             let listed = self.context.destination.refresh(names).await;
             let listed = listed.map_err(message)?;
             differing.retain(|(topic, topic_id, _)| {
-                let found = listed.topics.get(topic);
-                found.is_some_and(|found| is_same(*topic_id, found))
+                let metadata = listed.topics.get(topic);
+                metadata.is_some_and(|metadata| is_same(*topic_id, metadata))
             });
         }
         Ok(differing)
@@ -223,8 +241,8 @@ impl FillConfigs {
         if !passes(refusal.code) && self.logged.insert(Arc::clone(topic)) {
             warn!(
                 mirror = %self.context.mirror, %topic, refused, reason = %refusal,
-                "the destination refuses a topic config of a bulk fill, so partitions of the topic may wait; allow it at the destination; \
-                 truemirror retries every second"
+                "the destination refuses a topic config of a bulk fill, so partitions of the topic \
+                 may wait; allow it at the destination; truemirror retries every second"
             );
         }
     }

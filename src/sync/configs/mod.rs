@@ -25,7 +25,7 @@ use tracing::{debug, info, warn};
 use truemirror_config::NamePatterns;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::cleaning::is_reserved;
 use truemirror_domain::topics::configs::{
@@ -44,11 +44,11 @@ use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::configs::alter::{Altered, alter};
+use crate::configs::alter::{Altered, RefusedChange, alter};
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
-use crate::jobs::rounds::{Round, Schedule, rounds};
-use crate::jobs::source_topics::unchanged;
+use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
+use crate::jobs::source_topics::{topic_ids, unchanged};
 
 /// Topics that are described in one request.
 const TOPICS_AT_ONCE: usize = 200;
@@ -59,11 +59,12 @@ const WATCHED_EVERY: Duration = Duration::from_secs(2);
 
 /// The most topics of one such check. Each costs the broker as much as all its configs.
 const WATCHED_AT_ONCE: usize = 500;
+
 /// The deadline of the round before a stop, for each thousand topics. The stop waits for it.
 const LAST_ROUND: Duration = Duration::from_secs(2);
 
 /// The deadline of a round, in request timeouts.
-const REQUESTS: u32 = 5;
+const ROUND_IN_REQUEST_TIMEOUTS: u32 = 5;
 
 /// The configs by which a broker deletes records. Held topics have -1 for both.
 const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
@@ -109,37 +110,44 @@ impl ConfigSync {
         let context = self.context.clone();
         let schedule = Schedule {
             interval: context.refresh_interval.min(WATCHED_EVERY),
-            deadline: context.request_timeout.saturating_mul(REQUESTS),
+            deadline: context
+                .request_timeout
+                .saturating_mul(ROUND_IN_REQUEST_TIMEOUTS),
         };
-        rounds(&context, JobName::Configs, schedule, self.job(false)).await;
+        let job = self.into_job();
+        run_rounds(&context, JobName::Configs, schedule, job).await;
     }
 
     /// Copies the configs of these topics right before their stop. After a failure the topics get
     /// the configs of the last round.
     #[truemirror_host::boxed]
     pub async fn last_round(self, topics: &BTreeSet<Arc<str>>) {
-        let mut job = self.job(true);
+        let mut job = ConfigCopy {
+            is_last: true,
+            ..self.into_job()
+        };
         let set = Arc::clone(&job.context.topics.borrow());
-        let mut held = job.held(&set);
+        let mut held = job.held_topics(&set);
         held.retain(|topic, _| topics.contains(topic));
+
         let thousands = u32::try_from(held.len() / 1_000 + 1).unwrap_or(u32::MAX);
         let outcome = timeout(LAST_ROUND.saturating_mul(thousands), job.keep_equal(held)).await;
         debug!(mirror = %job.context.mirror, ?outcome, "topic configs compared before a stop");
     }
 
-    fn job(self, is_last: bool) -> ConfigCopy {
+    fn into_job(self) -> ConfigCopy {
         ConfigCopy {
             context: self.context,
             exclude: self.exclude,
             hold: self.hold,
             upstream: self.upstream,
             upstream_version: None,
-            is_last,
+            is_last: false,
             ledger: Ledger::default(),
             begun: Instant::now(),
-            next: Instant::now(),
-            put_back: BTreeMap::new(),
-            watched: 0,
+            next_comparison: Instant::now(),
+            retention_changes: BTreeMap::new(),
+            next_watched: 0,
         }
     }
 }
@@ -158,18 +166,17 @@ struct ConfigCopy {
     /// The ledger counts its times from here.
     begun: Instant,
     /// When all configs are compared again.
-    next: Instant,
+    next_comparison: Instant,
     /// How often somebody else has changed the retention of each held topic.
-    put_back: BTreeMap<Arc<str>, u32>,
+    retention_changes: BTreeMap<Arc<str>, u32>,
     /// The place of the topic with which the next check of the retention begins.
-    watched: usize,
+    next_watched: usize,
 }
 
 /// A topic that is mirrored and held.
 #[derive(Debug)]
-struct Held {
-    /// The topic's ids at the source and at the destination.
-    topic_ids: (TopicId, TopicId),
+struct HeldTopic {
+    topic_ids: BySide<TopicId>,
     hold: Hold,
     /// The configs to restore at STOPPED.
     restored: Vec<Wanted>,
@@ -177,15 +184,18 @@ struct Held {
 
 /// The changes that one round must make.
 #[derive(Debug, Default)]
-struct Due {
+struct DueChanges {
+    /// By topic: the configs to set or remove at the destination.
     changes: Vec<(Arc<str>, Vec<Wanted>)>,
+    /// By topic: new values to restore at STOPPED.
     renewed: Vec<(Arc<str>, Vec<Wanted>)>,
+    /// The topics that must be held with other values.
     held_anew: Vec<Arc<str>>,
     /// The first error that an operator should read.
     failure: Option<String>,
 }
 
-impl Due {
+impl DueChanges {
     fn topics(&self) -> BTreeSet<&Arc<str>> {
         let changed = self.changes.iter().chain(&self.renewed);
         let changed = changed.map(|(topic, _)| topic);
@@ -199,34 +209,44 @@ impl Due {
     }
 }
 
-impl Round for ConfigCopy {
+impl ReportedJob for ConfigCopy {
     /// `None` if no topic is held, if only the retention was checked, or if the source is
     /// unreachable.
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let set = Arc::clone(&self.context.topics.borrow());
-        let held = self.held(&set);
+        let held = self.held_topics(&set);
+
         // Forget topics that are paused or stopped, with the configs that were refused for them.
         self.ledger.retain(|topic| held.contains_key(topic));
-        self.put_back.retain(|topic, _| held.contains_key(topic));
+        self.retention_changes
+            .retain(|topic, _| held.contains_key(topic));
+
         let upstream_version = self.upstream.version();
-        if Instant::now() < self.next && upstream_version == self.upstream_version {
+        if Instant::now() < self.next_comparison && upstream_version == self.upstream_version {
             if let Err(error) = self.watch_retention(held.keys()).await {
-                debug!(mirror = %self.context.mirror, error, "the retention of the copies is looked at again later");
+                debug!(
+                    mirror = %self.context.mirror, error,
+                    "the retention of the copies is looked at again later"
+                );
             }
             return None;
         }
+
         self.show_refused(self.ledger.words().len());
         if held.is_empty() {
             self.context.jobs.rest(JobName::Configs);
             return None;
         }
+
         self.upstream_version = upstream_version;
         // The source's contact reports an unreachable source.
         if !self.context.source_contact.view().reachable {
             return None;
         }
+
         let outcome = self.keep_equal(held).await;
-        self.next = Instant::now() + self.context.refresh_interval;
+        self.next_comparison = Instant::now() + self.context.refresh_interval;
+
         let refused = self.ledger.words();
         self.show_refused(refused.len());
         Some(match outcome {
@@ -238,29 +258,35 @@ impl Round for ConfigCopy {
     }
 
     async fn rest(&mut self) {
-        if Instant::now() < self.next {
+        if Instant::now() < self.next_comparison {
             return;
         }
-        self.next = Instant::now() + self.context.refresh_interval;
+
+        self.next_comparison = Instant::now() + self.context.refresh_interval;
         self.ledger = Ledger::default();
-        self.put_back.clear();
+        self.retention_changes.clear();
+
         self.show_refused(0);
-        if let Err(error) = self.follow_deletions().await {
-            debug!(mirror = %self.context.mirror, error, "how long the source keeps deletions is looked at again later");
+
+        if let Err(error) = self.watch_tombstone_retention().await {
+            debug!(
+                mirror = %self.context.mirror, error,
+                "how long the source keeps deletions is looked at again later"
+            );
         }
     }
 }
 
 impl ConfigCopy {
     /// Topics that are mirrored and held, as far as this process has read the state topic.
-    fn held(&self, set: &TopicSet) -> BTreeMap<Arc<str>, Held> {
-        let known = self.context.states.model().topics(&self.context.mirror);
-        let held = known.into_iter().filter_map(|(topic, value)| {
+    fn held_topics(&self, set: &TopicSet) -> BTreeMap<Arc<str>, HeldTopic> {
+        let records = self.context.states.model().topics(&self.context.mirror);
+        let held = records.into_iter().filter_map(|(topic, value)| {
             let TopicGate::Held(hold) = set.topics.get(&topic)?.gate else {
                 return None;
             };
-            let held = value.is_held().then_some(Held {
-                topic_ids: (value.source_topic_id, value.destination_topic_id),
+            let held = value.is_held().then_some(HeldTopic {
+                topic_ids: topic_ids(&value),
                 hold,
                 restored: value.restored_configs,
             })?;
@@ -274,20 +300,20 @@ impl ConfigCopy {
         &mut self,
         held: impl ExactSizeIterator<Item = &Arc<str>>,
     ) -> Result<(), String> {
-        let first = if self.watched < held.len() {
-            self.watched
-        } else {
-            0
-        };
-        self.watched = first + WATCHED_AT_ONCE;
+        if self.next_watched >= held.len() {
+            self.next_watched = 0;
+        }
+        let first = self.next_watched;
+        self.next_watched += WATCHED_AT_ONCE;
         let names: Vec<Arc<str>> = held.skip(first).take(WATCHED_AT_ONCE).cloned().collect();
+
         for names in names.chunks(TOPICS_AT_ONCE) {
             let connection = self.context.destination.any(Lane::Control).await;
             let connection = connection.map_err(unreached)?;
             let limit = self.context.request_timeout;
-            let found = describe_some_configs(&connection, names, &RETENTION, limit).await;
-            for (topic, configs) in found.map_err(unreached)? {
-                if configs.is_ok_and(|configs| self.expires(&topic, &effective(&configs))) {
+            let described = describe_some_configs(&connection, names, &RETENTION, limit).await;
+            for (topic, configs) in described.map_err(unreached)? {
+                if configs.is_ok_and(|configs| self.check_expiry(&topic, &effective(&configs))) {
                     // If the queue is full, the next check repeats the request.
                     self.hold.try_send(topic).ok();
                 }
@@ -298,23 +324,25 @@ impl ConfigCopy {
 
     /// True if records of a held topic may expire at the destination. Logs once that another
     /// program keeps changing the retention.
-    fn expires(&mut self, topic: &Arc<str>, here: &Values) -> bool {
+    fn check_expiry(&mut self, topic: &Arc<str>, at_destination: &Values) -> bool {
         let changed = RETENTION.iter().find_map(|key| {
-            let value = here.get(*key).filter(|value| ***value != *"-1")?;
+            let value = at_destination.get(*key).filter(|value| ***value != *"-1")?;
             Some(format!("{key}={value}"))
         });
         let Some(found) = changed else {
             return false;
         };
-        let times = self.put_back.entry(Arc::clone(topic)).or_default();
+
+        let times = self.retention_changes.entry(Arc::clone(topic)).or_default();
         *times = times.saturating_add(1);
         if *times == CHANGES_BY_A_PROGRAM {
             warn!(
                 mirror = %self.context.mirror, %topic, %found,
-                "another program changes the retention of this mirrored topic again and again, and truemirror sets it back. In between, \
-                 the destination may delete records that the source has. Exclude the topic from that program until truemirror stop: \
-                 annotate Strimzi's KafkaTopic with strimzi.io/managed=false, or remove the topic from Terraform or \
-                 from the script"
+                "another program changes the retention of this mirrored topic again and again, and \
+                 truemirror sets it back. In between, the destination may delete records that the \
+                 source has. Exclude the topic from that program until truemirror stop: annotate \
+                 Strimzi's KafkaTopic with strimzi.io/managed=false, or remove the topic from \
+                 Terraform or from the script"
             );
         }
         true
@@ -322,10 +350,11 @@ impl ConfigCopy {
 
     /// Reads how long the source keeps tombstones, while another process holds the topics. This
     /// process copies partitions too, and must read tombstones before the source removes them.
-    async fn follow_deletions(&self) -> Result<(), String> {
+    async fn watch_tombstone_retention(&self) -> Result<(), String> {
         if !self.context.source_contact.view().reachable {
             return Ok(());
         }
+
         let set = Arc::clone(&self.context.topics.borrow());
         let held = set.topics.iter().filter_map(|(topic, entry)| {
             let TopicGate::Held(hold) = entry.gate else {
@@ -334,6 +363,7 @@ impl ConfigCopy {
             Some((Arc::clone(topic), hold.tombstones_kept))
         });
         let held: BTreeMap<_, _> = held.collect();
+
         let names: Vec<Arc<str>> = held.keys().cloned().collect();
         for names in names.chunks(TOPICS_AT_ONCE) {
             for (topic, configs) in self.describe(&self.context.source, names).await? {
@@ -351,43 +381,26 @@ impl ConfigCopy {
     /// should read. The error is a message: a cluster did not respond.
     async fn keep_equal(
         &mut self,
-        held: BTreeMap<Arc<str>, Held>,
+        held: BTreeMap<Arc<str>, HeldTopic>,
     ) -> Result<Option<String>, String> {
         let names: Vec<Arc<str>> = held.keys().cloned().collect();
         let mut due = Due::default();
         for names in names.chunks(TOPICS_AT_ONCE) {
-            let upstream = self.upstream.clone();
-            let restored = |topic: &Arc<str>| {
-                let source_topic_id = held.get(topic).map(|known| known.topic_ids.0);
-                upstream.restored(topic, source_topic_id.unwrap_or_default())
-            };
-            let before: Vec<_> = names.iter().map(restored).collect();
-            let (there, here) = futures::join!(
-                self.describe(&self.context.source, names),
-                self.describe(&self.context.destination, names),
-            );
-            let mut there = self.readable(Side::Source, there?, &mut due);
-            let mut here = self.readable(Side::Destination, here?, &mut due);
-            upstream.catch_up(&self.context.source).await;
-            for (topic, before) in names.iter().zip(before) {
-                if let (Some(there), Some(here), Some(known)) =
-                    (there.remove(topic), here.remove(topic), held.get(topic))
-                {
-                    let there = SourceTopic::new(there, &[before, restored(topic)].concat());
-                    self.compare(topic, &there, &here, known, &mut due);
-                }
-            }
+            self.compare_chunk(names, &held, &mut due).await?;
         }
         self.retain_mirrored(&mut due, &held).await?;
+
         let mirror = &self.context.mirror;
         debug!(
             %mirror, topics = held.len(), changed = due.changes.len(), renewed = due.renewed.len(),
             held_anew = due.held_anew.len(), "topic configs compared"
         );
+
         for topic in due.held_anew {
             // If the queue is full, the next round repeats the request.
             self.hold.try_send(topic).ok();
         }
+
         if !due.renewed.is_empty() {
             self.context
                 .states
@@ -395,24 +408,62 @@ impl ConfigCopy {
                 .await
                 .map_err(|error| error.to_string())?;
         }
+
         if due.changes.is_empty() {
             return Ok(due.failure);
         }
         Ok(due.failure.or(self.change(due.changes).await?))
     }
 
+    /// Describes the topics `names` at both clusters, and adds their differences to `due`.
+    async fn compare_chunk(
+        &mut self,
+        names: &[Arc<str>],
+        held: &BTreeMap<Arc<str>, HeldTopic>,
+        due: &mut DueChanges,
+    ) -> Result<(), String> {
+        // The source's topic can be a held copy itself. Its own values are in the source's state
+        // topic, which is read before and after the configs, because the hold can end in between.
+        let upstream = self.upstream.clone();
+        let restored = |topic: &Arc<str>| {
+            let source_topic_id = held.get(topic).map(|held| held.topic_ids.source);
+            upstream.restored(topic, source_topic_id.unwrap_or_default())
+        };
+        let restored_before: Vec<_> = names.iter().map(restored).collect();
+
+        let (at_source, at_destination) = futures::join!(
+            self.describe(&self.context.source, names),
+            self.describe(&self.context.destination, names),
+        );
+        let mut at_source = self.readable(Side::Source, at_source?, due);
+        let mut at_destination = self.readable(Side::Destination, at_destination?, due);
+        upstream.catch_up(&self.context.source).await;
+
+        for (topic, before) in names.iter().zip(restored_before) {
+            if let Some(original) = at_source.remove(topic)
+                && let Some(copy) = at_destination.remove(topic)
+                && let Some(held_topic) = held.get(topic)
+            {
+                let original = SourceTopic::new(original, &[before, restored(topic)].concat());
+                self.compare(topic, &original, &copy, held_topic, due);
+            }
+        }
+        Ok(())
+    }
+
     /// Drops changes for a topic that was replaced: at either cluster, another topic may have its
     /// name by now.
     async fn retain_mirrored(
         &self,
-        due: &mut Due,
-        held: &BTreeMap<Arc<str>, Held>,
+        due: &mut DueChanges,
+        held: &BTreeMap<Arc<str>, HeldTopic>,
     ) -> Result<(), String> {
-        let requested = due.topics().into_iter();
-        let requested = requested.filter_map(|topic| Some((topic, held.get(topic)?.topic_ids)));
-        let requested: BTreeMap<_, _> = requested
-            .map(|(topic, ids)| (Arc::clone(topic), ids))
+        let requested: BTreeMap<_, _> = due
+            .topics()
+            .into_iter()
+            .filter_map(|topic| Some((Arc::clone(topic), held.get(topic)?.topic_ids)))
             .collect();
+
         if !requested.is_empty() {
             let same = unchanged(&self.context.source, &self.context.destination, &requested).await;
             let same = same.map_err(unreached)?;
@@ -433,14 +484,15 @@ impl ConfigCopy {
             .map_err(unreached)
     }
 
+    /// The configs that the cluster has shown. `due` gets the first refusal.
     fn readable(
         &self,
         side: Side,
-        found: Vec<(Arc<str>, Result<Configs, Refusal>)>,
-        due: &mut Due,
+        described: Vec<(Arc<str>, Result<Configs, Refusal>)>,
+        due: &mut DueChanges,
     ) -> BTreeMap<Arc<str>, Configs> {
         let mut readable = BTreeMap::new();
-        for (topic, configs) in found {
+        for (topic, configs) in described {
             match configs {
                 Ok(configs) => {
                     readable.insert(topic, configs);
@@ -458,27 +510,32 @@ impl ConfigCopy {
     fn compare(
         &mut self,
         topic: &Arc<str>,
-        there: &SourceTopic,
-        here: &Configs,
-        known: &Held,
-        due: &mut Due,
+        original: &SourceTopic,
+        copy: &Configs,
+        held_topic: &HeldTopic,
+        due: &mut DueChanges,
     ) {
-        self.expires(topic, &effective(here));
+        self.check_expiry(topic, &effective(copy));
+
         let exclude = |key: &str| self.exclude.matches(key);
-        let source = there.configs(here);
-        let destination = topic_configs(here);
+        let source = original.configs(copy);
+        let destination = topic_configs(copy);
         let held = held_configs(&source.effective, &destination.effective);
-        let is_held_anew = is_to_be_held_anew(&source, &destination, &known.restored, exclude)
-            || tombstones_kept(&source.effective) != known.hold.tombstones_kept;
-        let source = own(&there.to_be_copied(here));
-        let destination = own(here);
+        let is_held_anew = is_to_be_held_anew(&source, &destination, &held_topic.restored, exclude)
+            || tombstones_kept(&source.effective) != held_topic.hold.tombstones_kept;
+
+        let source = own_configs(&original.to_be_copied(copy));
+        let destination = own_configs(copy);
+
         if is_held_anew && !self.is_last {
             // Holding the topic also writes down the configs to restore.
             due.held_anew.push(Arc::clone(topic));
-        } else if let Some(restored) = renewed(&known.restored, &source, exclude) {
+        } else if let Some(restored) = renewed(&held_topic.restored, &source, exclude) {
             due.renewed.push((Arc::clone(topic), restored));
         }
-        let copied = |key: &str| is_copied(key, &exclude) && !is_reserved(&known.restored, key);
+
+        let copied =
+            |key: &str| is_copied(key, &exclude) && !is_reserved(&held_topic.restored, key);
         let differ = differences(&source, &destination, &held, copied);
         let changes = self.ledger.due(topic, differ, self.begun.elapsed());
         if !changes.is_empty() {
@@ -494,6 +551,7 @@ impl ConfigCopy {
         let mirror = Arc::clone(&self.context.mirror);
         let connection = self.context.destination.any(Lane::Control).await;
         let connection = connection.map_err(unreached)?;
+
         let names = changes.iter().map(|(topic, _)| Arc::clone(topic));
         let held = self
             .context
@@ -502,13 +560,14 @@ impl ConfigCopy {
             .await
             .map_err(|error| error.to_string())?;
         changes.retain(|(topic, _)| held.contains(topic));
+
+        let altered = alter(&connection, &changes, self.context.request_timeout).await;
         let Altered {
             taken,
             refused,
             failed,
-        } = alter(&connection, &changes, self.context.request_timeout)
-            .await
-            .map_err(unreached)?;
+        } = altered.map_err(unreached)?;
+
         let now = self.begun.elapsed();
         let mut set: BTreeMap<Arc<str>, Vec<String>> = BTreeMap::new();
         for (topic, change) in taken {
@@ -521,12 +580,19 @@ impl ConfigCopy {
         for (topic, set) in set {
             info!(%mirror, %topic, set = %set.join(" "), "topic configs copied from the source");
         }
-        for (topic, change, refusal) in refused {
+
+        for RefusedChange {
+            topic,
+            change,
+            refusal,
+        } in refused
+        {
             let reason = refusal.to_string();
             if self.ledger.refused(&topic, &change, &reason, now) {
                 self.log_refused(&topic, &change, &reason);
             }
         }
+
         Ok(failed.iter().find_map(|(topic, refusal)| {
             let tools = self.context.destination.tools();
             error_message(&tools, topic, "AlterConfigs", refusal)
@@ -541,10 +607,12 @@ impl ConfigCopy {
             .set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    fn log_refused(&self, topic: &str, (key, value): &Wanted, reason: &str) {
+    fn log_refused(&self, topic: &str, change: &Wanted, reason: &str) {
         if self.is_last {
             return;
         }
+
+        let (key, value) = change;
         warn!(
             mirror = %self.context.mirror,
             topic,
@@ -589,9 +657,11 @@ fn shortened(refused: &[String]) -> String {
     format!("not copied: {}{more}; {REMEDY}", named.join(", "))
 }
 
-fn own(configs: &Configs) -> Own {
-    let own = configs.iter();
-    own.filter(|(_, entry)| entry.source == ConfigSource::TOPIC)
+/// The configs that are set for the topic itself.
+fn own_configs(configs: &Configs) -> Own {
+    configs
+        .iter()
+        .filter(|(_, entry)| entry.source == ConfigSource::TOPIC)
         .map(|(key, entry)| (Arc::clone(key), entry.value.clone()))
         .collect()
 }

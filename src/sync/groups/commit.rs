@@ -8,7 +8,7 @@ use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::offsets::{commit_at, refuses_for_members};
 use truemirror_wire::error_code::ErrorCode;
 
-use super::offsets::{COMMITS_AT_ONCE, Here, Offsets, OurOffsets};
+use super::offsets::{COMMITS_AT_ONCE, Here, OffsetsByGroup, OurOffsets};
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
 
@@ -16,34 +16,43 @@ use crate::jobs::context::MirrorContext;
 /// `shares` names the share groups.
 pub(super) async fn commit(
     context: &MirrorContext,
-    commits: BTreeMap<Arc<str>, Offsets>,
+    commits: OffsetsByGroup,
     here: &BTreeMap<Arc<str>, Here>,
     shares: &BTreeSet<Arc<str>>,
     ours: &mut OurOffsets,
     stats: &mut RoundStats,
 ) {
-    let commits = commits.into_iter();
     let commits: Vec<_> = commits
+        .into_iter()
         .filter_map(|(group, offsets)| Some((here.get(&group)?.coordinator, group, offsets)))
         .collect();
     let sent = stream::iter(commits).map(|(broker, group, offsets)| async move {
-        let at = (&context.destination, broker);
+        let coordinator = (&context.destination, broker);
         let is_share = shares.contains(&group);
-        let responses = commit_at(at, &group, is_share, &offsets, context.request_timeout).await;
+        let responses = commit_at(
+            coordinator,
+            &group,
+            is_share,
+            &offsets,
+            context.request_timeout,
+        )
+        .await;
         (group, offsets, responses)
     });
     let outcomes: Vec<_> = sent.buffer_unordered(COMMITS_AT_ONCE).collect().await;
+
     for (group, offsets, outcome) in outcomes {
         let responses = outcome.unwrap_or_else(|error| {
             stats.unreached(&format!("commit for group {}", in_prose(&group)), &error);
             Vec::new()
         });
+
         let mut is_active = false;
         for (name, code) in responses {
             match code {
                 ErrorCode::NONE => {
                     stats.committed += 1;
-                    ours.taken(&group, &name);
+                    ours.note_accepted(&group, &name);
                 }
                 code if refuses_for_members(code) => is_active = true,
                 code => {

@@ -23,10 +23,10 @@ use truemirror_kafka::consumer_groups::configs::{
 };
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::groups::records::{Change, Recorded};
+use crate::groups::records::Recorded;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
-use crate::jobs::rounds::{Round, Schedule, rounds};
+use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 
 /// Copies the configs of the groups that fit `filter` every `interval` until the mirror stops.
 #[truemirror_host::boxed]
@@ -43,7 +43,7 @@ pub async fn run(context: MirrorContext, filter: NameFilter, interval: Duration)
         logged_conflicts: BTreeSet::new(),
         failure: None,
     };
-    rounds(&context, JobName::GroupConfigs, schedule, job).await;
+    run_rounds(&context, JobName::GroupConfigs, schedule, job).await;
 }
 
 struct GroupConfigCopy {
@@ -57,7 +57,7 @@ struct GroupConfigCopy {
     failure: Option<RoundError>,
 }
 
-impl Round for GroupConfigCopy {
+impl ReportedJob for GroupConfigCopy {
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let is_mirrored = |desired| desired == DesiredState::Mirroring;
         if !self.context.has_topic(is_mirrored)
@@ -66,8 +66,10 @@ impl Round for GroupConfigCopy {
         {
             return None;
         }
+
         self.failure = None;
-        match (self.copy().await, self.failure.take()) {
+        let has_configs = self.copy().await;
+        match (has_configs, self.failure.take()) {
             (Err(error), _) | (_, Some(error)) => Some(Err(error)),
             (Ok(true), None) => Some(Ok(())),
             // Most clusters have no such configs, and their status does not show this job.
@@ -79,11 +81,20 @@ impl Round for GroupConfigCopy {
     }
 }
 
-/// The record that these keys of a group are copies.
-fn record(group: &Arc<str>, keys: BTreeSet<Arc<str>>) -> Change {
-    let group = Arc::clone(group);
+/// Records that these keys of a group are copies.
+async fn record_keys(
+    records: &mut Recorded,
+    group: &Arc<str>,
+    keys: BTreeSet<Arc<str>>,
+) -> Result<(), RoundError> {
+    let key = GroupKey::Configs {
+        group: Arc::clone(group),
+    };
     let value = (!keys.is_empty()).then_some(GroupValue::Configs(keys));
-    (GroupKey::Configs { group }, value)
+    records
+        .write(vec![(key, value)])
+        .await
+        .map_err(RoundError::unreached)
 }
 
 impl GroupConfigCopy {
@@ -98,6 +109,7 @@ impl GroupConfigCopy {
         if source.is_empty() {
             return Ok(false);
         }
+
         let groups: Vec<_> = source.iter().map(|(group, _)| Arc::clone(group)).collect();
         let here = read_group_configs(&context.destination, &groups, context.request_timeout).await;
         let mut here = here.map_err(RoundError::unreached)?.ok_or_else(|| {
@@ -105,83 +117,76 @@ impl GroupConfigCopy {
                            upgrade it, or name the groups in mirror.groups.exclude";
             RoundError::Failed(message.to_owned())
         })?;
+
         let mut claims = context.states.model().group_config_claims(&context.mirror);
         for (group, values) in source {
-            let found = match here.remove(&group) {
-                Some(Ok(found)) => found,
+            let current = match here.remove(&group) {
+                Some(Ok(current)) => current,
                 Some(Err(refusal)) => {
                     self.refused(Side::Destination, &group, "DescribeConfigs", &refusal);
                     continue;
                 }
                 None => continue,
             };
-            let known = copied.get(&group).cloned().unwrap_or_default();
+
+            // A key is recorded before it is set, so that a later round can remove every copy.
+            let recorded = copied.get(&group).cloned().unwrap_or_default();
             let keys: BTreeSet<Arc<str>> = values.keys().cloned().collect();
-            if !keys.is_subset(&known) {
-                let both = record(&group, &keys | &known);
-                records
-                    .write(vec![both])
-                    .await
-                    .map_err(RoundError::unreached)?;
+            if !keys.is_subset(&recorded) {
+                record_keys(&mut records, &group, &keys | &recorded).await?;
             }
 
-            if known.difference(&keys).any(|key| claims.has(&group, key)) {
+            if recorded
+                .difference(&keys)
+                .any(|key| claims.has(&group, key))
+            {
                 claims = self
-                    .give_up_keys(&mut records, &group, &keys, &known)
+                    .give_up_keys(&mut records, &group, &keys, &recorded)
                     .await?;
             }
-            let (changes, contested): (Vec<_>, Vec<_>) = config_changes(&values, &found, &known)
-                .into_iter()
-                .partition(|change| claims.allows(&group, change, &found));
+            let (changes, contested): (Vec<_>, Vec<_>) =
+                config_changes(&values, &current, &recorded)
+                    .into_iter()
+                    .partition(|change| claims.allows(&group, change, &current));
             self.log_conflict(&group, &contested);
 
-            if self.alter(&group, &changes).await? && !known.is_subset(&keys) {
-                let rest = record(&group, keys);
-                records
-                    .write(vec![rest])
-                    .await
-                    .map_err(RoundError::unreached)?;
+            let is_applied = self.alter(&group, &changes).await?;
+            if is_applied && !recorded.is_subset(&keys) {
+                record_keys(&mut records, &group, keys).await?;
             }
         }
         Ok(true)
     }
 
-    /// Records only the `wanted` keys of a group, and returns the claims of the other mirrors after
+    /// Records only the `source_keys` keys of a group, and returns the claims of the other mirrors after
     /// that. If two mirrors give up a key at the same moment, at least one of them finds it
     /// unclaimed and removes the config.
     async fn give_up_keys(
         &self,
         records: &mut Recorded,
         group: &Arc<str>,
-        wanted: &BTreeSet<Arc<str>>,
-        known: &BTreeSet<Arc<str>>,
+        source_keys: &BTreeSet<Arc<str>>,
+        recorded: &BTreeSet<Arc<str>>,
     ) -> Result<GroupConfigClaims, RoundError> {
         let states = &self.context.states;
-        let without = record(group, wanted.clone());
-        records
-            .write(vec![without])
-            .await
-            .map_err(RoundError::unreached)?;
+        record_keys(records, group, source_keys.clone()).await?;
 
         let is_read = states.read_to_end(self.context.request_timeout).await;
         let claims = states.model().group_config_claims(&self.context.mirror);
 
         // A key keeps its record until its config is removed, so that a later round can repeat the
         // removal.
-        let to_remove = known
+        let to_remove = recorded
             .iter()
             .filter(|key| !is_read || !claims.has(group, key));
-        let kept = record(group, wanted.iter().chain(to_remove).cloned().collect());
-        records
-            .write(vec![kept])
-            .await
-            .map_err(RoundError::unreached)?;
-        match is_read {
-            true => Ok(claims),
-            false => Err(RoundError::Unreached(
-                "the state topic of the destination".to_owned(),
-            )),
+        let kept = source_keys.iter().chain(to_remove).cloned().collect();
+        record_keys(records, group, kept).await?;
+
+        if !is_read {
+            let what = "the state topic of the destination";
+            return Err(RoundError::Unreached(what.to_owned()));
         }
+        Ok(claims)
     }
 
     /// `contested` has the changes that another mirror would undo. A config that only stays for
@@ -191,11 +196,13 @@ impl GroupConfigCopy {
             self.logged_conflicts.remove(group);
             return;
         };
+
         if self.logged_conflicts.insert(Arc::clone(group)) {
             warn!(
                 mirror = %self.context.mirror, %group, %key,
-                "another mirror copies another value of this group config, and the destination keeps that value; give the group the same \
-                 value at both sources, or name it in mirror.groups.exclude of one mirror"
+                "another mirror copies another value of this group config, and the destination \
+                 keeps that value; give the group the same value at both sources, or name it in \
+                 mirror.groups.exclude of one mirror"
             );
         }
     }
@@ -208,27 +215,37 @@ impl GroupConfigCopy {
     ) -> Result<Vec<(Arc<str>, Values)>, RoundError> {
         let source = &self.context.source;
         let timeout = self.context.request_timeout;
-        let wanted = |group: &str| self.filter.matches(group);
-        let found = find_group_configs(source, wanted, copied.clone().into_iter(), timeout).await;
+        let is_selected = |group: &str| self.filter.matches(group);
+        let described =
+            find_group_configs(source, is_selected, copied.clone().into_iter(), timeout).await;
+        let described = described.map_err(RoundError::unreached)?;
+
         let mut groups = Vec::new();
-        for (group, values) in found.map_err(RoundError::unreached)?.unwrap_or_default() {
+        for (group, values) in described.unwrap_or_default() {
             match values {
                 Ok(values) if values.is_empty() && !copied.contains(&group) => {}
                 Ok(values) => groups.push((group, values)),
                 // The right is optional, and the group may have no configs.
                 Err(refusal) if refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED => {
-                    if !std::mem::replace(&mut self.logged_denied, true) {
-                        info!(
-                            mirror = %self.context.mirror, %group,
-                            "truemirror copies no configs of a group without DescribeConfigs on it; {}",
-                            self.context.source.tools().remedy(&["DescribeConfigs"], &["--group", "*"])
-                        );
-                    }
+                    self.log_denied_once(&group);
                 }
                 Err(refusal) => self.refused(Side::Source, &group, "DescribeConfigs", &refusal),
             }
         }
         Ok(groups)
+    }
+
+    fn log_denied_once(&mut self, group: &str) {
+        if std::mem::replace(&mut self.logged_denied, true) {
+            return;
+        }
+
+        let tools = self.context.source.tools();
+        info!(
+            mirror = %self.context.mirror, %group,
+            "truemirror copies no configs of a group without DescribeConfigs on it; {}",
+            tools.remedy(&["DescribeConfigs"], &["--group", "*"])
+        );
     }
 
     /// Returns true if the destination has taken all changes. A refused value does not keep the
@@ -240,10 +257,12 @@ impl GroupConfigCopy {
         let Err(refusal) = self.send(group, changes).await? else {
             return Ok(true);
         };
+
         if !refusal.code.blames_a_config() {
             self.refused(Side::Destination, group, "AlterConfigs", &refusal);
             return Ok(false);
         }
+
         for change in changes {
             if let Err(refusal) = self.send(group, std::slice::from_ref(change)).await? {
                 let config = in_words(&change.0, change.1.as_deref());
@@ -269,9 +288,12 @@ impl GroupConfigCopy {
         let timeout = self.context.request_timeout;
         let outcome = alter_group_configs(&connection, group, changes, timeout).await;
         let outcome = outcome.map_err(RoundError::unreached)?;
-        for (key, value) in changes.iter().filter(|_| outcome.is_ok()) {
-            let config = in_words(key, value.as_deref());
-            info!(mirror = %self.context.mirror, %group, %config, "group config changed");
+
+        if outcome.is_ok() {
+            for (key, value) in changes {
+                let config = in_words(key, value.as_deref());
+                info!(mirror = %self.context.mirror, %group, %config, "group config changed");
+            }
         }
         Ok(outcome)
     }

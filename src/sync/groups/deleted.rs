@@ -19,10 +19,9 @@ use truemirror_kafka::consumer_groups::offsets::{coordinators, read_offsets_at};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::error_code::ErrorCode;
 
-use super::Copies;
-use crate::groups::Offsets;
+use super::offsets::{Copies, Offsets, OffsetsByGroup};
 use crate::jobs::context::MirrorContext;
-use crate::jobs::source_topics::unchanged;
+use crate::jobs::source_topics::{topic_ids, unchanged};
 
 /// By group: the partitions in which it had a commit at the source.
 #[derive(Default)]
@@ -43,22 +42,26 @@ impl SeenCommits {
         &mut self,
         context: &MirrorContext,
         copies: &Copies,
-        found: &BTreeMap<Arc<str>, Offsets>,
+        at_source: &OffsetsByGroup,
         records: &GroupRecords,
     ) -> bool {
-        for (group, offsets) in found {
+        for (group, offsets) in at_source {
             self.0
                 .entry(Arc::clone(group))
                 .or_default()
                 .extend(offsets.keys().cloned());
         }
+
         for (group, seen) in &mut self.0 {
             let is_gone = |name: &&TopicPartition| {
                 copies.contains_key(*name)
-                    && found.get(group).is_none_or(|now| !now.contains_key(*name))
+                    && at_source
+                        .get(group)
+                        .is_none_or(|offsets| !offsets.contains_key(*name))
             };
             let gone: BTreeSet<_> = seen.iter().filter(is_gone).cloned().collect();
-            if !gone.is_empty() && remove(context, group, &gone, records).await.is_none() {
+
+            if !gone.is_empty() && remove(context, group, &gone, records).await.is_err() {
                 return false;
             }
             seen.retain(|name| !gone.contains(name));
@@ -67,102 +70,139 @@ impl SeenCommits {
     }
 }
 
-/// The coordinator of a group, and its commits unless it refuses them for good.
-async fn commits(cluster: &Cluster, group: &Arc<str>) -> Option<Option<(BrokerId, Offsets)>> {
+/// A broker has not responded, or a coordinator moves or loads. The next round tries again.
+struct TryAgain;
+
+/// The coordinator of a group and its commits. `None` if the cluster refuses them for good.
+async fn read_commits(
+    cluster: &Cluster,
+    group: &Arc<str>,
+) -> Result<Option<(BrokerId, Offsets)>, TryAgain> {
     let limit = cluster.options().request_timeout;
-    let found = match coordinators(cluster, from_ref(group), limit)
-        .await
-        .ok()?
-        .remove(group)?
-    {
-        Ok(broker) => {
-            let (_, offsets) = read_offsets_at(cluster, broker, from_ref(group), |_| false, limit)
-                .await
-                .ok()?
-                .into_iter()
-                .next()?;
-            offsets.map(|offsets| (broker, offsets))
+    let groups = from_ref(group);
+    let refused = |code: ErrorCode| {
+        if code.is_of_coordinator() {
+            Err(TryAgain)
+        } else {
+            Ok(None)
         }
-        Err(code) => Err(code),
     };
-    (!found.as_ref().is_err_and(|code| code.is_of_coordinator())).then(|| found.ok())
+
+    let mut located = coordinators(cluster, groups, limit)
+        .await
+        .or(Err(TryAgain))?;
+    let broker = match located.remove(group).ok_or(TryAgain)? {
+        Ok(broker) => broker,
+        Err(code) => return refused(code),
+    };
+
+    let response = read_offsets_at(cluster, broker, groups, |_| false, limit).await;
+    let (_, offsets) = response
+        .or(Err(TryAgain))?
+        .into_iter()
+        .next()
+        .ok_or(TryAgain)?;
+    match offsets {
+        Ok(offsets) => Ok(Some((broker, offsets))),
+        Err(code) => refused(code),
+    }
 }
 
+/// Removes the commits of `group` in the partitions `gone`, if the source confirms their loss and
+/// truemirror has made them.
 async fn remove(
     context: &MirrorContext,
     group: &Arc<str>,
     gone: &BTreeSet<TopicPartition>,
     records: &GroupRecords,
-) -> Option<()> {
-    // A listing can miss a group whose coordinator moves.
-    let (Some((_, there)), Some((broker, mut here))) = (
-        commits(&context.source, group).await?,
-        commits(&context.destination, group).await?,
-    ) else {
-        return Some(());
+) -> Result<(), TryAgain> {
+    // A listing can miss a group whose coordinator moves, so the source is asked by name.
+    let at_source = read_commits(&context.source, group).await?;
+    let at_destination = read_commits(&context.destination, group).await?;
+    let (Some((_, at_source)), Some((coordinator, mut removable))) = (at_source, at_destination)
+    else {
+        return Ok(());
     };
-    here.retain(|name, commit| {
+
+    removable.retain(|name, commit| {
         gone.contains(name)
-            && !there.contains_key(name)
+            && !at_source.contains_key(name)
             && own_commits(records, &name.topic, group)
                 .is_some_and(|own| own.has(name.partition, commit.offset))
     });
+
     // Kafka also removes the commits of a deleted topic. Its copy stays, and needs them.
-    let ids = here.keys().filter_map(|name| {
-        let record = context
-            .states
-            .model()
-            .topic(&context.mirror, &name.topic)
-            .filter(TopicValue::is_copied)?;
-        Some((
-            Arc::clone(&name.topic),
-            (record.source_topic_id, record.destination_topic_id),
-        ))
-    });
-    let same = unchanged(&context.source, &context.destination, &ids.collect())
-        .await
-        .ok()?;
-    let topics = same.iter().map(|topic| {
-        let partitions = here.keys().filter(|name| name.topic == *topic).map(|name| {
-            OffsetDeleteRequestPartition::default().with_partition_index(name.partition)
-        });
+    let mirrored = removable
+        .keys()
+        .filter_map(|name| {
+            let record = context.states.model().topic(&context.mirror, &name.topic);
+            let record = record.filter(TopicValue::is_copied)?;
+            Some((Arc::clone(&name.topic), topic_ids(&record)))
+        })
+        .collect();
+    let existing = unchanged(&context.source, &context.destination, &mirrored).await;
+    let existing = existing.or(Err(TryAgain))?;
+    if existing.is_empty() {
+        return Ok(());
+    }
+
+    let request = delete_request(group, &existing, &removable);
+    send_deletion(context, group, coordinator, &request).await
+}
+
+/// The request that deletes those `commits` that are in `topics`.
+fn delete_request(
+    group: &Arc<str>,
+    topics: &BTreeSet<Arc<str>>,
+    commits: &Offsets,
+) -> OffsetDeleteRequest {
+    let topics = topics.iter().map(|topic| {
+        let partitions = commits
+            .keys()
+            .filter(|name| name.topic == *topic)
+            .map(|name| {
+                OffsetDeleteRequestPartition::default().with_partition_index(name.partition)
+            });
         OffsetDeleteRequestTopic::default()
             .with_name(text(topic))
             .with_partitions(partitions.collect())
     });
-    let request = OffsetDeleteRequest::default()
+    OffsetDeleteRequest::default()
         .with_group_id(text(group))
-        .with_topics(topics.collect());
-    if request.topics.is_empty() {
-        return Some(());
-    }
-    let connection = context
-        .destination
-        .broker(broker, Lane::Groups)
-        .await
-        .ok()?;
-    let response = connection
-        .call(&request, context.request_timeout)
-        .await
-        .ok()?;
-    let codes = response
+        .with_topics(topics.collect())
+}
+
+/// A refusal that lasts is only logged.
+async fn send_deletion(
+    context: &MirrorContext,
+    group: &Arc<str>,
+    coordinator: BrokerId,
+    request: &OffsetDeleteRequest,
+) -> Result<(), TryAgain> {
+    let connection = context.destination.broker(coordinator, Lane::Groups).await;
+    let connection = connection.or(Err(TryAgain))?;
+    let response = connection.call(request, context.request_timeout).await;
+    let response = response.or(Err(TryAgain))?;
+
+    let first_error = response
         .topics
         .iter()
         .flat_map(|topic| &topic.partitions)
-        .map(|one| one.error_code);
-    match codes
+        .map(|partition| partition.error_code)
         .chain([response.error_code])
         .map(ErrorCode)
-        .find(|code| !code.is_none())
-    {
-        None => {
-            info!(mirror = %context.mirror, ?group, "the source has lost the commits of a group: truemirror has removed their copies")
-        }
-        Some(code) if code.is_of_coordinator() => return None,
-        Some(code) => warn!(mirror = %context.mirror, ?group, %code,
-            "the source has lost the commits of a group, and the destination keeps their copies; delete the group there. truemirror needs \
-             the right Delete on a group for this"
+        .find(|code| !code.is_none());
+    match first_error {
+        None => info!(
+            mirror = %context.mirror, ?group,
+            "the source has lost the commits of a group: truemirror has removed their copies"
+        ),
+        Some(code) if code.is_of_coordinator() => return Err(TryAgain),
+        Some(code) => warn!(
+            mirror = %context.mirror, ?group, %code,
+            "the source has lost the commits of a group, and the destination keeps their copies; \
+             delete the group there. truemirror needs the right Delete on a group for this"
         ),
     }
-    Some(())
+    Ok(())
 }

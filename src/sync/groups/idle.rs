@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use super::offsets::Offsets;
+use super::offsets::{Offsets, OffsetsByGroup};
 
 /// So many idle groups are compared in each round, in turn: brokers forget offsets, and operators
 /// delete groups.
@@ -15,8 +15,13 @@ const COMPARED: usize = 500;
 #[derive(Default)]
 pub(super) struct IdleGroups {
     round: u64,
-    /// The round of the last comparison, and the digest of the commits.
-    equal: BTreeMap<Arc<str>, (u64, u64)>,
+    equal: BTreeMap<Arc<str>, Comparison>,
+}
+
+/// The last comparison of a group's commits.
+struct Comparison {
+    round: u64,
+    digest: u64,
 }
 
 fn digest(offsets: &Offsets) -> u64 {
@@ -29,25 +34,31 @@ fn digest(offsets: &Offsets) -> u64 {
 
 impl IdleGroups {
     /// Removes the groups that this round need not compare from the commits of the source.
-    pub(super) fn leave_out(&mut self, found: &mut BTreeMap<Arc<str>, Offsets>) {
+    pub(super) fn leave_out(&mut self, at_source: &mut OffsetsByGroup) {
         self.round += 1;
         self.equal
-            .retain(|group, (_, known)| found.get(group).map(digest) == Some(*known));
+            .retain(|group, last| at_source.get(group).map(digest) == Some(last.digest));
+
+        // The groups with the oldest comparisons are compared again.
         let mut idle: Vec<_> = self
             .equal
             .iter()
-            .map(|(group, (round, _))| (*round, Arc::clone(group)))
+            .map(|(group, last)| (last.round, Arc::clone(group)))
             .collect();
         idle.sort_by_key(|(round, _)| *round);
         for (_, group) in idle.iter().take(COMPARED) {
             self.equal.remove(group);
         }
-        found.retain(|group, _| !self.equal.contains_key(group));
+
+        at_source.retain(|group, _| !self.equal.contains_key(group));
     }
 
     pub(super) fn found_equal(&mut self, group: &Arc<str>, offsets: &Offsets) {
-        self.equal
-            .insert(Arc::clone(group), (self.round, digest(offsets)));
+        let comparison = Comparison {
+            round: self.round,
+            digest: digest(offsets),
+        };
+        self.equal.insert(Arc::clone(group), comparison);
     }
 }
 

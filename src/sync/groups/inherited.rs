@@ -37,23 +37,30 @@ struct Group {
 
 /// The groups of the destination.
 struct Groups {
-    found: BTreeMap<Arc<str>, Group>,
+    by_name: BTreeMap<Arc<str>, Group>,
     /// False if a broker or a group has not responded.
     is_complete: bool,
+}
+
+/// A group that must go back in a topic: its record has limits.
+struct Rewind {
+    topic: Arc<str>,
+    group: Arc<str>,
+    record: OwnCommits,
 }
 
 /// True while truemirror truncates the topic. Its groups can still read the records that are to be
 /// removed.
 fn is_being_cut(context: &MirrorContext, topic: &Arc<str>) -> bool {
-    let known = context.states.model().topic(&context.mirror, topic);
-    known.is_some_and(|known| known.recreating.is_some())
+    let record = context.states.model().topic(&context.mirror, topic);
+    record.is_some_and(|record| record.recreating.is_some())
 }
 
 /// True for a topic that was stopped, and whose offsets belong to its clients. A stop that still
 /// adds partitions has its last round ahead.
-pub(super) fn is_given_back(known: &TopicValue) -> bool {
-    known.desired == DesiredState::Stopped
-        && (known.last_round_made || (known.stop_adds.is_none() && !known.is_to_be_given_back()))
+pub(super) fn is_given_back(record: &TopicValue) -> bool {
+    record.desired == DesiredState::Stopped
+        && (record.last_round_made || (record.stop_adds.is_none() && !record.is_to_be_given_back()))
 }
 
 /// The topics whose commits can be taken over now, each with the ends of its logs at the start of
@@ -71,42 +78,49 @@ pub(super) async fn take_over(
     stats: &mut RoundStats,
 ) -> Result<bool, Unavailable> {
     let topics = due(context, &records.all);
-    let waiting: BTreeSet<Arc<str>> = (limited(context, &records.all).into_iter())
-        .map(|(_, group, _)| group)
+    let waiting: BTreeSet<Arc<str>> = rewinds(context, &records.all)
+        .into_iter()
+        .map(|rewind| rewind.group)
         .collect();
     if topics.is_empty() && waiting.is_empty() {
         return Ok(false);
     }
-    let wanted = |group: &str| !topics.is_empty() || waiting.contains(group);
-    let groups = read(context, wanted, stats).await;
+
+    // Any group can have commits in an inherited topic.
+    let is_needed = |group: &str| !topics.is_empty() || waiting.contains(group);
+    let groups = read_groups(context, is_needed, stats).await;
+
     let inherited = inherit(&records.all, &topics, &groups);
     records.write(inherited).await?;
+
     let moved = move_back(context, &records.all, &groups, stats).await;
     records.write(moved).await?;
     Ok(true)
 }
 
-/// Topic, group and record of each group that must go back.
-fn limited(
-    context: &MirrorContext,
-    records: &GroupRecords,
-) -> Vec<(Arc<str>, Arc<str>, OwnCommits)> {
+/// The groups that must go back, except in topics whose truncation is not over.
+fn rewinds(context: &MirrorContext, records: &GroupRecords) -> Vec<Rewind> {
     all_commits(records)
         .filter(|(topic, _, own)| !own.limits.is_empty() && !is_being_cut(context, topic))
-        .map(|(topic, group, own)| (Arc::clone(topic), Arc::clone(group), own.clone()))
+        .map(|(topic, group, own)| Rewind {
+            topic: Arc::clone(topic),
+            group: Arc::clone(group),
+            record: own.clone(),
+        })
         .collect()
 }
 
-/// Reads the `wanted` groups of the destination.
-async fn read(
+/// Reads groups of the destination with their offsets.
+async fn read_groups(
     context: &MirrorContext,
-    wanted: impl Fn(&str) -> bool + Send + Sync,
+    is_needed: impl Fn(&str) -> bool + Send + Sync,
     stats: &mut RoundStats,
 ) -> Groups {
-    let responses = read_all(&context.destination, wanted, context.request_timeout).await;
+    let responses = read_all(&context.destination, is_needed, context.request_timeout).await;
     let has_brokers = !responses.is_empty();
-    let mut found = BTreeMap::new();
-    let failed = stats.failed;
+
+    let mut by_name = BTreeMap::new();
+    let failed_before = stats.failed;
     for (broker, response) in responses {
         let response = response.unwrap_or_else(|error| {
             stats.unreached(&format!("groups of destination broker {broker}"), &error);
@@ -120,7 +134,7 @@ async fn read(
                         is_share: response.shares.contains(&name),
                         offsets,
                     };
-                    found.insert(name, group);
+                    by_name.insert(name, group);
                 }
                 Err(code) => {
                     let what = format!("group {} at the destination", in_prose(&name));
@@ -129,8 +143,12 @@ async fn read(
             }
         }
     }
-    let is_complete = has_brokers && stats.failed == failed;
-    Groups { found, is_complete }
+
+    let is_complete = has_brokers && stats.failed == failed_before;
+    Groups {
+        by_name,
+        is_complete,
+    }
 }
 
 /// A record for each group with commits in these topics. The record of a topic goes last, when all
@@ -141,11 +159,12 @@ fn inherit(
     groups: &Groups,
 ) -> Vec<Change> {
     let mut changes = Vec::new();
-    for (name, group) in &groups.found {
+    for (name, group) in &groups.by_name {
         for (topic, offsets) in by_topic(&group.offsets) {
             let Some(ends) = topics.get(&topic) else {
                 continue;
             };
+
             // A known record is written again: the topic can have been inherited once more since,
             // with the same ends.
             let own = own_commits(records, &topic, name)
@@ -162,6 +181,7 @@ fn inherit(
             changes.push((commits_key(&topic, name), Some(GroupValue::Commits(own))));
         }
     }
+
     if groups.is_complete {
         let done = topics.keys().cloned();
         changes.extend(done.map(|topic| (GroupKey::Inherited { topic }, None)));
@@ -170,15 +190,15 @@ fn inherit(
 }
 
 /// The commits that move a group back to its limits in a topic.
-fn commits(group: &Group, topic: &Arc<str>, limits: &Ends) -> Offsets {
+fn rewinding_commits(group: &Group, topic: &Arc<str>, limits: &Ends) -> Offsets {
     let commits = limits.iter().filter_map(|(partition, limit)| {
         let name = TopicPartition::new(topic, *partition);
-        let found = group.offsets.get(&name)?.offset;
+        let current = group.offsets.get(&name)?.offset;
         let commit = Committed {
-            offset: found.min(*limit),
+            offset: current.min(*limit),
             metadata: "".into(),
         };
-        (found > *limit || group.is_share).then_some((name, commit))
+        (current > *limit || group.is_share).then_some((name, commit))
     });
     commits.collect()
 }
@@ -191,26 +211,29 @@ async fn move_back(
     groups: &Groups,
     stats: &mut RoundStats,
 ) -> Vec<Change> {
-    let known = limited(context, records)
-        .into_iter()
-        .filter(|(_, name, _)| groups.is_complete || groups.found.contains_key(name));
-    let known: Vec<_> = known.collect();
-    let sent = stream::iter(known).map(|(topic, name, own)| async move {
-        let Some(group) = groups.found.get(&name) else {
-            return (topic, name, own, Offsets::new(), Ok(Vec::new()));
+    let mut due = rewinds(context, records);
+    // A group that is missing from an incomplete listing may still exist, and keeps its limits.
+    due.retain(|rewind| groups.is_complete || groups.by_name.contains_key(&rewind.group));
+
+    let sent = stream::iter(due).map(|rewind| async move {
+        let Some(group) = groups.by_name.get(&rewind.group) else {
+            return (rewind, Offsets::new(), Ok(Vec::new()));
         };
-        let commits = commits(group, &topic, &own.limits);
-        let at = (&context.destination, group.coordinator);
+        let commits = rewinding_commits(group, &rewind.topic, &rewind.record.limits);
+        let coordinator = (&context.destination, group.coordinator);
+        let limit = context.request_timeout;
         let responses =
-            commit_at(at, &name, group.is_share, &commits, context.request_timeout).await;
-        (topic, name, own, commits, responses)
+            commit_at(coordinator, &rewind.group, group.is_share, &commits, limit).await;
+        (rewind, commits, responses)
     });
     let outcomes: Vec<_> = sent.buffered(COMMITS_AT_ONCE).collect().await;
+
     let mut changes = Vec::new();
-    for (topic, group, mut own, commits, responses) in outcomes {
-        if is_settled(context, &group, &commits, responses, stats) {
-            own.limits.clear();
-            changes.push((commits_key(&topic, &group), Some(GroupValue::Commits(own))));
+    for (mut rewind, commits, responses) in outcomes {
+        if is_settled(context, &rewind.group, &commits, responses, stats) {
+            rewind.record.limits.clear();
+            let key = commits_key(&rewind.topic, &rewind.group);
+            changes.push((key, Some(GroupValue::Commits(rewind.record))));
         }
     }
     changes
@@ -231,6 +254,7 @@ fn is_settled(
             return false;
         }
     };
+
     let mut is_settled = true;
     for (name, Committed { offset, .. }) in commits {
         let mirror = &context.mirror;
@@ -238,14 +262,17 @@ fn is_settled(
         let partition = name.partition;
         let code = responses.get(name).copied();
         let code = code.unwrap_or(ErrorCode::REQUEST_TIMED_OUT);
+
         if code.is_none() {
             stats.committed += 1;
             info!(
                 %mirror, group, %topic, partition, offset,
-                "group moved back to the end of the common records: it reads the records of the source from there"
+                "group moved back to the end of the common records: it reads the records of the \
+                 source from there"
             );
             continue;
         }
+
         let what = format!(
             "group {} can skip records of {name} from offset {offset} on, because it has read \
              records there that the destination no longer has; truemirror cannot move it back",
@@ -255,14 +282,15 @@ fn is_settled(
         if !passes(code) && record.as_ref().is_some_and(is_given_back) {
             warn!(
                 %mirror, %code,
-                "{what}. The topic is stopped, so truemirror does not retry: reset the group with {} --reset-offsets --group {} \
-                 --topic {} --to-offset {offset} --execute",
+                "{what}. The topic is stopped, so truemirror does not retry: reset the group with \
+                 {} --reset-offsets --group {} --topic {} --to-offset {offset} --execute",
                 context.destination.tools().command("kafka-consumer-groups.sh"),
                 quoted(group),
                 quoted(&format!("{topic}:{partition}"))
             );
             continue;
         }
+
         is_settled = false;
         if refuses_for_members(code) {
             let message =

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use tracing::info;
 use truemirror_domain::groups::goes_to_start;
-use truemirror_domain::state_topic::group_records::all_commits;
+use truemirror_domain::state_topic::group_records::{GroupRecords, all_commits};
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::consumer_groups::committed::Committed;
 use truemirror_kafka::consumer_groups::offsets::logs;
 
 use super::commit::commit;
-use super::offsets::{Copies, Offsets, OurOffsets};
+use super::offsets::{Copies, Offsets, OffsetsByGroup, OurOffsets};
 use super::read::read_destination;
 use super::records::Recorded;
 use super::stats::RoundStats;
@@ -26,6 +26,25 @@ pub(super) fn commit_of(offset: i64) -> Committed {
     }
 }
 
+/// By group: the partitions of `copies` in the topics in which truemirror has committed for it.
+fn partitions_by_group<'c>(
+    records: &GroupRecords,
+    copies: &'c Copies,
+    shares: &BTreeSet<Arc<str>>,
+) -> BTreeMap<Arc<str>, Vec<&'c TopicPartition>> {
+    let mut partitions: BTreeMap<Arc<str>, Vec<_>> = BTreeMap::new();
+    for (topic, group, _) in all_commits(records) {
+        if shares.contains(group) {
+            continue;
+        }
+        let of_topic = TopicPartition::of(topic, 0)..=TopicPartition::of(topic, i32::MAX);
+        for (name, _) in copies.range(of_topic) {
+            partitions.entry(Arc::clone(group)).or_default().push(name);
+        }
+    }
+    partitions
+}
+
 /// `shares` names the share groups: their brokers move them to the start. `are_copied` is true if
 /// the source's last commits have arrived.
 pub(super) async fn repair(
@@ -37,55 +56,49 @@ pub(super) async fn repair(
     let records = Recorded::read(context)
         .await
         .map_err(|error| RoundError::Passing(error.to_string()))?;
-    let mut read: BTreeMap<Arc<str>, Vec<&TopicPartition>> = BTreeMap::new();
-    for (topic, group, _) in
-        all_commits(&records.all).filter(|(_, group, _)| !shares.contains(*group))
-    {
-        for (name, _) in
-            copies.range(TopicPartition::of(topic, 0)..=TopicPartition::of(topic, i32::MAX))
-        {
-            read.entry(Arc::clone(group)).or_default().push(name);
-        }
-    }
-    let names: BTreeSet<TopicPartition> = read.values().flatten().copied().cloned().collect();
-    let groups = Vec::from_iter(read.keys().cloned());
+    let mut partitions = partitions_by_group(&records.all, copies, shares);
+
+    let names: BTreeSet<TopicPartition> = partitions.values().flatten().copied().cloned().collect();
+    let groups = Vec::from_iter(partitions.keys().cloned());
     let mut stats = RoundStats::default();
     let (logs, _) = logs(&context.destination, names, context.request_timeout).await;
     let here = read_destination(context, &groups, shares, &mut stats).await;
-    let mut commits: BTreeMap<Arc<str>, Offsets> = BTreeMap::new();
-    for (group, found) in &here {
+
+    let mut commits = OffsetsByGroup::new();
+    for (group, at_destination) in &here {
         let mut moved = Offsets::new();
         // The record of a group can outlive its offsets.
-        let topics: BTreeSet<_> = found.offsets.keys().map(|name| &name.topic).collect();
-        let names = read.remove(group).unwrap_or_default().into_iter();
+        let topics: BTreeSet<_> = at_destination
+            .offsets
+            .keys()
+            .map(|name| &name.topic)
+            .collect();
+        let names = partitions.remove(group).unwrap_or_default().into_iter();
         for name in names.filter(|name| topics.contains(&name.topic)) {
-            let offset = found.offsets.get(name).map(|commit| commit.offset);
+            let offset = at_destination.offsets.get(name).map(|commit| commit.offset);
             match logs.get(name).map(|log| *log.start()) {
                 None => stats.failed(format!("the destination gives no start of {name}"), true),
                 Some(start) if goes_to_start(offset, start, are_copied) => {
-                    _ = moved.insert(name.clone(), commit_of(start))
+                    moved.insert(name.clone(), commit_of(start));
                 }
                 Some(_) => {}
             }
         }
+
         if let Some((first, Committed { offset, .. })) = moved.first_key_value() {
             info!(
-                mirror = %context.mirror, ?group, topic = %first.topic, partition = first.partition, offset, partitions = moved.len(),
+                mirror = %context.mirror, ?group, topic = %first.topic,
+                partition = first.partition, offset, partitions = moved.len(),
                 "the group has no offset within the log of the copy; the stop moves it to the start"
             );
             commits.insert(Arc::clone(group), moved);
         }
     }
+
     // No later round needs to know these commits.
-    commit(
-        context,
-        commits,
-        &here,
-        shares,
-        &mut OurOffsets::new(),
-        &mut stats,
-    )
-    .await;
+    let mut forgotten = OurOffsets::new();
+    commit(context, commits, &here, shares, &mut forgotten, &mut stats).await;
+
     stats.outcome()?;
     stats
         .deferred

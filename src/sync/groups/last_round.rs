@@ -15,23 +15,26 @@ pub(super) const LAST_ROUND: Duration = Duration::from_secs(5);
 /// destination can be moving.
 const REPAIR_LIMIT: Duration = Duration::from_secs(15);
 
-/// The most topics of one round, and the wait for the next of them.
+/// The most topics of one round.
 const TOGETHER: usize = 4_096;
+
+/// How long a round waits for the request of one more topic.
 const GATHER: Duration = Duration::from_millis(5);
+
 pub(super) const UNCHECKED: &str = "the stop cannot make sure that each group has an offset \
                                     within the log. Start the consumers with \
                                     auto.offset.reset=earliest, or they can skip to the end";
 
 /// A topic that is being stopped, and the sender that reports the end of its last round.
-pub(super) type Wanted = (Arc<str>, oneshot::Sender<()>);
+pub(super) type LastRoundRequest = (Arc<str>, oneshot::Sender<()>);
 
 /// Requests a last round of a topic that is being stopped.
 #[derive(Clone, Debug)]
-pub struct LastRound(mpsc::Sender<Wanted>);
+pub struct LastRound(mpsc::Sender<LastRoundRequest>);
 
 impl LastRound {
     /// Makes the sender of requests, and the receiver for the loop that syncs groups.
-    pub fn channel() -> (Self, mpsc::Receiver<Wanted>) {
+    pub fn channel() -> (Self, mpsc::Receiver<LastRoundRequest>) {
         let (sender, receiver) = mpsc::channel(TOGETHER);
         (Self(sender), receiver)
     }
@@ -39,12 +42,14 @@ impl LastRound {
     /// Requests a last round of this topic. Returns when the round is over, or at its time limit.
     pub async fn of(&self, topic: &Arc<str>) {
         let (done, wait) = oneshot::channel();
+        let request = (Arc::clone(topic), done);
         let requested = async {
-            if self.0.send((Arc::clone(topic), done)).await.is_ok() {
+            if self.0.send(request).await.is_ok() {
                 // If the loop has ended, no round will come.
                 wait.await.ok();
             }
         };
+
         let limit = LAST_ROUND + REPAIR_LIMIT;
         if timeout(limit, requested).await.is_err() {
             warn!(%topic, ?limit, "{UNCHECKED}");
@@ -53,15 +58,19 @@ impl LastRound {
 }
 
 /// All requests for a last round that come together. One round serves all of them.
-pub(super) async fn waiting(first: Wanted, wanted: &mut mpsc::Receiver<Wanted>) -> Vec<Wanted> {
-    let mut all = vec![first];
-    while all.len() < TOGETHER
-        && let Ok(Some(next)) = timeout(GATHER, wanted.recv()).await
+pub(super) async fn gather_requests(
+    first: LastRoundRequest,
+    receiver: &mut mpsc::Receiver<LastRoundRequest>,
+) -> Vec<LastRoundRequest> {
+    let mut requests = vec![first];
+    while requests.len() < TOGETHER
+        && let Ok(Some(next)) = timeout(GATHER, receiver.recv()).await
     {
-        all.push(next);
+        requests.push(next);
     }
-    all.retain(|(_, done)| !done.is_closed());
-    all
+
+    requests.retain(|(_, done)| !done.is_closed());
+    requests
 }
 
 #[cfg(test)]
@@ -79,7 +88,7 @@ mod tests {
         }
         waits.swap_remove(1);
         let first = wanted.try_recv().unwrap();
-        let served = waiting(first, &mut wanted).await;
+        let served = gather_requests(first, &mut wanted).await;
         let served: Vec<&str> = served.iter().map(|(topic, _)| &**topic).collect();
         assert_eq!(served, ["a", "c", "d"]);
         assert!(wanted.try_recv().is_err());

@@ -19,6 +19,7 @@ mod offsets;
 mod read;
 pub(crate) mod records;
 mod same_logs;
+mod scope;
 mod stats;
 mod switch_rounds;
 
@@ -35,8 +36,6 @@ use truemirror_coordinator::Unavailable;
 use truemirror_domain::failover::forecast::repeated;
 use truemirror_domain::failover::source_liveness::GROUPS_WAIT;
 use truemirror_domain::state_topic::group_records::{Ends, GroupKey, all_commits, commits_key};
-use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
 use truemirror_domain::status::JobName;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::in_prose;
@@ -49,17 +48,18 @@ use self::commit::commit;
 use self::deleted::SeenCommits;
 use self::idle::IdleGroups;
 pub use self::last_round::LastRound;
-use self::last_round::{LAST_ROUND, UNCHECKED, Wanted, waiting};
-use self::offsets::{Copies, Here, Offsets, OurOffsets};
+use self::last_round::{LAST_ROUND, LastRoundRequest, UNCHECKED, gather_requests};
+use self::offsets::{Copies, Here, Offsets, OffsetsByGroup, OurOffsets};
 pub use self::read::read_all;
 use self::records::Recorded;
 use self::same_logs::{Mismatch, SameLogs};
+use self::scope::Scope;
 use self::stats::RoundStats;
-use self::switch_rounds::SwitchRound;
+use self::switch_rounds::SwitchRoundRequest;
 pub use self::switch_rounds::SwitchRounds;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
-use crate::jobs::source_topics::unchanged;
+use crate::jobs::source_topics::{topic_ids, unchanged};
 
 /// Time between two searches for records of groups that the destination has forgotten.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -77,7 +77,8 @@ pub async fn run(
     context: MirrorContext,
     filter: Option<NameFilter>,
     interval: Duration,
-    (mut wanted, mut switches): (mpsc::Receiver<Wanted>, mpsc::Receiver<SwitchRound>),
+    mut last_rounds: mpsc::Receiver<LastRoundRequest>,
+    mut switch_rounds: mpsc::Receiver<SwitchRoundRequest>,
 ) {
     let stop = context.stop.clone();
     let mut job = OffsetCopy {
@@ -93,37 +94,24 @@ pub async fn run(
         shares: BTreeSet::new(),
         logged_others: false,
     };
-    // Not `repeat`: the end of the mirror must not cancel a last round, because its stop would take
-    // that for the end of the round.
-    let mut next = Instant::now();
+
+    // This loop does not use `jobs::periodic::repeat`, because the end of the mirror must not
+    // cancel a last round: the stop of the topic would take that for the end of the round.
+    let mut next_round_at = Instant::now();
     loop {
         let round = async {
-            job.wait(next).await;
+            job.wait(next_round_at).await;
             job.round(&Scope::All).await;
         };
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Cancel the current round. The next one does what is left.
-            Some(first) = wanted.recv() => {
-                let mut waiting = waiting(first, &mut wanted).await;
-                let topics = waiting.iter().map(|(topic, _)| Arc::clone(topic)).collect();
-                let scope = Scope::Stopped(topics);
-                tokio::select! {
-                    biased;
-                    // Nobody waits any more: other clients may write to the topics now, and may
-                    // commit their own offsets.
-                    _ = join_all(waiting.iter_mut().map(|(_, done)| done.closed())) => {}
-                    () = job.last_round(&scope) => {}
-                }
-                job.seen.retain(&job.copies(&Scope::All));
-                for (topic, done) in waiting {
-                    job.same_logs.retain(|name| name.topic != topic);
-                    // The waiter may be gone.
-                    done.send(()).ok();
-                }
+            // A request cancels the periodic round. The next round does what is left.
+            Some(first) = last_rounds.recv() => {
+                let requests = gather_requests(first, &mut last_rounds).await;
+                job.serve_last_rounds(requests).await;
             }
-            Some((topics, mut done)) = switches.recv() => {
+            Some(SwitchRoundRequest { topics, mut done }) = switch_rounds.recv() => {
                 let outcome = tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
@@ -133,31 +121,41 @@ pub async fn run(
                 // The switch may have given up.
                 done.send(outcome).ok();
             }
-            () = round => next = Instant::now() + interval,
+            () = round => next_round_at = Instant::now() + interval,
         }
     }
-}
-
-/// The partitions that a round syncs.
-enum Scope {
-    /// All partitions that are mirrored.
-    All,
-    /// The stopped partitions of these topics, before other clients may write to the topics.
-    Stopped(BTreeSet<Arc<str>>),
-    /// The mirrored partitions of these topics, before their switch stops them.
-    Switching(BTreeSet<Arc<str>>),
 }
 
 /// The number of offsets that a group would read again if the source died now.
 fn repeats(source: &Offsets, here: &Offsets, logs: &Logs) -> i64 {
     let counts = source.iter().filter_map(|(name, committed)| {
-        let known = here.get(name)?;
+        let at_destination = here.get(name)?;
         let log = logs.get(name)?;
-        Some(repeated(committed.offset, known.offset, *log.end()))
+        Some(repeated(
+            committed.offset,
+            at_destination.offset,
+            *log.end(),
+        ))
     });
     counts.fold(0, i64::saturating_add)
 }
 
+/// Ends each log at the offset at which its partition was stopped. Returns the offsets behind it:
+/// the clients of a stopped topic can have written and read records there already.
+fn split_off_client_offsets(context: &MirrorContext, scope: &Scope, logs: &mut Logs) -> Logs {
+    let mut of_clients = Logs::new();
+    for (name, log) in logs {
+        if let Some(stop) = scope.stop_offset(context, name)
+            && stop < *log.end()
+        {
+            of_clients.insert(name.clone(), stop.saturating_add(1)..=*log.end());
+            *log = *log.start()..=stop.max(*log.start());
+        }
+    }
+    of_clients
+}
+
+/// The job that copies the committed offsets of one mirror.
 struct OffsetCopy {
     context: MirrorContext,
     /// `None` if no offsets are copied.
@@ -188,6 +186,7 @@ impl OffsetCopy {
             if !states.coordinates(mirror) {
                 records.clear();
             }
+
             let due = inherited::due(&self.context, &records);
             let is_new = |(topic, ends)| self.inherited.get(topic) != Some(ends);
             let has_new = due.iter().any(is_new);
@@ -195,6 +194,7 @@ impl OffsetCopy {
             if has_new {
                 return;
             }
+
             tokio::select! {
                 biased;
                 () = sleep_until(until) => return,
@@ -207,11 +207,18 @@ impl OffsetCopy {
     /// No later round repairs the last round of a topic, so it is repeated after a retriable error.
     /// True if all commits have arrived.
     async fn copy_last_commits(&mut self, scope: &Scope) -> bool {
-        let mut unreached = 0_u32;
-        while unreached < LAST_ROUND_TRIES && !self.is_source_silent(unreached > 0).await {
+        let mut unreached_rounds = 0_u32;
+        while unreached_rounds < LAST_ROUND_TRIES {
+            let has_failed = unreached_rounds > 0;
+            if self.is_source_silent(has_failed).await {
+                break;
+            }
+
             match self.round(scope).await {
                 Some(Err(RoundError::Passing(_))) => {}
-                Some(Err(RoundError::Unreached(_))) => unreached = unreached.saturating_add(1),
+                Some(Err(RoundError::Unreached(_))) => {
+                    unreached_rounds = unreached_rounds.saturating_add(1)
+                }
                 Some(Ok(())) | None => return self.context.source_contact.view().reachable,
                 Some(Err(RoundError::Failed(_) | RoundError::Said(_))) => return false,
             }
@@ -220,27 +227,45 @@ impl OffsetCopy {
         false
     }
 
+    /// Runs one last round for the topics of all `requests`, and responds to them.
+    async fn serve_last_rounds(&mut self, mut requests: Vec<LastRoundRequest>) {
+        let topics = requests.iter().map(|(topic, _)| Arc::clone(topic));
+        let scope = Scope::Stopped(topics.collect());
+
+        // If no stop waits any more, the round must end: other clients may write to the topics,
+        // and may commit their own offsets.
+        let abandoned = join_all(requests.iter_mut().map(|(_, done)| done.closed()));
+        tokio::select! {
+            biased;
+            _ = abandoned => {}
+            () = self.last_round(&scope) => {}
+        }
+
+        self.seen.retain(&Scope::All.copies(&self.context));
+        for (topic, done) in requests {
+            self.same_logs.retain(|name| name.topic != topic);
+            // The stop may have given up.
+            done.send(()).ok();
+        }
+    }
+
     /// Copies the last commits of stopped topics if the source responds, and leaves no copied group
     /// outside of their logs.
     async fn last_round(&mut self, scope: &Scope) {
         let is_copied = timeout(LAST_ROUND, self.copy_last_commits(scope)).await == Ok(true);
-        let copies = self.copies(scope);
+        let copies = scope.copies(&self.context);
         if !is_copied && let Some(first) = copies.keys().next() {
             warn!(
                 mirror = %self.context.mirror, topic = %first.topic, partitions = copies.len(),
-                "the stop cannot copy the last group offsets, so groups continue at the offsets of an earlier round. A group that began \
-                 to read a topic after that round has no offset here: start it with auto.offset.reset=earliest"
+                "the stop cannot copy the last group offsets, so groups continue at the offsets of \
+                 an earlier round. A group that began to read a topic after that round has no \
+                 offset here: start it with auto.offset.reset=earliest"
             );
         }
+
         loop {
-            match Box::pin(invalid_commits::repair(
-                &self.context,
-                &copies,
-                &self.shares,
-                is_copied,
-            ))
-            .await
-            {
+            let repair = invalid_commits::repair(&self.context, &copies, &self.shares, is_copied);
+            match Box::pin(repair).await {
                 Ok(()) => return,
                 Err(RoundError::Passing(_) | RoundError::Unreached(_)) => {
                     self.context.destination.request_refresh();
@@ -260,6 +285,7 @@ impl OffsetCopy {
         if let Err(reason) = self.sync(&scope, &mut stats).await {
             return Err(RoundError::Passing(reason.to_string()));
         }
+
         stats.outcome()?;
         let deferred = stats.deferred.map(RoundError::Passing);
         deferred.map_or(Ok(()), Err)
@@ -269,9 +295,9 @@ impl OffsetCopy {
     /// wait for it.
     async fn is_source_silent(&self, has_failed: bool) -> bool {
         let contact = &self.context.source_contact;
-        let seen = contact.view();
-        let limit = match seen.since_last_answer {
-            _ if has_failed || seen.error.is_some() => GROUPS_WAIT,
+        let last_contact = contact.view();
+        let limit = match last_contact.since_last_answer {
+            _ if has_failed || last_contact.error.is_some() => GROUPS_WAIT,
             Some(since) if since < LAST_ROUND => return false,
             Some(_) => GROUPS_WAIT,
             // A process that has just started has no connection yet.
@@ -279,20 +305,19 @@ impl OffsetCopy {
                 .saturating_sub(self.started_at.elapsed())
                 .max(GROUPS_WAIT),
         };
-        let request = async || {
-            self.context
-                .source
-                .refresh(Topics::Named(Vec::new()))
-                .await
-                .is_ok()
+
+        let probe = async || {
+            let no_topics = Topics::Named(Vec::new());
+            self.context.source.refresh(no_topics).await.is_ok()
         };
         // A single lost connection proves nothing.
-        let responses =
-            timeout(limit, async { request().await || request().await }).await == Ok(true);
-        if responses {
+        let probe_twice = async { probe().await || probe().await };
+        let has_responded = timeout(limit, probe_twice).await == Ok(true);
+
+        if has_responded {
             contact.answered();
         }
-        !responses
+        !has_responded
     }
 
     /// Returns the outcome, or `None` if there was nothing to do.
@@ -303,11 +328,13 @@ impl OffsetCopy {
             self.idle = IdleGroups::default();
             self.context.jobs.rest(JobName::Groups);
             self.context.jobs.show_repeats(None);
+
             // A coordinator also loads its state again after a lost response, and then goes on with
             // a stop.
             let reason = "this process does not coordinate the mirror now";
             return Some(Err(RoundError::Passing(reason.to_owned())));
         }
+
         let begun = Instant::now();
         let mut stats = RoundStats::default();
         match self.sync(scope, &mut stats).await {
@@ -315,6 +342,7 @@ impl OffsetCopy {
             Ok(true) => {}
             Err(reason) => stats.without_response("records of groups in the state topic", &reason),
         }
+
         self.report(&stats, begun);
         Some(stats.outcome())
     }
@@ -322,16 +350,19 @@ impl OffsetCopy {
     /// Returns false if there was nothing to do.
     async fn sync(&mut self, scope: &Scope, stats: &mut RoundStats) -> Result<bool, Unavailable> {
         let mut records = Recorded::read(&self.context).await?;
-        // Before groups are moved back: the new record of a group can equal its record from before
-        // the truncation.
+        // This must precede the move of groups: the new record of a group can equal its record
+        // from before the truncation.
         self.ours.forget_outdated(&records.all);
         let took_over = inherited::take_over(&self.context, &mut records, stats).await?;
-        let copies = self.copies(scope);
-        if matches!(scope, Scope::All) {
+
+        let copies = scope.copies(&self.context);
+        let is_periodic = matches!(scope, Scope::All);
+        if is_periodic {
             self.same_logs.retain(|name| copies.contains_key(name));
             self.seen.retain(&copies);
             self.sweep(&mut records).await?;
         }
+
         // The source's contact reports an unreachable source.
         let is_reachable = self.context.source_contact.view().reachable;
         if self.filter.is_none() || copies.is_empty() || !is_reachable {
@@ -339,66 +370,110 @@ impl OffsetCopy {
                 Some("the source is unreachable, or no partition is MIRRORING".to_owned());
             return Ok(took_over);
         }
-        let mut found = self.read_source(&copies, stats).await;
-        let follows_deletions =
-            stats.failed == 0 && self.context.states.pairing(&self.context.mirror).is_some();
-        if follows_deletions
-            && !Box::pin(
-                self.seen
-                    .follow(&self.context, &copies, &found, &records.all),
-            )
-            .await
-        {
-            stats.deferred = Some("the commits of a deleted group are not removed yet".to_owned());
-        }
-        if took_over || !matches!(scope, Scope::All) {
+
+        let mut at_source = self.read_source(&copies, stats).await;
+        self.follow_deletions(&copies, &at_source, &records, stats)
+            .await;
+
+        if took_over || !is_periodic {
             self.idle = IdleGroups::default();
         }
-        self.idle.leave_out(&mut found);
-        let groups: Vec<Arc<str>> = found.keys().cloned().collect();
+        self.idle.leave_out(&mut at_source);
+
+        let groups: Vec<Arc<str>> = at_source.keys().cloned().collect();
         let here = read::read_destination(&self.context, &groups, &self.shares, stats).await;
-        self.ours.load(&records.all, &found, &here);
-        let mut pending = self.ours.differing(&found, &here);
-        for (group, offsets) in found
-            .into_iter()
-            .filter(|(group, _)| !pending.contains_key(group))
-        {
-            let is_equal = |here: &Here| {
-                offsets
-                    .iter()
-                    .all(|(name, one)| here.offsets.get(name) == Some(one))
-            };
-            if here.get(&group).is_some_and(is_equal) {
-                self.idle.found_equal(&group, &offsets);
-            }
-        }
+        self.ours.load(&records.all, &at_source, &here);
+        let mut pending = self.ours.differing(&at_source, &here);
+        self.note_idle_groups(at_source, &pending, &here);
+
         if !pending.is_empty() {
             self.retain_mirrored(&mut pending, stats).await;
         }
-        let mut commits = self.wanted(scope, pending, &here, stats).await;
-        self.leave_active(&mut commits, &here, stats).await;
-        let none = Offsets::new();
-        let changes = here.iter().flat_map(|(group, here)| {
-            let commits = commits.get(group).unwrap_or(&none);
-            self.ours.intend(group, &here.offsets, commits)
-        });
-        records.write(changes.collect()).await?;
-        // Topics may have been stopped or paused meanwhile: commit nothing for them.
-        let still = if commits.is_empty() {
-            Copies::new()
-        } else {
-            self.copies(scope)
-        };
-        for offsets in commits.values_mut() {
-            offsets.retain(|name, _| still.get(name) == copies.get(name));
-        }
+        let mut commits = self.choose_commits(scope, pending, &here, stats).await;
+        self.leave_out_active(&mut commits, &here, stats).await;
+
+        self.record_intentions(&commits, &here, &mut records)
+            .await?;
+        self.retain_in_scope(&mut commits, scope, &copies);
         let context = &self.context;
-        let shares = &self.shares;
-        commit(context, commits, &here, shares, &mut self.ours, stats).await;
-        if matches!(scope, Scope::All) && stats.failed == 0 {
+        commit(context, commits, &here, &self.shares, &mut self.ours, stats).await;
+
+        if is_periodic && stats.failed == 0 {
             self.context.jobs.show_repeats(Some(stats.repeats));
         }
         Ok(true)
+    }
+
+    /// In a pair, removes the copies of commits that the source has lost. After a failed request
+    /// `at_source` is incomplete, and a missing commit proves nothing.
+    async fn follow_deletions(
+        &mut self,
+        copies: &Copies,
+        at_source: &OffsetsByGroup,
+        records: &Recorded,
+        stats: &mut RoundStats,
+    ) {
+        if stats.failed > 0 || self.context.states.pairing(&self.context.mirror).is_none() {
+            return;
+        }
+
+        let removal = self
+            .seen
+            .follow(&self.context, copies, at_source, &records.all);
+        if !Box::pin(removal).await {
+            stats.deferred = Some("the commits of a deleted group are not removed yet".to_owned());
+        }
+    }
+
+    /// Remembers the groups whose commits are equal at both clusters, so later rounds skip them.
+    fn note_idle_groups(
+        &mut self,
+        at_source: OffsetsByGroup,
+        pending: &OffsetsByGroup,
+        here: &BTreeMap<Arc<str>, Here>,
+    ) {
+        for (group, offsets) in at_source {
+            let is_equal = |here: &Here| {
+                offsets
+                    .iter()
+                    .all(|(name, committed)| here.offsets.get(name) == Some(committed))
+            };
+            if !pending.contains_key(&group) && here.get(&group).is_some_and(is_equal) {
+                self.idle.found_equal(&group, &offsets);
+            }
+        }
+    }
+
+    /// Writes to the state topic which offsets truemirror is about to commit.
+    async fn record_intentions(
+        &mut self,
+        commits: &OffsetsByGroup,
+        here: &BTreeMap<Arc<str>, Here>,
+        records: &mut Recorded,
+    ) -> Result<(), Unavailable> {
+        let no_commits = Offsets::new();
+        let changes = here.iter().flat_map(|(group, here)| {
+            let commits = commits.get(group).unwrap_or(&no_commits);
+            self.ours.intend(group, &here.offsets, commits)
+        });
+        records.write(changes.collect()).await
+    }
+
+    /// Drops the commits for topics that were stopped or paused during the round.
+    fn retain_in_scope(
+        &self,
+        commits: &mut OffsetsByGroup,
+        scope: &Scope,
+        copies_at_start: &Copies,
+    ) {
+        if commits.is_empty() {
+            return;
+        }
+
+        let copies = scope.copies(&self.context);
+        for offsets in commits.values_mut() {
+            offsets.retain(|name, _| copies.get(name) == copies_at_start.get(name));
+        }
     }
 
     /// Removes the records of stopped topics, and now and then the records of groups that the
@@ -411,10 +486,12 @@ impl OffsetCopy {
             let listed = self.list_destination(brokers.brokers.keys().copied()).await;
             existing = listed.into_iter().collect::<Result<Vec<_>, _>>().ok();
         }
+
         let is_gone = |group: &Arc<str>| {
             let brokers = existing.as_ref();
             brokers.is_some_and(|brokers| !brokers.iter().any(|groups| groups.contains_key(group)))
         };
+
         let given_back = self
             .context
             .states
@@ -422,10 +499,11 @@ impl OffsetCopy {
             .pick_topics(&self.context.mirror, |topic| {
                 inherited::is_given_back(topic).then_some(())
             });
-        let old = all_commits(&records.all).filter(|(topic, group, own)| {
+
+        let outdated = all_commits(&records.all).filter(|(topic, group, own)| {
             own.limits.is_empty() && (is_gone(group) || given_back.contains_key(*topic))
         });
-        let removals = old.map(|(topic, group, _)| (commits_key(topic, group), None));
+        let removals = outdated.map(|(topic, group, _)| (commits_key(topic, group), None));
         records.write(removals.collect()).await
     }
 
@@ -434,7 +512,7 @@ impl OffsetCopy {
         &self,
         brokers: impl Iterator<Item = BrokerId>,
     ) -> Vec<Result<BTreeMap<Arc<str>, bool>, GroupCallError>> {
-        let requested = brokers.map(|broker| async move {
+        let requests = brokers.map(|broker| async move {
             let connection = self
                 .context
                 .destination
@@ -446,57 +524,26 @@ impl OffsetCopy {
                 .map(|group| (group.group_id.as_str().into(), has_members(group)))
                 .collect())
         });
-        join_all(requested).await
-    }
-
-    fn copies(&self, scope: &Scope) -> Copies {
-        let model = self.context.states.model();
-        let mirror = &self.context.mirror;
-        let topics = model.pick_topics(mirror, |topic| {
-            Some((topic.desired, topic.destination_topic_id))
-        });
-        let is_meant = |name: &TopicPartition, value: &PartitionValue| {
-            let flows = match value.state {
-                PartitionState::Mirroring | PartitionState::EpochFencing => true,
-                // A bulk fill copies records in this state.
-                PartitionState::LogTruncation => value.fill_stage.needs_cleaner(),
-                _ => false,
-            };
-            match scope {
-                Scope::All => {
-                    flows
-                        && topics
-                            .get(&name.topic)
-                            .is_none_or(|(desired, _)| *desired == DesiredState::Mirroring)
-                }
-                Scope::Switching(switched) => flows && switched.contains(&name.topic),
-                Scope::Stopped(topics) => {
-                    topics.contains(&name.topic) && value.state == PartitionState::Stopped
-                }
-            }
-        };
-        let all = model.partitions_of(mirror).into_iter();
-        all.filter(|(key, value)| is_meant(&key.partition, value))
-            .map(|(key, _)| {
-                let topic = topics.get(&key.partition.topic);
-                let topic_id = topic.map(|(_, topic_id)| *topic_id);
-                (key.partition, topic_id.unwrap_or_default())
-            })
-            .collect()
+        join_all(requests).await
     }
 
     /// The offsets that the source's groups have committed for these partitions.
-    async fn read_source(
-        &mut self,
-        copies: &Copies,
-        stats: &mut RoundStats,
-    ) -> BTreeMap<Arc<str>, Offsets> {
-        let wanted =
-            |group: &str| (self.filter.as_ref()).is_some_and(|filter| filter.matches(group));
-        let responses = read_all(&self.context.source, wanted, self.context.request_timeout).await;
+    async fn read_source(&mut self, copies: &Copies, stats: &mut RoundStats) -> OffsetsByGroup {
+        let is_selected = |group: &str| {
+            self.filter
+                .as_ref()
+                .is_some_and(|filter| filter.matches(group))
+        };
+        let responses = read_all(
+            &self.context.source,
+            is_selected,
+            self.context.request_timeout,
+        )
+        .await;
+
         self.shares.clear();
         let copied: HashSet<_> = copies.keys().collect();
-        let mut found: BTreeMap<Arc<str>, Offsets> = BTreeMap::new();
+        let mut at_source = OffsetsByGroup::new();
         for (broker, response) in responses {
             let response = match response {
                 Ok(response) => response,
@@ -505,89 +552,74 @@ impl OffsetCopy {
                     continue;
                 }
             };
+
             stats.others += response.others;
             stats.unstable += response.unstable;
             self.shares.extend(response.shares);
+
             for (group, offsets) in response.offsets {
-                match offsets {
-                    Ok(mut offsets) => {
-                        // A group without finished commits may be about to commit in these topics.
-                        let is_new = offsets.is_empty();
-                        offsets.retain(|name, _| copied.contains(name));
-                        if (is_new || !offsets.is_empty()) && response.open.contains(&group) {
-                            let group = in_prose(&group);
-                            stats.deferred =
-                                Some(format!("group {group} has a commit in an open transaction"));
-                        }
-                        // Skip a group that reads none of these topics.
-                        if !offsets.is_empty() {
-                            found.insert(group, offsets);
-                        }
-                    }
+                let mut offsets = match offsets {
+                    Ok(offsets) => offsets,
                     Err(code) => {
                         let what = format!("group {} at the source", in_prose(&group));
                         stats.of_group(&self.context.source, &group, &what, code);
+                        continue;
                     }
+                };
+
+                // A group without finished commits may be about to commit in these topics.
+                let is_new = offsets.is_empty();
+                offsets.retain(|name, _| copied.contains(name));
+                let reads_copied_topics = !offsets.is_empty();
+
+                if (is_new || reads_copied_topics) && response.open.contains(&group) {
+                    let group = in_prose(&group);
+                    stats.deferred =
+                        Some(format!("group {group} has a commit in an open transaction"));
+                }
+                if reads_copied_topics {
+                    at_source.insert(group, offsets);
                 }
             }
         }
-        stats.groups = found.len();
-        found
+
+        stats.groups = at_source.len();
+        at_source
     }
 
     /// Drops offsets of a topic that was replaced: at either cluster, another topic may have its
     /// name by now. Drops all offsets if a cluster does not respond.
-    async fn retain_mirrored(
-        &self,
-        pending: &mut BTreeMap<Arc<str>, Offsets>,
-        stats: &mut RoundStats,
-    ) {
-        let known = self.context.states.model().topics(&self.context.mirror);
-        let names = pending.values().flat_map(BTreeMap::keys);
-        let requested = names.map(|name| {
-            let topic = known.get(&name.topic);
-            let ids = topic.map(|topic| (topic.source_topic_id, topic.destination_topic_id));
-            (Arc::clone(&name.topic), ids.unwrap_or_default())
-        });
-        let same = unchanged(
-            &self.context.source,
-            &self.context.destination,
-            &requested.collect(),
-        )
-        .await;
+    async fn retain_mirrored(&self, pending: &mut OffsetsByGroup, stats: &mut RoundStats) {
+        let context = &self.context;
+        let records = context.states.model().topics(&context.mirror);
+        let mirrored = pending
+            .values()
+            .flat_map(BTreeMap::keys)
+            .map(|name| {
+                let ids = records.get(&name.topic).map(topic_ids);
+                (Arc::clone(&name.topic), ids.unwrap_or_default())
+            })
+            .collect();
+
+        let same = unchanged(&context.source, &context.destination, &mirrored).await;
         let same = same.unwrap_or_else(|error| {
             stats.without_response("topics of both clusters", &error);
             BTreeSet::new()
         });
+
         pending.retain(|_, offsets| {
             offsets.retain(|name, _| same.contains(&name.topic));
             !offsets.is_empty()
         });
     }
 
-    /// The offset at which a partition was stopped. Later offsets of the two logs mean different
-    /// records.
-    fn stopped_at(&self, scope: &Scope, name: &TopicPartition) -> Option<i64> {
-        if !matches!(scope, Scope::Stopped(_)) {
-            return None;
-        }
-        let key = MirrorPartition::new(&self.context.mirror, &name.topic, name.partition);
-        let stop = self.context.states.model().last_mirror(&key)?;
-        Some(stop.last_mirror_offset).filter(|offset| *offset >= 0)
-    }
-
-    /// The commits of a round, by group.
-    async fn wanted(
-        &mut self,
-        scope: &Scope,
-        pending: BTreeMap<Arc<str>, Offsets>,
-        here: &BTreeMap<Arc<str>, Here>,
-        stats: &mut RoundStats,
-    ) -> BTreeMap<Arc<str>, Offsets> {
+    /// The ranges of the destination's logs in which `pending` has offsets.
+    async fn read_logs(&self, pending: &OffsetsByGroup, stats: &mut RoundStats) -> Logs {
         let names: BTreeSet<&TopicPartition> = pending.values().flat_map(BTreeMap::keys).collect();
         let limit = self.context.request_timeout;
-        let (mut logs, silent) =
+        let (logs, silent) =
             logs(&self.context.destination, names.into_iter().cloned(), limit).await;
+
         for (leader, error) in silent {
             let what = format!("ends of logs at destination broker {}", leader.0);
             stats.unreached(&what, &error);
@@ -597,15 +629,21 @@ impl OffsetCopy {
                 stats.deferred = Some(format!("the destination gives no end of {name}"));
             }
         }
-        // The clients of a stopped topic can have written and read records already.
-        let mut of_clients = Logs::new();
-        for (name, log) in &mut logs {
-            if let Some(end) = self.stopped_at(scope, name).filter(|end| end < log.end()) {
-                of_clients.insert(name.clone(), end.saturating_add(1)..=*log.end());
-                *log = *log.start()..=end.max(*log.start());
-            }
-        }
-        let mut commits = BTreeMap::new();
+        logs
+    }
+
+    /// Decides which of the source's `pending` offsets are committed, and cuts them to the logs.
+    async fn choose_commits(
+        &mut self,
+        scope: &Scope,
+        pending: OffsetsByGroup,
+        here: &BTreeMap<Arc<str>, Here>,
+        stats: &mut RoundStats,
+    ) -> OffsetsByGroup {
+        let mut logs = self.read_logs(&pending, stats).await;
+        let of_clients = split_off_client_offsets(&self.context, scope, &mut logs);
+
+        let mut commits = OffsetsByGroup::new();
         let mut changed = Logs::new();
         let offset_here =
             |group: &str, name: &TopicPartition| Some(here.get(group)?.offsets.get(name)?.offset);
@@ -613,28 +651,34 @@ impl OffsetCopy {
             let Some(here) = here.get(&group) else {
                 continue;
             };
+
+            // A group that has read records of the destination's own clients keeps its offset.
             offsets.retain(|name, _| {
-                let found = of_clients.get(name).zip(offset_here(&group, name));
-                found.is_none_or(|(log, offset)| !log.contains(&offset))
+                let position = of_clients.get(name).zip(offset_here(&group, name));
+                position.is_none_or(|(of_clients, offset)| !of_clients.contains(&offset))
             });
-            let (wanted, ahead) = self.ours.wanted(&group, &offsets, &here.offsets, &logs);
+
+            let (chosen, ahead) = self.ours.to_commit(&group, &offsets, &here.offsets, &logs);
             stats.ahead += ahead;
-            stats.repeats = (stats.repeats).saturating_add(repeats(&offsets, &here.offsets, &logs));
-            for (name, commit) in &wanted {
+            let repeats = repeats(&offsets, &here.offsets, &logs);
+            stats.repeats = stats.repeats.saturating_add(repeats);
+
+            for (name, commit) in &chosen {
                 if offset_here(&group, name) != Some(commit.offset) {
                     changed.extend(logs.get(name).map(|log| (name.clone(), log.clone())));
                 }
             }
-            commits.insert(group, wanted);
+            commits.insert(group, chosen);
         }
+
         let mismatches = self.same_logs.mismatches(&self.context, changed).await;
         commits.retain(|group, offsets| {
             offsets.retain(|name, commit| match mismatches.get(name) {
                 None => true,
                 // Without any commit the group would go to the end of the log.
                 Some(Mismatch::Differs) => {
-                    *commit =
-                        invalid_commits::commit_of(logs.get(name).map_or(0, |log| *log.start()));
+                    let log_start = logs.get(name).map_or(0, |log| *log.start());
+                    *commit = invalid_commits::commit_of(log_start);
                     offset_here(group, name).is_none()
                 }
                 Some(Mismatch::Unknown) => {
@@ -655,15 +699,16 @@ impl OffsetCopy {
 
     /// Drops the commits of groups with members at the destination, so that they cause no records.
     /// If a broker does not list its groups, the commits stay, and the broker refuses them.
-    async fn leave_active(
+    async fn leave_out_active(
         &self,
-        commits: &mut BTreeMap<Arc<str>, Offsets>,
+        commits: &mut OffsetsByGroup,
         here: &BTreeMap<Arc<str>, Here>,
         stats: &mut RoundStats,
     ) {
         let brokers = commits.keys().filter_map(|group| here.get(group));
         let brokers: BTreeSet<BrokerId> = brokers.map(|here| here.coordinator).collect();
         let listed = self.list_destination(brokers.into_iter()).await;
+
         for (group, has_members) in listed.into_iter().flatten().flatten() {
             if has_members && let Some(offsets) = commits.remove(&group) {
                 stats.has_members(&group, &offsets, here.get(&group));
@@ -674,16 +719,20 @@ impl OffsetCopy {
     fn report(&mut self, stats: &RoundStats, begun: Instant) {
         let mirror = &self.context.mirror;
         debug!(
-            %mirror, groups = stats.groups, committed = stats.committed, active = stats.active, ahead = stats.ahead,
-            unstable = stats.unstable, failed = stats.failed, took = ?begun.elapsed(), "group offsets synced"
+            %mirror, groups = stats.groups, committed = stats.committed, active = stats.active,
+            ahead = stats.ahead, unstable = stats.unstable, failed = stats.failed,
+            took = ?begun.elapsed(), "group offsets synced"
         );
+
         if stats.others > 0 && !self.logged_others {
             self.logged_others = true;
             info!(
                 %mirror, groups = stats.others,
-                "truemirror does not copy the offsets of groups that are not consumer groups, share groups or streams groups"
+                "truemirror does not copy the offsets of groups that are not consumer groups, \
+                 share groups or streams groups"
             );
         }
+
         let metrics = &self.context.metrics;
         let of_mirror: [&str; 1] = [mirror];
         metrics
@@ -694,16 +743,20 @@ impl OffsetCopy {
             .group_offsets_committed
             .with_label_values(&of_mirror)
             .inc_by(stats.committed);
-        for (reason, count) in [
+        let skipped = [
             ("active", stats.active),
             ("unstable", stats.unstable),
             ("ahead", stats.ahead),
-        ] {
+        ];
+        for (reason, count) in skipped {
             metrics
                 .group_offsets_skipped
                 .with_label_values(&[mirror, reason])
                 .inc_by(count);
         }
-        (self.context.jobs).ended(JobName::Groups, begun, stats.outcome());
+
+        self.context
+            .jobs
+            .ended(JobName::Groups, begun, stats.outcome());
     }
 }

@@ -27,6 +27,8 @@ pub(super) const COMMITS_AT_ONCE: usize = 32;
 /// The committed offsets of one group.
 pub(super) type Offsets = BTreeMap<TopicPartition, Committed>;
 
+pub(super) type OffsetsByGroup = BTreeMap<Arc<str>, Offsets>;
+
 /// The offsets of one group at the destination.
 #[derive(Debug)]
 pub(super) struct Here {
@@ -50,15 +52,16 @@ pub(super) fn by_topic(offsets: &Offsets) -> BTreeMap<Arc<str>, TopicOffsets> {
 
 /// The commits of one group in one topic.
 #[derive(Debug)]
-struct Known {
+struct Tracked {
     tracker: Tracker,
     /// When this process last committed all offsets.
     renewed_at: Option<Instant>,
 }
 
-impl Known {
+impl Tracked {
     fn is_fresh(&self) -> bool {
-        (self.renewed_at).is_some_and(|at| at.elapsed() < RENEWED_AFTER)
+        self.renewed_at
+            .is_some_and(|at| at.elapsed() < RENEWED_AFTER)
     }
 
     /// True if truemirror has committed this offset, and need not renew it yet.
@@ -68,9 +71,9 @@ impl Known {
 }
 
 /// Boxed, because a tree has room for eleven topics and most groups read fewer.
-type KnownByTopic = BTreeMap<Arc<str>, Box<Known>>;
+type TrackedByTopic = BTreeMap<Arc<str>, Box<Tracked>>;
 
-fn retain_recorded(group: &Arc<str>, topics: &mut KnownByTopic, records: &GroupRecords) {
+fn retain_recorded(group: &Arc<str>, topics: &mut TrackedByTopic, records: &GroupRecords) {
     topics.retain(|topic, known| {
         let record = own_commits(records, topic, group);
         record.is_some() && record == known.tracker.record()
@@ -80,7 +83,7 @@ fn retain_recorded(group: &Arc<str>, topics: &mut KnownByTopic, records: &GroupR
 /// The offsets that truemirror has committed at the destination, by group and topic.
 #[derive(Debug)]
 pub(super) struct OurOffsets {
-    known: BTreeMap<Arc<str>, KnownByTopic>,
+    known: BTreeMap<Arc<str>, TrackedByTopic>,
     since: Instant,
 }
 
@@ -92,7 +95,7 @@ impl OurOffsets {
         }
     }
 
-    fn of(&self, group: &str, name: &TopicPartition) -> Option<&Known> {
+    fn of(&self, group: &str, name: &TopicPartition) -> Option<&Tracked> {
         Some(self.known.get(group)?.get(&name.topic)?)
     }
 
@@ -104,22 +107,23 @@ impl OurOffsets {
         });
     }
 
-    /// Follows the state topic, for the groups that the round has `found` at the source and `here`.
-    /// Leaves out a topic of a group until its inherited commits are taken over: nothing is
-    /// committed there.
+    /// Starts to track the commits of the round's groups, as the state topic describes them. Leaves
+    /// out a topic of a group until its inherited commits are taken over: nothing is committed
+    /// there.
     pub(super) fn load(
         &mut self,
         records: &GroupRecords,
-        found: &BTreeMap<Arc<str>, Offsets>,
+        at_source: &OffsetsByGroup,
         here: &BTreeMap<Arc<str>, Here>,
     ) {
-        for (group, offsets) in found {
+        for (group, offsets) in at_source {
             if let Some(topics) = self.known.get_mut(group) {
                 retain_recorded(group, topics, records);
             }
             let Some(here) = here.get(group) else {
                 continue;
             };
+
             let mut here = by_topic(&here.offsets);
             for topic in by_topic(offsets).into_keys() {
                 let here = here.remove(&topic).unwrap_or_default();
@@ -131,10 +135,11 @@ impl OurOffsets {
                     Some(record) => !record.limits.is_empty(),
                     None => !here.is_empty() && records.contains_key(&inherited),
                 };
+
                 if !waits {
                     let topics = self.known.entry(Arc::clone(group)).or_default();
                     topics.entry(topic).or_insert_with(|| {
-                        Box::new(Known {
+                        Box::new(Tracked {
                             tracker: Tracker::new(record, &here, self.since.elapsed()),
                             renewed_at: None,
                         })
@@ -147,10 +152,10 @@ impl OurOffsets {
     /// The source's offsets that differ from the destination's, and those that must be renewed.
     pub(super) fn differing(
         &self,
-        found: &BTreeMap<Arc<str>, Offsets>,
+        at_source: &OffsetsByGroup,
         here: &BTreeMap<Arc<str>, Here>,
-    ) -> BTreeMap<Arc<str>, Offsets> {
-        let groups = found.iter().filter_map(|(group, offsets)| {
+    ) -> OffsetsByGroup {
+        let groups = at_source.iter().filter_map(|(group, offsets)| {
             let here = &here.get(group)?.offsets;
             let mut offsets = offsets.clone();
             offsets.retain(|name, committed| {
@@ -166,30 +171,32 @@ impl OurOffsets {
 
     /// The offsets to commit for a group, from its offsets at both clusters. Also counts the
     /// offsets that are higher at the destination because another client committed them.
-    pub(super) fn wanted(
+    pub(super) fn to_commit(
         &self,
         group: &str,
         source: &Offsets,
         here: &Offsets,
         logs: &Logs,
     ) -> (Offsets, u64) {
-        let mut wanted = Offsets::new();
+        let mut commits = Offsets::new();
         let mut ahead = 0;
         for (name, committed) in source {
             let (Some(log), Some(known)) = (logs.get(name), self.of(group, name)) else {
                 continue;
             };
-            let found = here.get(name);
-            let at = found.map(|found| found.offset);
-            let ours = at.filter(|at| known.tracker.has(name.partition, *at));
-            let offset = match offset_verdict(committed.offset, at, ours, log) {
-                OffsetVerdict::Equal => at.unwrap_or(committed.offset),
+
+            let current = here.get(name);
+            let offset_here = current.map(|current| current.offset);
+            let ours = offset_here.filter(|offset| known.tracker.has(name.partition, *offset));
+            let offset = match offset_verdict(committed.offset, offset_here, ours, log) {
+                OffsetVerdict::Equal => offset_here.unwrap_or(committed.offset),
                 OffsetVerdict::Commit { offset, .. } => offset,
                 OffsetVerdict::Ahead => {
                     ahead += 1;
                     continue;
                 }
             };
+
             // Consumers that work in parallel list the finished records in the metadata, counted
             // from the offset. With another offset they would skip records.
             let metadata = if offset == committed.offset {
@@ -198,13 +205,14 @@ impl OurOffsets {
                 "".into()
             };
             let target = Committed { offset, metadata };
+
             // An offset is cut if the destination's log is too short for it. Every round checks a
             // cut offset, and commits it only if it changes or must be renewed.
-            if !known.stands_at(name.partition, offset) || found != Some(&target) {
-                wanted.insert(name.clone(), target);
+            if !known.stands_at(name.partition, offset) || current != Some(&target) {
+                commits.insert(name.clone(), target);
             }
         }
-        (wanted, ahead)
+        (commits, ahead)
     }
 
     /// Takes a group's offsets at the destination, and the commits that will follow. Returns the
@@ -218,6 +226,7 @@ impl OurOffsets {
         let mut here = by_topic(here);
         let mut commits = by_topic(commits);
         let now = self.since.elapsed();
+
         let topics = self.known.get_mut(group).into_iter().flatten();
         let changes = topics.filter_map(|(topic, known)| {
             let here = here.remove(topic).unwrap_or_default();
@@ -229,7 +238,7 @@ impl OurOffsets {
     }
 
     /// Takes a commit that the destination has accepted.
-    pub(super) fn taken(&mut self, group: &str, name: &TopicPartition) {
+    pub(super) fn note_accepted(&mut self, group: &str, name: &TopicPartition) {
         let topics = self.known.get_mut(group);
         let known = topics.and_then(|topics| topics.get_mut(&name.topic));
         if let Some(known) = known.filter(|known| !known.is_fresh()) {
@@ -290,12 +299,12 @@ mod tests {
             let differing = self.ours.differing(&found, &here);
             let logs = [(partition(), log.0..=log.1)].into();
             let offsets = differing.get(&group)?;
-            let (wanted, _) = self.ours.wanted(&group, offsets, &self.here, &logs);
+            let (wanted, _) = self.ours.to_commit(&group, offsets, &self.here, &logs);
             for (key, value) in self.ours.intend(&group, &self.here, &wanted) {
                 self.records.insert(key, value.unwrap());
             }
             let committed = wanted.get(&partition())?.clone();
-            self.ours.taken(&group, &partition());
+            self.ours.note_accepted(&group, &partition());
             self.here.extend(wanted);
             Some(committed)
         }

@@ -16,16 +16,16 @@ use super::offsets::Here;
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
 
-/// By broker: its `wanted` groups with their offsets.
+/// By broker: its selected groups with their offsets.
 pub async fn read_all(
     cluster: &Cluster,
-    wanted: impl Fn(&str) -> bool + Send + Sync,
+    is_selected: impl Fn(&str) -> bool + Send + Sync,
     timeout: Duration,
 ) -> Vec<(BrokerId, Result<BrokerGroups, GroupCallError>)> {
     let brokers: Vec<BrokerId> = cluster.leaders().brokers.keys().copied().collect();
     let requests = brokers.iter().map(async |broker| {
         let connection = cluster.broker(*broker, Lane::Groups).await?;
-        read_groups(&connection, &wanted, timeout).await
+        read_groups(&connection, &is_selected, timeout).await
     });
     let responses = join_all(requests).await;
     brokers.into_iter().zip(responses).collect()
@@ -43,17 +43,19 @@ pub(super) async fn read_destination(
     if groups.is_empty() {
         return here;
     }
+
     let limit = context.request_timeout;
-    let places = match coordinators(&context.destination, groups, limit).await {
-        Ok(places) => places,
+    let located = match coordinators(&context.destination, groups, limit).await {
+        Ok(located) => located,
         Err(error) => {
             stats.unreached("coordinators of groups", &error);
             return here;
         }
     };
+
     let mut by_broker: BTreeMap<BrokerId, Vec<Arc<str>>> = BTreeMap::new();
-    for (group, place) in places {
-        match place {
+    for (group, coordinator) in located {
+        match coordinator {
             Ok(broker) => by_broker.entry(broker).or_default().push(group),
             Err(code) => {
                 let what = format!(
@@ -64,6 +66,7 @@ pub(super) async fn read_destination(
             }
         }
     }
+
     let is_share = |group: &Arc<str>| shares.contains(group);
     let reads = by_broker.iter().map(|(broker, groups)| {
         read_offsets_at(&context.destination, *broker, groups, is_share, limit)
@@ -77,14 +80,15 @@ pub(super) async fn read_destination(
                 continue;
             }
         };
+
         for (group, offsets) in response {
             match offsets {
                 Ok(offsets) => {
-                    let found = Here {
+                    let group_here = Here {
                         coordinator: *broker,
                         offsets,
                     };
-                    here.insert(group, found);
+                    here.insert(group, group_here);
                 }
                 Err(code) => {
                     let what = format!("group {} at the destination", in_prose(&group));

@@ -36,11 +36,17 @@ impl Recorded {
         if changes.is_empty() {
             return Ok(());
         }
+
+        // The coordinator refuses the write if the inherited topics have changed since the read.
         let inherited = inherited_topics(&self.all);
-        let written = (self.states).write_groups(&self.mirror, inherited, changes.clone());
-        if !written.await? {
+        let is_written = self
+            .states
+            .write_groups(&self.mirror, inherited, changes.clone())
+            .await?;
+        if !is_written {
             return Err(Unavailable::Loading);
         }
+
         for (key, value) in changes {
             match value {
                 Some(value) => self.all.insert(key, value),

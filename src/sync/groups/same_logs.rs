@@ -3,6 +3,7 @@
 //! before the owner of the partition has noticed. Must not change a state.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
@@ -45,34 +46,24 @@ impl SameLogs {
         context: &MirrorContext,
         copies: Logs,
     ) -> BTreeMap<TopicPartition, Mismatch> {
-        let source = &context.source;
-        let destination = &context.destination;
-        let until = Instant::now() + ROUND_TIMEOUT;
-        let new = copies.into_iter().filter_map(|(name, log)| {
-            let epoch = source.leader(&name).map(|led| led.1);
-            let known = self.0.get(&name);
-            let is_known = known.is_some_and(|known| epoch.is_none_or(|epoch| epoch == *known));
-            (!is_known).then_some((name, log, epoch))
-        });
-        let compared = stream::iter(new.collect::<Vec<_>>()).map(|(name, log, epoch)| async move {
-            // A timeout polls once, also after its deadline. Thousands of such requests would hold
-            // up the connection.
-            if Instant::now() >= until {
-                return (name, epoch, Some(Mismatch::Unknown));
-            }
-            let range = *log.start()..*log.end();
-            let found = is_at_source(source, destination, &name, range, PARTITION_TIMEOUT);
-            let mismatch = match timeout_at(until, Box::pin(found)).await {
-                Ok(Ok(is_same)) => (!is_same).then_some(Mismatch::Differs),
-                Ok(Err(error)) => {
-                    debug!(partition = %name, error = %chain(&error), "last record of the copy not compared");
-                    Some(Mismatch::Unknown)
-                }
-                Err(_) => Some(Mismatch::Unknown),
-            };
+        let deadline = Instant::now() + ROUND_TIMEOUT;
+        let unchecked: Vec<_> = copies
+            .into_iter()
+            .filter_map(|(name, log)| {
+                let epoch = context.source.leader(&name).map(|(_, epoch)| epoch);
+                let checked_in = self.0.get(&name);
+                let is_checked =
+                    checked_in.is_some_and(|checked| epoch.is_none_or(|epoch| epoch == *checked));
+                (!is_checked).then_some((name, log, epoch))
+            })
+            .collect();
+
+        let compared = stream::iter(unchecked).map(|(name, log, epoch)| async move {
+            let mismatch = compare(context, &name, log, deadline).await;
             (name, epoch, mismatch)
         });
         let compared: Vec<_> = compared.buffer_unordered(AT_ONCE).collect().await;
+
         let mut mismatches = BTreeMap::new();
         for (name, epoch, mismatch) in compared {
             match mismatch {
@@ -86,5 +77,40 @@ impl SameLogs {
     /// Forgets the partitions that do not fit.
     pub(super) fn retain(&mut self, fits: impl Fn(&TopicPartition) -> bool) {
         self.0.retain(|name, _| fits(name));
+    }
+}
+
+/// Compares the last record of a copy with the source. `None` if the source has it.
+async fn compare(
+    context: &MirrorContext,
+    name: &TopicPartition,
+    log: RangeInclusive<i64>,
+    deadline: Instant,
+) -> Option<Mismatch> {
+    // A timeout polls once, also after its deadline. Thousands of such requests would hold up the
+    // connection.
+    if Instant::now() >= deadline {
+        return Some(Mismatch::Unknown);
+    }
+
+    let range = *log.start()..*log.end();
+    let comparison = is_at_source(
+        &context.source,
+        &context.destination,
+        name,
+        range,
+        PARTITION_TIMEOUT,
+    );
+    match timeout_at(deadline, Box::pin(comparison)).await {
+        Ok(Ok(true)) => None,
+        Ok(Ok(false)) => Some(Mismatch::Differs),
+        Ok(Err(error)) => {
+            debug!(
+                partition = %name, error = %chain(&error),
+                "last record of the copy not compared"
+            );
+            Some(Mismatch::Unknown)
+        }
+        Err(_) => Some(Mismatch::Unknown),
     }
 }

@@ -17,7 +17,9 @@ use crate::jobs::RoundError;
 /// The results of one round.
 #[derive(Debug, Default)]
 pub(super) struct RoundStats {
+    /// Groups of the source with offsets in the copied partitions.
     pub(super) groups: usize,
+    /// Groups of a kind whose offsets truemirror does not copy.
     pub(super) others: usize,
     pub(super) committed: u64,
     /// Groups with members at the destination.
@@ -31,8 +33,14 @@ pub(super) struct RoundStats {
     pub(super) failed: u64,
     /// Why a commit waits for a later round, without an error.
     pub(super) deferred: Option<String>,
-    /// The first error as a message, and whether it is retriable.
-    failure: Option<(String, bool)>,
+    /// The first error that is not retriable, or else the first error.
+    failure: Option<Failure>,
+}
+
+#[derive(Debug)]
+struct Failure {
+    message: String,
+    is_retriable: bool,
 }
 
 impl RoundStats {
@@ -58,9 +66,10 @@ impl RoundStats {
     /// it is behind them, it would handle records twice after a switch.
     pub(super) fn has_members(&mut self, group: &str, commits: &Offsets, here: Option<&Here>) {
         self.active += 1;
+
         let behind = commits.iter().find(|(name, commit)| {
-            let known = here.and_then(|here| here.offsets.get(*name));
-            known.is_none_or(|known| known.offset < commit.offset)
+            let current = here.and_then(|here| here.offsets.get(*name));
+            current.is_none_or(|current| current.offset < commit.offset)
         });
         if let Some((name, commit)) = behind {
             self.deferred = Some(format!(
@@ -74,11 +83,14 @@ impl RoundStats {
     }
 
     /// Counts an error. An error that is not retriable is more important.
-    pub(super) fn failed(&mut self, message: String, passes: bool) {
+    pub(super) fn failed(&mut self, message: String, is_retriable: bool) {
         self.failed += 1;
-        let known = self.failure.as_ref();
-        if known.is_none_or(|(_, known)| *known && !passes) {
-            self.failure = Some((message, passes));
+        let earlier = self.failure.as_ref();
+        if earlier.is_none_or(|earlier| earlier.is_retriable && !is_retriable) {
+            self.failure = Some(Failure {
+                message,
+                is_retriable,
+            });
         }
     }
 
@@ -99,8 +111,10 @@ impl RoundStats {
     /// The outcome of the round.
     pub(super) fn outcome(&self) -> Result<(), RoundError> {
         match &self.failure {
-            Some((failure, true)) => Err(RoundError::Passing(failure.clone())),
-            Some((failure, false)) => Err(RoundError::Failed(failure.clone())),
+            Some(failure) if failure.is_retriable => {
+                Err(RoundError::Passing(failure.message.clone()))
+            }
+            Some(failure) => Err(RoundError::Failed(failure.message.clone())),
             None if self.failed > 0 => Err(RoundError::Unreached("groups or logs".to_owned())),
             None => Ok(()),
         }

@@ -8,14 +8,18 @@ use tokio::sync::{mpsc, oneshot};
 use crate::jobs::RoundError;
 
 /// The topics of a switch, and the sender of the result.
-pub(super) type SwitchRound = (BTreeSet<Arc<str>>, oneshot::Sender<Result<(), RoundError>>);
+#[derive(Debug)]
+pub struct SwitchRoundRequest {
+    pub(super) topics: BTreeSet<Arc<str>>,
+    pub(super) done: oneshot::Sender<Result<(), RoundError>>,
+}
 
 /// Requests rounds that succeed only if every commit has arrived.
 #[derive(Clone, Debug)]
-pub struct SwitchRounds(mpsc::Sender<SwitchRound>);
+pub struct SwitchRounds(mpsc::Sender<SwitchRoundRequest>);
 
 impl SwitchRounds {
-    pub fn channel() -> (Self, mpsc::Receiver<SwitchRound>) {
+    pub fn channel() -> (Self, mpsc::Receiver<SwitchRoundRequest>) {
         let (sender, receiver) = mpsc::channel(1);
         (Self(sender), receiver)
     }
@@ -24,7 +28,8 @@ impl SwitchRounds {
     pub async fn copy(&self, topics: BTreeSet<Arc<str>>) -> Result<(), RoundError> {
         let (done, result) = oneshot::channel();
         // If the loop has ended, `done` is dropped.
-        self.0.send((topics, done)).await.ok();
+        self.0.send(SwitchRoundRequest { topics, done }).await.ok();
+
         let ended = |_| Err(RoundError::Passing("the mirror ends".to_owned()));
         result.await.unwrap_or_else(ended)
     }

@@ -80,13 +80,14 @@ impl MirrorContext {
     #[doc(hidden)]
     pub fn has_topic(&self, fits: impl Fn(DesiredState) -> bool) -> bool {
         let model = self.states.model();
-        let Some(found) = self.source.cluster_id() else {
+        let Some(cluster_id) = self.source.cluster_id() else {
             return false;
         };
-        let wanted = self.source_cluster_id.as_ref();
+
+        let configured_id = self.source_cluster_id.as_ref();
         let desired = model.pick_topics(&self.mirror, |topic| Some(topic.desired));
-        model.is_of(&self.mirror, &found)
-            && wanted.is_none_or(|wanted| *wanted == found)
+        model.is_of(&self.mirror, &cluster_id)
+            && configured_id.is_none_or(|configured_id| *configured_id == cluster_id)
             && desired.into_values().any(fits)
     }
 }

@@ -47,14 +47,14 @@ pub struct Jobs {
     metrics: Metrics,
     /// Milliseconds since 1970.
     wall_clock_ms: fn() -> i64,
-    shown: Mutex<BTreeMap<JobName, Shown>>,
+    states: Mutex<BTreeMap<JobName, JobState>>,
     repeats: Mutex<Option<i64>>,
     /// Asks each job for a round now.
     requests: Mutex<BTreeMap<JobName, tokio::sync::mpsc::Sender<rounds::Reply>>>,
 }
 
 #[derive(Debug)]
-struct Shown {
+struct JobState {
     status: JobStatus,
     /// Time of the first failed round since the last success.
     failing_since: Option<Instant>,
@@ -69,7 +69,7 @@ impl Jobs {
             mirror,
             metrics,
             wall_clock_ms,
-            shown: Mutex::default(),
+            states: Mutex::default(),
             repeats: Mutex::default(),
             requests: Mutex::default(),
         }
@@ -77,59 +77,77 @@ impl Jobs {
 
     /// The jobs that this process runs, in the order of their names.
     pub fn view(&self) -> Vec<JobStatus> {
-        let shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
-        shown.values().map(|shown| shown.status.clone()).collect()
+        let states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        states.values().map(|state| state.status.clone()).collect()
     }
 
     /// Records the outcome of a round that began at `begun`. Logs a failure only if it is new, and
     /// then the first success after it.
     pub fn ended(&self, job: JobName, begun: Instant, outcome: Result<(), RoundError>) {
-        let mirror = &*self.mirror;
-        let labels = [mirror, job.name()];
+        let labels = [&*self.mirror, job.name()];
         self.metrics
             .sync_round_seconds
             .with_label_values(&labels)
             .set(begun.elapsed().as_secs_f64());
+
         let now_ms = (self.wall_clock_ms)();
-        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
-        let shown = shown.entry(job).or_insert_with(|| Shown {
+        let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = states.entry(job).or_insert_with(|| JobState {
             status: JobStatus::new(job),
             failing_since: None,
             logged: None,
         });
+
+        match outcome {
+            Ok(()) => self.note_success(job, state, now_ms),
+            Err(error) => self.note_failure(job, state, error),
+        }
+    }
+
+    fn note_success(&self, job: JobName, state: &mut JobState, now_ms: i64) {
+        let mirror = &*self.mirror;
         let (what, done) = job.words();
-        let Err(error) = outcome else {
-            shown.status.last_success_ms = Some(now_ms);
-            shown.status.last_error = None;
-            shown.failing_since = None;
-            if shown.logged.take().is_some() {
-                info!(mirror, "{what} are {done} again");
-            }
-            let seconds = Duration::from_millis(u64::try_from(now_ms).unwrap_or(0));
-            self.metrics
-                .sync_last_success_timestamp_seconds
-                .with_label_values(&labels)
-                .set(seconds.as_secs_f64());
-            return;
-        };
-        self.metrics.sync_failures.with_label_values(&labels).inc();
-        let since = *shown.failing_since.get_or_insert_with(Instant::now);
-        let (error, is_new) = match error {
+
+        state.status.last_success_ms = Some(now_ms);
+        state.status.last_error = None;
+        state.failing_since = None;
+        if state.logged.take().is_some() {
+            info!(mirror, "{what} are {done} again");
+        }
+
+        let seconds = Duration::from_millis(u64::try_from(now_ms).unwrap_or(0));
+        self.metrics
+            .sync_last_success_timestamp_seconds
+            .with_label_values(&[mirror, job.name()])
+            .set(seconds.as_secs_f64());
+    }
+
+    fn note_failure(&self, job: JobName, state: &mut JobState, error: RoundError) {
+        let mirror = &*self.mirror;
+        let (what, done) = job.words();
+        self.metrics
+            .sync_failures
+            .with_label_values(&[mirror, job.name()])
+            .inc();
+
+        let since = *state.failing_since.get_or_insert_with(Instant::now);
+        let (error, is_worth_warning) = match error {
             RoundError::Unreached(error) => {
                 debug!(mirror, error, "a round for {what} waits for a cluster");
                 return;
             }
             RoundError::Said(error) => {
-                shown.logged = Some(error.clone());
+                state.logged = Some(error.clone());
                 (error, false)
             }
             RoundError::Passing(error) => (error, since.elapsed() >= PASSES_WITHIN),
             RoundError::Failed(error) => (error, true),
         };
-        shown.status.last_error = Some(error.clone());
-        if is_new && shown.logged.as_ref() != Some(&error) {
+
+        state.status.last_error = Some(error.clone());
+        if is_worth_warning && state.logged.as_ref() != Some(&error) {
             warn!(mirror, error, "{what} are not {done}: truemirror retries");
-            shown.logged = Some(error);
+            state.logged = Some(error);
         } else {
             debug!(mirror, error, "{what} are not {done}: truemirror retries");
         }
@@ -160,8 +178,8 @@ impl Jobs {
 
     /// Forgets the job, because another process runs it now and shows its outcome.
     pub fn rest(&self, job: JobName) {
-        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
-        if shown.remove(&job).is_some() {
+        let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        if states.remove(&job).is_some() {
             let labels = [&*self.mirror, job.name()];
             for gauge in [
                 &self.metrics.sync_round_seconds,

@@ -29,26 +29,30 @@ pub trait Periodic: Send {
 pub async fn repeat(context: &MirrorContext, mut job: impl Periodic) {
     let mut records = context.states.model().watch();
     let mut loaded = context.states.watch_loaded();
+
     let rounds = async {
         loop {
             records.mark_unchanged();
             loaded.mark_unchanged();
             let pause = job.round().await;
+
             let (Pause::For(least) | Pause::UntilChange(least, _)) = pause;
             if !least.is_zero() {
                 sleep(least).await;
             }
             if let Pause::UntilChange(_, deadline) = pause {
+                let wake_at = deadline.unwrap_or_else(Instant::now);
                 tokio::select! {
                     biased;
                     () = job.changed() => {}
                     Ok(()) = records.changed() => {}
                     Ok(()) = loaded.changed() => {}
-                    () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
+                    () = sleep_until(wake_at), if deadline.is_some() => {}
                 }
             }
         }
     };
+
     tokio::select! {
         biased;
         () = context.stop.cancelled() => {}

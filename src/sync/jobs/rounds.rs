@@ -23,8 +23,8 @@ pub(crate) struct Schedule {
     pub(crate) deadline: Duration,
 }
 
-/// A job that runs in rounds.
-pub(crate) trait Round: Send {
+/// A job whose rounds have outcomes that the status shows.
+pub(crate) trait ReportedJob: Send {
     /// Runs one round. `None` says that there was nothing to do.
     fn round(&mut self) -> impl Future<Output = Option<Result<(), RoundError>>> + Send;
 
@@ -35,11 +35,11 @@ pub(crate) trait Round: Send {
 }
 
 /// Runs rounds of a job until the mirror stops, while this process coordinates the mirror.
-pub(crate) async fn rounds(
+pub(crate) async fn run_rounds(
     context: &MirrorContext,
     job: JobName,
     schedule: Schedule,
-    work: impl Round,
+    work: impl ReportedJob,
 ) {
     let (sender, requests) = mpsc::channel(1);
     context
@@ -48,17 +48,15 @@ pub(crate) async fn rounds(
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .insert(job, sender);
-    repeat(
+
+    let runner = Runner {
         context,
-        Reported {
-            context,
-            job,
-            schedule,
-            work,
-            requests,
-        },
-    )
-    .await;
+        job,
+        schedule,
+        work,
+        requests,
+    };
+    repeat(context, runner).await;
 }
 
 /// Takes the outcome of a requested round.
@@ -69,16 +67,17 @@ impl Jobs {
     /// have failed.
     #[doc(hidden)]
     #[truemirror_host::boxed]
-    #[doc(hidden)]
     pub async fn last_rounds(&self) -> BTreeMap<JobName, RoundError> {
-        let mut failed = BTreeMap::new();
-        // Only the second round removes an ACL.
-        for job in [
+        // ACLs come twice, because only the second round removes an ACL.
+        let jobs = [
             JobName::Acls,
             JobName::Quotas,
             JobName::GroupConfigs,
             JobName::Acls,
-        ] {
+        ];
+
+        let mut failed = BTreeMap::new();
+        for job in jobs {
             let sender = self
                 .requests
                 .lock()
@@ -97,7 +96,8 @@ impl Jobs {
     }
 }
 
-struct Reported<'c, R> {
+/// Runs the rounds of one job, on schedule and on request.
+struct Runner<'c, R> {
     context: &'c MirrorContext,
     job: JobName,
     schedule: Schedule,
@@ -105,7 +105,7 @@ struct Reported<'c, R> {
     requests: mpsc::Receiver<Reply>,
 }
 
-impl<R: Round> Reported<'_, R> {
+impl<R: ReportedJob> Runner<'_, R> {
     async fn run_once(&mut self) -> Result<(), RoundError> {
         let context = self.context;
         let deadline = self.schedule.deadline;
@@ -115,22 +115,26 @@ impl<R: Round> Reported<'_, R> {
             timeout(deadline, self.work.rest()).await.ok();
             return Ok(());
         }
+
         // A model that is read only in part may show a stopped topic as mirrored.
         context.states.model().until_loaded().await;
+
         let late = || RoundError::Failed(format!("the round took longer than {deadline:?}"));
         let begun = Instant::now();
         let outcome = timeout(deadline, self.work.round()).await;
         let Some(outcome) = outcome.unwrap_or_else(|_| Some(Err(late()))) else {
             return Ok(());
         };
+
         context.jobs.ended(self.job, begun, outcome.clone());
         outcome
     }
 }
 
-impl<R: Round> Periodic for Reported<'_, R> {
+impl<R: ReportedJob> Periodic for Runner<'_, R> {
     async fn round(&mut self) -> Pause {
         self.run_once().await.ok();
+
         while let Ok(Some(reply)) = timeout(self.schedule.interval, self.requests.recv()).await {
             // The caller may have given up.
             reply.send(self.run_once().await).ok();

@@ -5,13 +5,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::desired::{TopicIdentity, sight};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{Cluster, ClusterError, TopicMetadata, Topics};
 
-/// True if `found` is the topic that is mirrored under the id `mirrored`.
-pub fn is_same(mirrored: TopicId, found: &TopicMetadata) -> bool {
-    found.error.is_none() && sight(mirrored, Some(found.topic_id), 0) == TopicIdentity::Same
+/// True if `metadata` is the topic that is mirrored under the id `mirrored`.
+pub fn is_same(mirrored: TopicId, metadata: &TopicMetadata) -> bool {
+    metadata.error.is_none() && sight(mirrored, Some(metadata.topic_id), 0) == TopicIdentity::Same
+}
+
+/// The ids of the original and of the copy.
+pub(crate) fn topic_ids(record: &TopicValue) -> BySide<TopicId> {
+    BySide {
+        source: record.source_topic_id,
+        destination: record.destination_topic_id,
+    }
 }
 
 /// Returns those `mirrored` topics, given by name and both ids, that both clusters still have. Call
@@ -22,18 +32,19 @@ pub fn is_same(mirrored: TopicId, found: &TopicMetadata) -> bool {
 pub(crate) async fn unchanged(
     source: &Cluster,
     destination: &Cluster,
-    mirrored: &BTreeMap<Arc<str>, (TopicId, TopicId)>,
+    mirrored: &BTreeMap<Arc<str>, BySide<TopicId>>,
 ) -> Result<BTreeSet<Arc<str>>, ClusterError> {
     let names: Vec<_> = mirrored.keys().cloned().collect();
-    let (there, here) = tokio::try_join!(
+    let (at_source, at_destination) = tokio::try_join!(
         source.refresh(Topics::Named(names.clone())),
         destination.refresh(Topics::Named(names)),
     )?;
+
     let same = mirrored.iter().filter(|(name, ids)| {
-        let there = there.topics.get(*name);
-        let here = here.topics.get(*name);
-        there.is_some_and(|there| is_same(ids.0, there))
-            && here.is_some_and(|here| is_same(ids.1, here))
+        let original = at_source.topics.get(*name);
+        let copy = at_destination.topics.get(*name);
+        original.is_some_and(|original| is_same(ids.source, original))
+            && copy.is_some_and(|copy| is_same(ids.destination, copy))
     });
     Ok(same.map(|(name, _)| Arc::clone(name)).collect())
 }

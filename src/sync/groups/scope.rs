@@ -1,0 +1,84 @@
+//! Chooses the partitions whose committed offsets a round syncs. Must not send a request.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
+use truemirror_domain::types::TopicPartition;
+
+use super::offsets::Copies;
+use crate::jobs::context::MirrorContext;
+
+/// The partitions that a round syncs.
+pub(super) enum Scope {
+    /// All partitions that are mirrored.
+    All,
+    /// The stopped partitions of these topics, before other clients may write to the topics.
+    Stopped(BTreeSet<Arc<str>>),
+    /// The mirrored partitions of these topics, before their switch stops them.
+    Switching(BTreeSet<Arc<str>>),
+}
+
+impl Scope {
+    /// The partitions that are in this scope, by the current state of the mirror.
+    pub(super) fn copies(&self, context: &MirrorContext) -> Copies {
+        let model = context.states.model();
+        let topics = model.pick_topics(&context.mirror, |topic| {
+            Some((topic.desired, topic.destination_topic_id))
+        });
+
+        let mut copies = Copies::new();
+        for (key, value) in model.partitions_of(&context.mirror) {
+            let topic = &key.partition.topic;
+            let (desired, topic_id) = topics.get(topic).copied().unzip();
+            if self.includes(topic, desired, &value) {
+                copies.insert(key.partition, topic_id.unwrap_or_default());
+            }
+        }
+        copies
+    }
+
+    fn includes(
+        &self,
+        topic: &Arc<str>,
+        desired: Option<DesiredState>,
+        partition: &PartitionValue,
+    ) -> bool {
+        match self {
+            Self::All => {
+                receives_records(partition)
+                    && desired.is_none_or(|desired| desired == DesiredState::Mirroring)
+            }
+            Self::Switching(topics) => receives_records(partition) && topics.contains(topic),
+            Self::Stopped(topics) => {
+                topics.contains(topic) && partition.state == PartitionState::Stopped
+            }
+        }
+    }
+
+    /// The offset at which a partition was stopped. Later offsets of the two logs mean different
+    /// records.
+    pub(super) fn stop_offset(
+        &self,
+        context: &MirrorContext,
+        partition: &TopicPartition,
+    ) -> Option<i64> {
+        if !matches!(self, Self::Stopped(_)) {
+            return None;
+        }
+
+        let key = MirrorPartition::new(&context.mirror, &partition.topic, partition.partition);
+        let stop = context.states.model().last_mirror(&key)?;
+        Some(stop.last_mirror_offset).filter(|offset| *offset >= 0)
+    }
+}
+
+fn receives_records(partition: &PartitionValue) -> bool {
+    match partition.state {
+        PartitionState::Mirroring | PartitionState::EpochFencing => true,
+        // A bulk fill copies records in this state.
+        PartitionState::LogTruncation => partition.fill_stage.needs_cleaner(),
+        _ => false,
+    }
+}
