@@ -444,12 +444,12 @@ impl Mirrors {
             takeover: takeover.clone(),
         };
         let interval = mirror.groups.interval;
-        let requests = (last_rounds, for_switches);
         let mut sync_jobs = vec![groups::run(
             context.clone(),
             copied_groups.clone(),
             interval,
-            requests,
+            last_rounds,
+            for_switches,
         )];
         sync_jobs.extend(
             copied_groups.map(|filter| groups::configs::run(context.clone(), filter, interval)),
@@ -487,8 +487,15 @@ impl Mirrors {
         } else {
             sync_jobs.push(quotas::withdraw_claims(context.clone()));
         }
-        let more = (upstream.clone(), mirror.topics.on_unselected);
-        let preparing = topics::run(context, options, more, sets, hold_wanted);
+        let on_unselected = mirror.topics.on_unselected;
+        let preparing = topics::run(
+            context,
+            options,
+            upstream.clone(),
+            on_unselected,
+            sets,
+            hold_wanted,
+        );
         let parts = MirrorParts {
             config: mirror.clone(),
             memory_bytes: Arc::clone(&self.memory_share),

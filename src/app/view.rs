@@ -152,7 +152,9 @@ impl Sources for View {
         let context = self.of(mirror).map(|view| view.lister.context);
         Box::pin(async move {
             match context {
-                Some(context) => left_fences::lift(&context, topics).await,
+                Some(context) => left_fences::lift(&context, topics)
+                    .await
+                    .map_err(|error| error.to_string()),
                 None => Ok(()),
             }
         })

@@ -56,7 +56,15 @@ pub async fn run_topics(
     sets: watch::Sender<Arc<TopicSet>>,
     hold_wanted: mpsc::Receiver<Arc<str>>,
 ) -> Result<(), TopicsError> {
-    topics::run(context, options, Default::default(), sets, hold_wanted).await
+    topics::run(
+        context,
+        options,
+        Upstream::default(),
+        Default::default(),
+        sets,
+        hold_wanted,
+    )
+    .await
 }
 
 /// Copies the ACLs that fit `filter` until the mirror stops.
@@ -71,6 +79,6 @@ pub async fn run_groups(
     interval: Duration,
     wanted: mpsc::Receiver<(Arc<str>, oneshot::Sender<()>)>,
 ) {
-    let requests = (wanted, SwitchRounds::channel().1);
-    groups::run(context, Some(filter), interval, requests).await;
+    let (_, switch_rounds) = SwitchRounds::channel();
+    groups::run(context, Some(filter), interval, wanted, switch_rounds).await;
 }

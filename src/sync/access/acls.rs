@@ -512,7 +512,7 @@ mod tests {
             );
             assert!(is_certainly_not_created(&refusal));
         }
-        let first = stats.first.unwrap();
+        let first = stats.first_refusal.unwrap();
         assert!(
             first.starts_with("cannot create ALLOW READ on TOPIC t"),
             "{first}"

@@ -549,7 +549,7 @@ mod tests {
             message: None,
         };
         let tools = Tools::example(Side::Destination);
-        assert_eq!(refused(&tools, "create", &[]), Ok(()));
+        assert_eq!(fail_if_refused(&tools, "create", &[]), Ok(()));
         for (code, remedy) in [
             (
                 ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
@@ -560,7 +560,7 @@ mod tests {
                 "POLICY_VIOLATION (44) (1 topics)",
             ),
         ] {
-            let logged = refused(&tools, "create", &[(&topic, refusal(code))]);
+            let logged = fail_if_refused(&tools, "create", &[(&topic, refusal(code))]);
             let Err(AclError::Round(RoundError::Failed(message))) = logged else {
                 panic!("{logged:?}");
             };

@@ -384,7 +384,7 @@ impl ConfigCopy {
         held: BTreeMap<Arc<str>, HeldTopic>,
     ) -> Result<Option<String>, String> {
         let names: Vec<Arc<str>> = held.keys().cloned().collect();
-        let mut due = Due::default();
+        let mut due = DueChanges::default();
         for names in names.chunks(TOPICS_AT_ONCE) {
             self.compare_chunk(names, &held, &mut due).await?;
         }

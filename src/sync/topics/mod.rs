@@ -147,12 +147,13 @@ pub enum TopicsError {
 pub async fn run(
     context: MirrorContext,
     options: TopicsOptions,
-    more: (Upstream, OnUnselected),
+    upstream: Upstream,
+    on_unselected: OnUnselected,
     sets: watch::Sender<Arc<TopicSet>>,
     hold_wanted: mpsc::Receiver<Arc<str>>,
 ) -> Result<(), TopicsError> {
     let stop = context.stop.clone();
-    let mut reconciler = TopicReconciler::new(context, options, more, sets);
+    let mut reconciler = TopicReconciler::new(context, options, upstream, on_unselected, sets);
     tokio::select! {
         () = stop.cancelled() => Ok(()),
         error = reconciler.run(hold_wanted) => Err(error),
@@ -190,7 +191,8 @@ impl TopicReconciler {
     fn new(
         mirror: MirrorContext,
         options: TopicsOptions,
-        (upstream, on_unselected): (Upstream, OnUnselected),
+        upstream: Upstream,
+        on_unselected: OnUnselected,
         sets: watch::Sender<Arc<TopicSet>>,
     ) -> Self {
         let context = Arc::new(Context {

@@ -175,8 +175,9 @@ async fn restore_configs(
         let exclude = |key: &str| context.excludes(key);
         *configs = still_to_be_restored(std::mem::take(configs), &effective(&found), exclude);
         let mut refusals = altered.refused.into_iter();
-        if let Some((_, (key, value), refusal)) = refusals.find(|(_, one, _)| configs.contains(one))
-        {
+        if let Some(refused) = refusals.find(|refused| configs.contains(&refused.change)) {
+            let refusal = refused.refusal;
+            let (key, value) = refused.change;
             return Err(StepError::Refused(format!(
                 "the destination refuses {}: {refusal}; have it allow that, or give the key \
                  another value with {} --add-config {}=VALUE, or name it in \

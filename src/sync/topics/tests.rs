@@ -60,7 +60,13 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
         read_only: Arc::new(ReadOnly::new(context.clone(), ReadOnlyPolicy::Detect)),
     };
     (
-        TopicReconciler::new(context, options, Default::default(), sets),
+        TopicReconciler::new(
+            context,
+            options,
+            Upstream::default(),
+            OnUnselected::default(),
+            sets,
+        ),
         shown,
     )
 }
