@@ -12,9 +12,11 @@ pub(crate) enum Admission {
 /// `running` counts the jobs of the same kind. A job needs no room if it `is_first`: no other work
 /// would free memory for it.
 pub(crate) fn admit(running: usize, is_first: bool, has_room: bool) -> Admission {
-    match (running < workers::count(), is_first || has_room) {
-        (false, _) => Admission::NoWorker,
-        (true, false) => Admission::NoMemory,
-        (true, true) => Admission::Granted,
+    if running >= workers::count() {
+        Admission::NoWorker
+    } else if is_first || has_room {
+        Admission::Granted
+    } else {
+        Admission::NoMemory
     }
 }

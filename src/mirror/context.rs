@@ -14,7 +14,7 @@ use truemirror_config::AddedMirrorKeys;
 use truemirror_coordinator::{Handle, Upstream};
 use truemirror_domain::side::Side;
 use truemirror_domain::status::MirrorStatus;
-use truemirror_domain::topics::desired::TopicSet;
+use truemirror_domain::topics::desired::{TopicGate, TopicSet};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::membership::GroupHandle;
@@ -72,6 +72,13 @@ impl std::fmt::Debug for MirrorParts {
     }
 }
 
+/// A cluster and the time limit of one request to it. A request's future owns this value.
+#[derive(Clone, Debug)]
+pub(crate) struct TimedCluster {
+    pub(crate) cluster: Cluster,
+    pub(crate) timeout: Duration,
+}
+
 /// Parts get a shared reference, so only the mirror changes it.
 #[derive(Debug)]
 pub(crate) struct Context {
@@ -108,21 +115,28 @@ impl Context {
         }
     }
 
-    /// The source and the time limit for a request.
-    pub(crate) fn source(&self) -> (Cluster, Duration) {
-        (self.parts.source.clone(), self.parts.request_timeout)
+    pub(crate) fn source(&self) -> TimedCluster {
+        self.cluster(Side::Source)
     }
 
-    /// The destination and the time limit for a request.
-    pub(crate) fn destination(&self) -> (Cluster, Duration) {
-        (self.parts.destination.clone(), self.parts.request_timeout)
+    pub(crate) fn destination(&self) -> TimedCluster {
+        self.cluster(Side::Destination)
     }
 
-    pub(crate) fn cluster(&self, side: Side) -> (Cluster, Duration) {
-        match side {
-            Side::Source => self.source(),
-            Side::Destination => self.destination(),
+    pub(crate) fn cluster(&self, side: Side) -> TimedCluster {
+        let cluster = match side {
+            Side::Source => &self.parts.source,
+            Side::Destination => &self.parts.destination,
+        };
+        TimedCluster {
+            cluster: cluster.clone(),
+            timeout: self.parts.request_timeout,
         }
+    }
+
+    /// Whether `sync` has prepared the topic. `None` if the mirror does not have the topic.
+    pub(crate) fn gate(&self, topic: &str) -> Option<&TopicGate> {
+        self.topics.topics.get(topic).map(|entry| &entry.gate)
     }
 
     /// True if several batches of the source topic may become one batch.

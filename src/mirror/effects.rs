@@ -1,5 +1,5 @@
-//! The outputs of a mirror's parts: requests, timers, and steps for other parts. Must not carry
-//! them out: `mod.rs` does.
+//! The outputs of a mirror's parts: requests, timers, and actions for other parts. Must not carry
+//! them out: `lib.rs` does.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -25,7 +25,7 @@ const FROZEN: Duration = Duration::from_secs(5);
 
 /// Work on one partition that another part does.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum PartitionAction {
     /// Take the next step towards the desired state.
     Reconcile,
     /// Fill a prefix or a gap if the source's log starts above the copy's end, then copy.
@@ -38,7 +38,7 @@ pub(crate) enum Step {
     Release,
     Fetch,
     Append,
-    /// An effect of the append machine that cannot wait for the next step.
+    /// An effect of the append machine that cannot wait for the next action.
     Machine(Effect),
     WriteState,
     HoldConfigs,
@@ -64,7 +64,7 @@ pub(crate) enum Timer {
     Waited(Tag, u64),
     Retry(PartitionKey),
     EndDelay(PartitionKey),
-    /// Gives up the responses of a deposed leader, for this round of the partition.
+    /// Gives up the responses of a deposed leader, if the partition still has this position id.
     OldLeader(PartitionKey, u64),
     Fetch(FetcherKey),
     Append(LaneKey),
@@ -105,13 +105,13 @@ impl Requests {
     }
 }
 
-/// Parts add their effects here. The buffers are used again, so a step allocates nothing.
+/// Parts add their effects here. The buffers are used again, so an action allocates nothing.
 #[derive(Default)]
 pub(crate) struct Effects {
     requests: Requests,
     timers: BinaryHeap<Reverse<(Instant, Timer)>>,
-    /// A stack. The steps from `stacked` on are new, and still in the order of their arrival.
-    steps: Vec<(PartitionKey, Step)>,
+    /// A stack. The actions from `stacked` on are new, and still in the order of their arrival.
+    actions: Vec<(PartitionKey, PartitionAction)>,
     stacked: usize,
     machines: VecDeque<(Tag, Effect)>,
 }
@@ -138,12 +138,17 @@ impl Effects {
         self.timers.push(Reverse((at, timer)));
     }
 
-    pub(crate) fn step(&mut self, key: PartitionKey, step: Step) {
-        self.steps.push((key, step));
+    pub(crate) fn schedule(&mut self, key: PartitionKey, action: PartitionAction) {
+        self.actions.push((key, action));
     }
 
-    pub(crate) fn steps(&mut self, key: PartitionKey, steps: impl IntoIterator<Item = Step>) {
-        self.steps.extend(steps.into_iter().map(|step| (key, step)));
+    pub(crate) fn schedule_all(
+        &mut self,
+        key: PartitionKey,
+        actions: impl IntoIterator<Item = PartitionAction>,
+    ) {
+        self.actions
+            .extend(actions.into_iter().map(|action| (key, action)));
     }
 
     /// Queues an effect of an append machine. All responses that have arrived are handled first.
@@ -158,11 +163,11 @@ impl Effects {
         self.next_timer_at().is_some_and(|at| at.elapsed() > FROZEN)
     }
 
-    /// The steps that a step has added come before its successors, as if they were calls.
-    pub(super) fn next_step(&mut self) -> Option<(PartitionKey, Step)> {
-        self.steps.get_mut(self.stacked..)?.reverse();
-        self.stacked = self.steps.len().saturating_sub(1);
-        self.steps.pop()
+    /// The actions that an action has added come before its successors, as if they were calls.
+    pub(super) fn next_action(&mut self) -> Option<(PartitionKey, PartitionAction)> {
+        self.actions.get_mut(self.stacked..)?.reverse();
+        self.stacked = self.actions.len().saturating_sub(1);
+        self.actions.pop()
     }
 
     pub(super) fn next_machine_effect(&mut self) -> Option<(Tag, Effect)> {
@@ -183,7 +188,9 @@ impl Effects {
     }
 
     pub(super) fn next_due_timer(&mut self, now: Instant) -> Option<Timer> {
-        self.next_timer_at().filter(|at| *at <= now)?;
+        if self.next_timer_at()? > now {
+            return None;
+        }
         self.timers.pop().map(|Reverse((_, timer))| timer)
     }
 
@@ -208,13 +215,13 @@ mod tests {
     fn the_steps_of_a_step_come_before_its_successors() {
         let mut effects = Effects::default();
         let mut order = Vec::new();
-        effects.step(1, Step::Copy);
-        effects.step(4, Step::Copy);
-        while let Some((key, _)) = effects.next_step() {
+        effects.schedule(1, PartitionAction::Copy);
+        effects.schedule(4, PartitionAction::Copy);
+        while let Some((key, _)) = effects.next_action() {
             order.push(key);
             if key == 1 {
-                effects.step(2, Step::Copy);
-                effects.step(3, Step::Copy);
+                effects.schedule(2, PartitionAction::Copy);
+                effects.schedule(3, PartitionAction::Copy);
             }
         }
         assert_eq!(order, [1, 2, 3, 4]);

@@ -6,24 +6,20 @@
 //! stage is removed after the trim, before the first record or STOPPED.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{debug, warn};
-use truemirror_domain::append::{
-    is_of_truemirror, {self},
-};
+use truemirror_domain::append::{self, is_of_truemirror};
 use truemirror_domain::fill::{FillStage, Way};
 use truemirror_domain::partition::{State, Trim};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::topics::desired::{TopicIdentity, sight};
-use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
-use truemirror_kafka::cluster::Cluster;
+
 use truemirror_kafka::consumer_groups::readers::{Readers, reading_groups};
 use truemirror_kafka::records::replica::Replica;
 
-use super::context::Context;
-use super::effects::{Effects, Step};
+use super::context::{Context, TimedCluster};
+use super::effects::{Effects, PartitionAction};
 use super::keys::PartitionKey;
 use super::partition::{OwnEnd, Partition, Partitions, Reader};
 use super::response::Response;
@@ -37,41 +33,52 @@ pub(super) struct Gaps {
 impl Gaps {
     pub(super) fn read_groups(&mut self, cx: &Context, effects: &mut Effects) {
         if !std::mem::replace(&mut self.is_reading, true) {
-            let (cluster, timeout) = cx.destination();
+            let TimedCluster { cluster, timeout } = cx.destination();
             effects.send(async move { Response::Readers(reading_groups(&cluster, timeout).await) });
         }
     }
 
     pub(super) fn groups_read(
         &mut self,
-        found: &Result<Readers, String>,
+        readers: &Result<Readers, String>,
         partitions: &mut Partitions,
         effects: &mut Effects,
     ) {
         self.is_reading = false;
+
         let concerned = partitions
             .sorted()
-            .filter(|one| one.is_at_gap() || one.gap().reader().is_some());
-        let (keys, now): (Vec<_>, _) = (concerned.map(Partition::key).collect(), Instant::now());
+            .filter(|partition| partition.is_at_gap() || partition.gap().reader().is_some());
+
+        let keys: Vec<_> = concerned.map(Partition::key).collect();
+        let now = Instant::now();
+
         partitions.each(&keys, |partition| {
-            let reader = partition.is_at_gap().then(|| match found {
-                Ok(readers) => readers
-                    .get(&partition.name().topic)
-                    .map_or(Reader::Nobody, |group| Reader::Group(group.to_string())),
-                Err(error) => Reader::Unknown(error.clone()),
-            });
+            let reader = partition
+                .is_at_gap()
+                .then(|| reader_of(&partition.name().topic, readers));
             let was_read = partition.gap().reader().is_some_and(is_reading);
             if was_read && reader == Some(Reader::Nobody) && is_mirroring(partition) {
                 // The partitions of a broker share one request for control records, so the rest of
-                // a step can take minutes.
+                // a fill can take minutes.
                 partition.drive(effects, |machine| {
                     machine.end_fill();
                     append::Effect::None
                 });
             }
+
             partition.gap_mut().set_reader(reader, now);
-            effects.step(partition.key(), Step::Append);
+            effects.schedule(partition.key(), PartitionAction::Append);
         });
+    }
+}
+
+fn reader_of(topic: &str, readers: &Result<Readers, String>) -> Reader {
+    match readers {
+        Ok(readers) => readers
+            .get(topic)
+            .map_or(Reader::Nobody, |group| Reader::Group(group.to_string())),
+        Err(error) => Reader::Unknown(error.clone()),
     }
 }
 
@@ -88,22 +95,25 @@ fn is_mirroring(partition: &Partition) -> bool {
 pub(super) fn tick(partition: &Partition, now: Instant, effects: &mut Effects) {
     let gap = partition.gap();
     if gap.reader().is_some_and(is_reading) && gap.is_outdated(now) {
-        effects.step(partition.key(), Step::ReadGroups);
+        effects.schedule(partition.key(), PartitionAction::ReadGroups);
     }
 }
 
-/// True if no control record or empty record may go out now. The next tick asks again.
-pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
+/// Takes the next step towards the fill of a gap with empty records. Returns true if no control
+/// record or empty record may go out now. The next tick asks again.
+pub(crate) fn holds_back(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
     let key = partition.key();
     let stage = partition.fill_stage();
     if partition.state().prefix().is_some() {
         // The source's start may have risen, and the wider gap is recorded first.
         return stage == FillStage::Prefix && partition.recorded().may_lack_gap();
     }
+
     if stage == FillStage::Prefix {
-        effects.step(key, Step::Copy);
+        effects.schedule(key, PartitionAction::Copy);
         return true;
     }
+
     if stage != FillStage::None
         || !is_mirroring(partition)
         || !partition.is_at_gap()
@@ -111,19 +121,22 @@ pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effec
     {
         return false;
     }
-    // The stage may be on its way.
+
+    // The write of the stage may be in flight.
     if !partition.recorded().is_settled() {
         return true;
     }
+
     let gap = partition.gap();
     match gap.reader() {
         Some(reader) if is_reading(reader) => return false,
         Some(_) if !gap.is_outdated(Instant::now()) => {}
         Some(_) | None => {
-            effects.step(key, Step::ReadGroups);
+            effects.schedule(key, PartitionAction::ReadGroups);
             return true;
         }
     }
+
     // The trim of the records in front of the gap shows that the destination will let us remove the
     // empty records.
     let state = partition.state();
@@ -135,7 +148,7 @@ pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effec
         // Empty records must not take the place of records that an election loses.
         Trim::Idle if !partition.is_replicated() => {}
         Trim::Idle if is_trimmed => partition.write_fill_stage(FillStage::Prefix, cx, effects),
-        Trim::Idle => effects.step(key, Step::Trim),
+        Trim::Idle => effects.schedule(key, PartitionAction::Trim),
     }
     true
 }
@@ -148,11 +161,12 @@ pub(super) fn finish(partition: &mut Partition, cx: &Context, effects: &mut Effe
     {
         return;
     }
+
     let logs = partition.logs();
     if logs.destination_start >= logs.source_start {
         partition.write_fill_stage(FillStage::None, cx, effects);
     } else {
-        effects.step(partition.key(), Step::Begin);
+        effects.schedule(partition.key(), PartitionAction::Begin);
     }
 }
 
@@ -163,15 +177,17 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
     let Some(end) = partition.stopped_in_gap() else {
         return;
     };
+
     let name = partition.name().clone();
     let record = cx.parts.states.model().topic(&cx.name, &name.topic);
-    let mirrored = record.unwrap_or_default().destination_topic_id;
+    let mirrored_id = record.unwrap_or_default().destination_topic_id;
     let topic_id = cx.parts.destination.leaders().topic_id(&name.topic);
-    if sight(mirrored, Some(topic_id), 0) != TopicIdentity::Same {
+    if sight(mirrored_id, Some(topic_id), 0) != TopicIdentity::Same {
         // The empty records are gone with their topic.
         partition.gap_mut().set_own_end(OwnEnd::Unread);
         return partition.write_fill_stage(FillStage::None, cx, effects);
     }
+
     match (partition.gap().own_end(), partition.destination().broker()) {
         (OwnEnd::Found { log_end, .. }, _) if log_end == end => {
             if partition.start_after_gap().is_none() {
@@ -183,10 +199,21 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
             partition.gap_mut().set_own_end(OwnEnd::Reading);
             let range = partition.recorded().value().adopted_below.max(0)..end;
             let key = partition.key();
-            let (cluster, timeout) = cx.destination();
+            let TimedCluster { cluster, timeout } = cx.destination();
             effects.send(async move {
-                let found = own_end(&cluster, &name, topic_id, broker, range, timeout).await;
-                Response::OwnEnd(key, end, found)
+                let replica = Replica {
+                    cluster: &cluster,
+                    partition: &name,
+                    topic_id,
+                    broker,
+                    timeout,
+                };
+                let own_end = find_own_end(replica, range).await;
+                Response::OwnEnd {
+                    key,
+                    log_end: end,
+                    own_end,
+                }
             });
         }
     }
@@ -194,21 +221,7 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
 
 /// The offset of the first batch of another producer, or the end of the range. Clients may have
 /// failed over while no process ran, and the trim must not remove their records.
-async fn own_end(
-    cluster: &Cluster,
-    partition: &TopicPartition,
-    topic_id: TopicId,
-    broker: BrokerId,
-    range: Range<i64>,
-    timeout: Duration,
-) -> Result<i64, String> {
-    let replica = Replica {
-        cluster,
-        partition,
-        topic_id,
-        broker,
-        timeout,
-    };
+async fn find_own_end(replica: Replica<'_>, range: Range<i64>) -> Result<i64, String> {
     let mut position = range.start;
     while position < range.end {
         let (batches, next) = replica.read(position).await?;
@@ -223,30 +236,42 @@ async fn own_end(
 
 pub(super) fn own_end_read(
     partitions: &mut Partitions,
-    (key, log_end): (PartitionKey, i64),
-    found: Result<i64, String>,
+    key: PartitionKey,
+    log_end: i64,
+    response: Result<i64, String>,
     cx: &Context,
     effects: &mut Effects,
 ) {
     let Some(partition) = partitions.get_mut(key) else {
         return;
     };
+
     let name = partition.name();
-    let own_end = match found {
+    let own_end = match response {
         Ok(offset) => {
             if offset < log_end {
                 warn!(
-                    mirror = %cx.name, topic = %name.topic, partition = name.partition, offset,
-                    "another producer has written to the copy while truemirror filled a gap: the stop keeps the log from this offset on, \
-                     and consumers may see empty records there"
+                    mirror = %cx.name,
+                    topic = %name.topic,
+                    partition = name.partition,
+                    offset,
+                    "another producer has written to the copy while truemirror filled a gap: the \
+                     stop keeps the log from this offset on, and consumers may see empty records \
+                     there"
                 );
             }
-            effects.steps(key, [Step::Trim, Step::Advance]);
+            effects.schedule_all(key, [PartitionAction::Trim, PartitionAction::Advance]);
             OwnEnd::Found { log_end, offset }
         }
         // The next tick reads again.
         Err(error) => {
-            debug!(mirror = %cx.name, topic = %name.topic, partition = name.partition, error, "the empty records of a gap are read later");
+            debug!(
+                mirror = %cx.name,
+                topic = %name.topic,
+                partition = name.partition,
+                error,
+                "the empty records of a gap are read later"
+            );
             cx.parts.destination.request_refresh();
             OwnEnd::Unread
         }

@@ -2,7 +2,8 @@
 //! the decisions of `domain`. Must not know HTTP or the command line.
 //!
 //! ```text
-//! source leader --Fetch--> fetcher --batches--> plan --> queue --> append machine --> lane --Produce--> destination leader
+//! source leader --Fetch--> fetcher --batches--> plan --> queue
+//!     --> append machine --> lane --Produce--> destination leader
 //! ```
 //!
 //! One task for each mirror owns all of its partitions. It never waits for a single broker: each
@@ -12,7 +13,7 @@
 //! (`host::workers`) decompress and compress.
 //!
 //! Each part owns its state, gets the partitions as an argument, and adds its requests, timers and
-//! steps to `Effects`. No part calls another part: this file routes.
+//! actions to `Effects`. No part calls another part: this file routes.
 
 mod admission;
 mod append;
@@ -51,7 +52,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use truemirror_config::AddedMirrorKeys;
 use truemirror_coordinator::Upstream;
-use truemirror_domain::append::{AppendMachine, Effect, PRODUCER_EXPIRATION};
+use truemirror_domain::append::{AppendMachine, Effect, EndRead, PRODUCER_EXPIRATION};
 use truemirror_domain::partition::{Event, State};
 use truemirror_domain::side::Side;
 
@@ -62,13 +63,13 @@ use self::compare::{Aligner, Verifier};
 use self::config_holds::ConfigHolds;
 use self::context::Context;
 pub use self::context::MirrorParts;
-use self::effects::{Effects, Step, TICK, Timer};
+use self::effects::{Effects, PartitionAction, TICK, Timer};
 use self::fetch::Fetchers;
 use self::gaps::Gaps;
 use self::keys::{PartitionKey, Tag};
 use self::memory::Memory;
 use self::partition::Partitions;
-use self::response::{PartitionResponse, Response};
+use self::response::{PartitionResponse, Response, Written};
 use self::retention::Retention;
 use self::state_reader::StateReader;
 use self::state_writer::StateWriter;
@@ -80,8 +81,8 @@ use self::takeovers::Takeovers;
 /// the next start reads the destination's log.
 const END_GRACE: Duration = Duration::from_millis(2_500);
 
-/// The same for a takeover. The clients of its partitions would otherwise wait until the session of
-/// this broker ends.
+/// Replaces [`END_GRACE`] during a takeover. The clients of its partitions would otherwise wait
+/// until the session of this broker ends.
 pub const TAKEOVER_GRACE: Duration = Duration::from_secs(10);
 
 /// Runs the data path of one mirror until it is stopped. Then it awaits the responses in flight.
@@ -96,6 +97,7 @@ struct Mirror {
     partitions: Partitions,
     memory: Memory,
     changes: Changes,
+
     // The parts.
     fetchers: Fetchers,
     appenders: Appenders,
@@ -118,6 +120,7 @@ struct Mirror {
 impl Mirror {
     fn new(parts: MirrorParts, added: AddedMirrorKeys, upstream: Upstream) -> Self {
         let cx = Context::new(parts, added, upstream);
+
         let mut effects = Effects::default();
         for timer in [
             Timer::Tick,
@@ -130,6 +133,7 @@ impl Mirror {
         ] {
             effects.wake_at(cx.started_at, timer);
         }
+
         let fetchers = Fetchers::new(&cx);
         let appenders = Appenders::new(&cx);
         Self {
@@ -159,29 +163,25 @@ impl Mirror {
 
     async fn run(&mut self) {
         let stop = self.cx.parts.stop.clone();
-        let mut ended_at = None;
-        let mut topics_at = Instant::now();
-        // Both stay registered from one response to the next.
+        let mut ending_since = None;
+        let mut next_assignment_at = Instant::now();
+
+        // Both futures stay registered from one response to the next.
         let mut stopped = pin!(stop.cancelled());
-        let mut timer = pin!(sleep_until(topics_at));
+        let mut timer = pin!(sleep_until(next_assignment_at));
+
         loop {
             self.work();
             if self.cx.is_ending {
                 // The partitions of a takeover withdraw, so that their brokers get them back at
                 // once.
                 self.advance_takeovers();
-                let waited = ended_at.get_or_insert_with(Instant::now).elapsed();
-                let grace = if self.takeovers.leads() {
-                    TAKEOVER_GRACE
-                } else {
-                    END_GRACE
-                };
-                if self.appenders.in_flight() == 0 && !self.takeovers.is_running()
-                    || waited >= grace
-                {
+                let waited = ending_since.get_or_insert_with(Instant::now).elapsed();
+                if self.may_end(waited) {
                     break;
                 }
             }
+
             let wake_at = self
                 .effects
                 .next_timer_at()
@@ -189,43 +189,64 @@ impl Mirror {
             if timer.deadline() != wake_at {
                 timer.as_mut().reset(wake_at);
             }
+
             tokio::select! {
                 biased;
                 () = &mut stopped, if !self.cx.is_ending => self.cx.is_ending = true,
-                Some(response) = self.effects.next_response() => {
-                    self.handle(response);
-                    // More responses may be there already. One round of sending then serves them
-                    // all.
-                    while let Some(Some(response)) = self.effects.next_response().now_or_never() {
-                        self.handle(response);
+                Some(response) = self.effects.next_response() => self.handle_arrived(response),
+                changed = self.cx.parts.topics.changed(),
+                    if !self.cx.is_ending && next_assignment_at <= Instant::now() =>
+                {
+                    match changed {
+                        Ok(()) => next_assignment_at = self.assign_changed_topics(),
+                        Err(_) => self.cx.is_ending = true,
                     }
                 }
-                changed = self.cx.parts.topics.changed(), if !self.cx.is_ending && topics_at <= Instant::now() => match changed {
-                    Ok(()) => {
-                        let begun = Instant::now();
-                        self.assign();
-                        // An assignment reads all partitions. Topics that come in a burst share an
-                        // assignment.
-                        topics_at = Instant::now() + begun.elapsed() * 10;
-                        self.effects.wake_at(topics_at, Timer::Topics);
-                    }
-                    Err(_) => self.cx.is_ending = true,
-                },
-                // Each created topic changes the leaders too.
-                Ok(()) = self.changes.destination_leaders.changed(), if topics_at <= Instant::now() => self.follow_destination_leaders(),
+                // Each created topic changes the leaders too, so they wait for the same time.
+                Ok(()) = self.changes.destination_leaders.changed(),
+                    if next_assignment_at <= Instant::now() => self.follow_destination_leaders(),
                 Ok(()) = self.changes.source_leaders.changed() => self.follow_source_leaders(),
                 Ok(()) = self.changes.membership.changed() => self.assign(),
-                Ok(()) = self.changes.states.changed(), if !self.state_reader.has_timer() => self.state_reader.schedule(&mut self.effects),
+                Ok(()) = self.changes.states.changed(), if !self.state_reader.has_timer() => {
+                    self.state_reader.schedule(&mut self.effects);
+                }
                 () = &mut timer => self.fire_timers(),
             }
         }
+
+        self.report_end();
+    }
+
+    /// True if an ending mirror has nothing left to await, or has `waited` long enough.
+    fn may_end(&self, waited: Duration) -> bool {
+        let grace = if self.takeovers.leads() {
+            TAKEOVER_GRACE
+        } else {
+            END_GRACE
+        };
+        let is_drained = self.appenders.in_flight() == 0 && !self.takeovers.is_running();
+        is_drained || waited >= grace
+    }
+
+    fn report_end(&mut self) {
         self.reporter.report_memory(0, &self.cx);
+
         if self.takeovers.leads() {
-            warn!(mirror = %self.cx.name, "mirror ended during a takeover; the next start gives the partitions back to their brokers");
+            warn!(
+                mirror = %self.cx.name,
+                "mirror ended during a takeover; the next start gives the partitions back to \
+                 their brokers"
+            );
         }
+
         let unanswered = self.appenders.in_flight();
         if unanswered > 0 {
-            warn!(mirror = %self.cx.name, unanswered, "mirror ended with unanswered appends; the next start continues at the end of the copy");
+            warn!(
+                mirror = %self.cx.name,
+                unanswered,
+                "mirror ended with unanswered appends; the next start continues at the end of the \
+                 copy"
+            );
         }
     }
 
@@ -235,10 +256,12 @@ impl Mirror {
         loop {
             while let Some((tag, effect)) = self.effects.next_machine_effect() {
                 if self.partitions.current(tag).is_some() {
-                    self.effects.step(tag.key, Step::Machine(effect));
-                    self.take_steps();
+                    self.effects
+                        .schedule(tag.key, PartitionAction::Machine(effect));
+                    self.run_actions();
                 }
             }
+
             let Self {
                 cx,
                 effects,
@@ -254,7 +277,8 @@ impl Mirror {
             self.bulks.send(partitions, cx, effects);
             self.appenders.send(partitions, memory, cx, effects);
             self.fetchers.send(partitions, memory, cx, effects);
-            self.take_steps();
+
+            self.run_actions();
             // An append can find a lost connection, which leads to more work.
             if !self.effects.has_machine_effects() {
                 return;
@@ -268,18 +292,32 @@ impl Mirror {
         }
     }
 
+    /// Returns the earliest time for the next change of the topics. An assignment reads all
+    /// partitions, so topics that come in a burst should share one.
+    fn assign_changed_topics(&mut self) -> Instant {
+        let begun_at = Instant::now();
+        self.assign();
+
+        let next_assignment_at = Instant::now() + begun_at.elapsed() * 10;
+        self.effects.wake_at(next_assignment_at, Timer::Topics);
+        next_assignment_at
+    }
+
     /// Takes the current topics and the current membership.
     fn assign(&mut self) {
         self.cx.topics = Arc::clone(&self.cx.parts.topics.borrow_and_update());
         let membership = Arc::clone(&self.changes.membership.borrow_and_update());
         self.cx.members.update(&membership);
+
         if self.cx.ownership.renew(&membership) {
             self.partitions.reset();
         }
+
         self.config_holds.update(&self.cx.topics);
         self.partitions
             .assign(&membership, &self.cx, &mut self.effects);
-        self.take_steps();
+        self.run_actions();
+
         self.follow_destination_leaders();
         self.read_states();
     }
@@ -300,7 +338,7 @@ impl Mirror {
     fn read_states(&mut self) {
         self.state_reader
             .read(&mut self.partitions, &self.cx, &mut self.effects);
-        self.take_steps();
+        self.run_actions();
     }
 
     fn advance_takeovers(&mut self) {
@@ -310,18 +348,18 @@ impl Mirror {
             &self.cx,
             &mut self.effects,
         );
-        self.take_steps();
+        self.run_actions();
     }
 
-    // ---- steps
+    // ---- actions
 
-    fn take_steps(&mut self) {
-        while let Some((key, step)) = self.effects.next_step() {
-            self.take_step(key, step);
+    fn run_actions(&mut self) {
+        while let Some((key, action)) = self.effects.next_action() {
+            self.run_action(key, action);
         }
     }
 
-    fn take_step(&mut self, key: PartitionKey, step: Step) {
+    fn run_action(&mut self, key: PartitionKey, action: PartitionAction) {
         let Self {
             cx,
             effects,
@@ -331,19 +369,20 @@ impl Mirror {
         let Some(partition) = partitions.get_mut(key) else {
             return;
         };
-        match step {
-            Step::Reconcile => partition.on(Event::Reconcile, cx, effects),
-            Step::Begin => retention::begin(partition, cx, effects),
-            Step::Copy => {
+
+        match action {
+            PartitionAction::Reconcile => partition.on(Event::Reconcile, cx, effects),
+            PartitionAction::Begin => retention::begin(partition, cx, effects),
+            PartitionAction::Copy => {
                 gaps::finish(partition, cx, effects);
                 partition.consider_bulk(cx);
                 partition.on(Event::Copy, cx, effects);
             }
-            Step::Advance => match partition.state() {
+            PartitionAction::Advance => match partition.state() {
                 State::Stopping { .. } => {
                     gaps::advance_stop(partition, cx, effects);
-                    let inputs =
-                        stop::inputs(partition, self.fetchers.is_in_backlog(partition), cx);
+                    let is_in_backlog = self.fetchers.is_in_backlog(partition);
+                    let inputs = stop::inputs(partition, is_in_backlog, cx);
                     partition.on(Event::StopStep(inputs), cx, effects);
                 }
                 State::Draining { .. } if partition.is_drained() => {
@@ -351,30 +390,34 @@ impl Mirror {
                 }
                 _ => {}
             },
-            Step::FailIfBlocked => partition.fail_if_blocked(cx, effects),
-            Step::Release => {
-                let round = self.changes.membership.borrow().round;
-                partitions.release(key, round, cx);
+            PartitionAction::FailIfBlocked => partition.fail_if_blocked(cx, effects),
+            PartitionAction::Release => {
+                let rebalance = self.changes.membership.borrow().round;
+                partitions.release(key, rebalance, cx);
             }
-            Step::Fetch => {
+            PartitionAction::Fetch => {
                 if !self.fetchers.wake_for(partition) {
                     self.follow_source_leaders();
                 }
             }
-            Step::Append => {
+            PartitionAction::Append => {
                 self.bulks.advance(partition, cx, effects);
                 self.appenders.list(partition, cx);
             }
-            Step::WriteState => self.state_writer.wake(key),
-            Step::HoldConfigs => self.config_holds.request(&partition.name().topic, cx),
-            Step::AllowHoldAgain => self.config_holds.forget(&partition.name().topic),
-            Step::ReadGroups => self.gaps.read_groups(cx, effects),
-            Step::ReadWatermark => self.reads.read_watermarks(partitions, &[key], cx, effects),
-            Step::Trim => retention::trim(partitions, &[key], cx, effects),
-            Step::Takeover => self.takeovers.queue(key, effects),
-            Step::ReadSourceEnds => self.stops.read_source_ends(partition, cx),
-            Step::ReadUndecided(range) => stop::read_undecided(partition, range, cx, effects),
-            Step::Machine(effect) => match effect {
+            PartitionAction::WriteState => self.state_writer.wake(key),
+            PartitionAction::HoldConfigs => self.config_holds.request(&partition.name().topic, cx),
+            PartitionAction::AllowHoldAgain => self.config_holds.forget(&partition.name().topic),
+            PartitionAction::ReadGroups => self.gaps.read_groups(cx, effects),
+            PartitionAction::ReadWatermark => {
+                self.reads.read_watermarks(partitions, &[key], cx, effects)
+            }
+            PartitionAction::Trim => retention::trim(partitions, &[key], cx, effects),
+            PartitionAction::Takeover => self.takeovers.queue(key, effects),
+            PartitionAction::ReadSourceEnds => self.stops.read_source_ends(partition, cx),
+            PartitionAction::ReadUndecided(range) => {
+                stop::read_undecided(partition, range, cx, effects)
+            }
+            PartitionAction::Machine(effect) => match effect {
                 Effect::None => {}
                 Effect::ReadEnd => self.reads.queue(partition, &effect, cx, effects),
                 Effect::ReadProducer => {
@@ -411,6 +454,14 @@ impl Mirror {
 
     // ---- responses
 
+    /// Handles all responses that have arrived, so that the next requests serve them together.
+    fn handle_arrived(&mut self, first: Response) {
+        self.handle(first);
+        while let Some(Some(response)) = self.effects.next_response().now_or_never() {
+            self.handle(response);
+        }
+    }
+
     fn handle(&mut self, response: Response) {
         let Self {
             cx,
@@ -418,10 +469,11 @@ impl Mirror {
             partitions,
             ..
         } = self;
+
         match response {
             Response::Fetched(end) => {
                 if let Some(records) = self.fetchers.ended(*end, partitions, cx, effects) {
-                    self.take_steps();
+                    self.run_actions();
                     let partitions = &mut self.partitions;
                     let memory = &mut self.memory;
                     self.fetchers
@@ -445,67 +497,80 @@ impl Mirror {
                 .appenders
                 .connected(lane, connection, partitions, cx, effects),
             Response::Pinged(lane, took) => self.appenders.pinged(lane, took),
-            Response::Others(response) => self.appenders.looked(response, cx),
+            Response::Others(response) => self.appenders.others_read(response, cx),
             Response::LogEnds(ends) => {
                 for (tag, end) in ends {
-                    let partition = self.partitions.get_mut(tag.key);
-                    let end =
-                        partition.and_then(|one| append::log_end_read(one, end, &mut self.effects));
-                    self.take_steps();
-                    self.drive(tag, |machine| match end {
-                        Some(end) => machine.end_read(end),
-                        None => machine.read_failed(),
-                    });
+                    self.log_end_read(tag, end);
                 }
             }
-            Response::Watermarks(broker, found) => {
+            Response::Watermarks(broker, watermarks) => {
                 self.reads
-                    .watermarks_read(broker, &found, partitions, effects);
-                self.take_steps();
-                let keys: Vec<_> = found.iter().map(|(tag, _)| tag.key).collect();
+                    .watermarks_read(broker, &watermarks, partitions, effects);
+                self.run_actions();
+                let keys: Vec<_> = watermarks.iter().map(|(tag, _)| tag.key).collect();
                 retention::trim(&mut self.partitions, &keys, &self.cx, &mut self.effects);
             }
             Response::Filled(lane, responses) => self
                 .markers
                 .filled(lane, responses, partitions, cx, effects),
-            Response::Aligned(pair, tag, alignment) => {
-                self.aligner
-                    .aligned(pair, partitions.current(tag), alignment, cx, effects)
-            }
-            Response::Verified(tag, offsets, report) => self
+            Response::Aligned {
+                pair,
+                tag,
+                alignment,
+            } => self
+                .aligner
+                .aligned(pair, partitions.current(tag), alignment, cx, effects),
+            Response::Verified {
+                tag,
+                offsets,
+                report,
+            } => self
                 .verifier
                 .verified(partitions, tag, offsets, report, cx, effects),
             Response::Written(responses) => {
-                for (key, write, response) in responses {
+                for Written {
+                    key,
+                    write,
+                    response,
+                } in responses
+                {
                     if let Some(partition) = partitions.get_mut(key) {
                         self.state_writer
                             .written(partition, write, response, cx, effects);
                     }
                 }
             }
-            Response::StateRead(key, found) => {
+            Response::StateRead(key, state) => {
                 if let Some(partition) = partitions.get_mut(key) {
-                    self.state_writer.state_read(partition, found, cx, effects);
+                    self.state_writer.state_read(partition, state, cx, effects);
                 }
             }
             Response::StopEnds(responses) => {
                 stop::source_ends_read(partitions, responses, cx, effects)
             }
             Response::EpochEnds(ends) => stop::epoch_ends_read(partitions, ends),
-            Response::RestingEnds(source, destination) => {
-                status::resting_ends_read(partitions, &source, &destination, effects)
-            }
-            Response::Readers(found) => self.gaps.groups_read(&found, partitions, effects),
+            Response::RestingEnds {
+                source_ends,
+                destination_high_watermarks,
+            } => status::resting_ends_read(
+                partitions,
+                &source_ends,
+                &destination_high_watermarks,
+                effects,
+            ),
+            Response::Readers(readers) => self.gaps.groups_read(&readers, partitions, effects),
             Response::ShareGroups(search) => {
                 effects.wake_in(search.pause(), Timer::ShareGroups(search.side));
                 cx.shared_topics.add(search, &cx.name);
             }
-            Response::OwnEnd(key, end, found) => {
-                gaps::own_end_read(partitions, (key, end), found, cx, effects)
-            }
+            Response::OwnEnd {
+                key,
+                log_end,
+                own_end,
+            } => gaps::own_end_read(partitions, key, log_end, own_end, cx, effects),
             Response::Bulk(response) => self.bulks.responded(response, partitions, cx, effects),
-            Response::ProducerExpiration(found) => {
-                cx.producer_expiration = Some(found.unwrap_or(PRODUCER_EXPIRATION));
+            Response::ProducerExpiration(expiration) => {
+                cx.producer_expiration = Some(expiration.unwrap_or(PRODUCER_EXPIRATION));
                 self.read_states();
             }
             Response::TakeoverEnded(outcomes) => {
@@ -518,7 +583,19 @@ impl Mirror {
                 }
             }
         }
-        self.take_steps();
+        self.run_actions();
+    }
+
+    fn log_end_read(&mut self, tag: Tag, response: Option<EndRead>) {
+        let partition = self.partitions.get_mut(tag.key);
+        let end = partition
+            .and_then(|partition| append::log_end_read(partition, response, &mut self.effects));
+        self.run_actions();
+
+        self.drive(tag, |machine| match end {
+            Some(end) => machine.end_read(end),
+            None => machine.read_failed(),
+        });
     }
 
     fn handle_for_partition(&mut self, tag: Tag, response: PartitionResponse) {
@@ -531,6 +608,7 @@ impl Mirror {
         let Some(partition) = partitions.current(tag) else {
             return;
         };
+
         match response {
             PartitionResponse::Producer(Some(entry)) => {
                 partition.drive(effects, |machine| machine.producer_read(entry))
@@ -550,7 +628,10 @@ impl Mirror {
             }
             PartitionResponse::UnfetchedEnds(ends) => status::unfetched_ends_read(partition, ends),
             PartitionResponse::Hole(hole) => fetch::hole_read(partition, hole, effects),
-            PartitionResponse::Bounds(log) => retention::bounds_read(partition, log, cx, effects),
+            PartitionResponse::Bounds {
+                start,
+                high_watermark,
+            } => retention::bounds_read(partition, start, high_watermark, cx, effects),
             PartitionResponse::Starts {
                 destination,
                 source,
@@ -558,11 +639,11 @@ impl Mirror {
             PartitionResponse::Trimmed(outcome) => {
                 self.retention.trimmed(partition, outcome, cx, effects)
             }
-            PartitionResponse::OpenTransaction(found) => {
-                status::open_transaction_read(partition, found, cx, effects)
+            PartitionResponse::OpenTransaction(transaction) => {
+                status::open_transaction_read(partition, transaction, cx, effects)
             }
-            PartitionResponse::Undecided(found) => {
-                stop::undecided_read(partition, found, cx, effects)
+            PartitionResponse::Undecided(undecided) => {
+                stop::undecided_read(partition, undecided, cx, effects)
             }
         }
     }
@@ -574,7 +655,7 @@ impl Mirror {
         let now = Instant::now();
         while let Some(timer) = self.effects.next_due_timer(now) {
             self.fire(timer, now);
-            self.take_steps();
+            self.run_actions();
         }
     }
 
@@ -585,6 +666,7 @@ impl Mirror {
             partitions,
             ..
         } = self;
+
         match timer {
             Timer::Tick => {
                 effects.wake_in(TICK, timer);
@@ -609,10 +691,11 @@ impl Mirror {
                 partitions.each(&[key], |partition| {
                     partition.source_mut().set_delayed(false)
                 });
-                effects.step(key, Step::Fetch);
+                effects.schedule(key, PartitionAction::Fetch);
             }
-            Timer::OldLeader(key, round) => {
-                if let Some(partition) = partitions.get_mut(key).filter(|one| one.round() == round)
+            Timer::OldLeader(key, position_id) => {
+                if let Some(partition) = partitions.get_mut(key)
+                    && partition.position_id() == position_id
                 {
                     append::give_up_responses(partition, effects);
                 }
@@ -620,10 +703,8 @@ impl Mirror {
             Timer::Fetch(key) => self.fetchers.wake(key),
             Timer::Append(key) => self.appenders.wake(key),
             Timer::ProducerExpiration => {
-                effects.send(
-                    append::read_producer_expiration(cx.destination())
-                        .map(Response::ProducerExpiration),
-                );
+                let request = append::read_producer_expiration(cx.destination());
+                effects.send(request.map(Response::ProducerExpiration));
             }
             // The next pass of the loop takes the topics.
             Timer::Topics => {}
@@ -649,7 +730,7 @@ impl Mirror {
         }
     }
 
-    /// Repeats the steps for which no response comes.
+    /// Repeats the actions that no response triggers.
     fn tick(&mut self, now: Instant) {
         let Self {
             cx,
@@ -657,41 +738,52 @@ impl Mirror {
             partitions,
             ..
         } = self;
-        let busy = partitions.iter().filter(|one| !one.is_idle());
-        let keys: &[_] = &busy.map(|one| one.key()).collect::<Vec<_>>();
+
+        let busy = partitions.iter().filter(|partition| !partition.is_idle());
+        let keys: &[_] = &busy.map(|partition| partition.key()).collect::<Vec<_>>();
+
         partitions.each(keys, |partition| {
             partition.free_stalled_queue(now);
             gaps::tick(partition, now, effects);
             let unconfirmed_since = partition.source().unconfirmed_since();
             partition.on(Event::SourceLeader { unconfirmed_since }, cx, effects);
-            // The process may not have been allowed to fill them before.
+            // The process may not have been allowed to fill the hole or the prefix before.
             if partition.queue().next_hole().is_some() || partition.state().prefix().is_some() {
-                effects.step(partition.key(), Step::Append);
+                effects.schedule(partition.key(), PartitionAction::Append);
             }
         });
+
         self.bulks.tick(partitions, keys, cx, effects);
         self.appenders.encoder().drop_unused(partitions);
+
         // Memory may have been freed without a response, or a partition given up.
         self.fetchers.wake_all();
         // The lease may have returned.
         self.appenders.wake_waiting();
+
         self.reads.read_watermarks(partitions, keys, cx, effects);
         retention::trim(partitions, keys, cx, effects);
+
         self.open_transactions
             .check(partitions, keys, now, cx, effects);
+
         for partition in partitions.among(keys) {
             match partition.state() {
                 // The queue to `sync` was full, or the topic came late.
-                State::Aligning { .. } => effects.step(partition.key(), Step::Copy),
+                State::Aligning { .. } => effects.schedule(partition.key(), PartitionAction::Copy),
                 // A machine gives up a response that never comes, and then may compare its log for
                 // as long as the source is away.
-                state if state.goes_on() => effects.step(partition.key(), Step::Advance),
+                state if state.goes_on() => {
+                    effects.schedule(partition.key(), PartitionAction::Advance)
+                }
                 _ => {}
             }
         }
-        self.take_steps();
+        self.run_actions();
+
         self.verifier
             .send(&mut self.partitions, now, &self.cx, &mut self.effects);
+
         // Operators wait for changed states.
         if status::has_new_states(&self.partitions, keys.is_empty(), &self.cx) {
             status::publish(&self.partitions, &self.limits(), now, &self.cx);

@@ -16,10 +16,10 @@ pub(crate) struct Memory {
     pools: FxHashMap<BrokerId, Arc<AtomicUsize>>,
     /// Reserved bytes, and bytes for brokers that lead no partition any more. They take up memory
     /// until the last of them is freed.
-    left: Vec<Arc<AtomicUsize>>,
+    outside_shares: Vec<Arc<AtomicUsize>>,
     serial: u64,
     /// The memory for which the job of a worker waits.
-    wanted: Option<(BrokerId, usize)>,
+    awaited_by_job: Option<(BrokerId, usize)>,
 }
 
 /// Bytes that count against a broker's share until this value is dropped.
@@ -66,9 +66,9 @@ impl Memory {
         Self {
             total_bytes,
             pools: FxHashMap::default(),
-            left: Vec::new(),
+            outside_shares: Vec::new(),
             serial: 0,
-            wanted: None,
+            awaited_by_job: None,
         }
     }
 
@@ -79,16 +79,21 @@ impl Memory {
             let pool = self.pools.remove(&broker).unwrap_or_default();
             pools.insert(broker, pool);
         }
-        self.left
-            .extend(std::mem::replace(&mut self.pools, pools).into_values());
-        self.left.retain(|pool| pool.load(Ordering::Relaxed) > 0);
+
+        let former = std::mem::replace(&mut self.pools, pools);
+        self.outside_shares.extend(former.into_values());
+        self.outside_shares
+            .retain(|pool| pool.load(Ordering::Relaxed) > 0);
     }
 
     /// The size of each broker's share.
     pub(crate) fn share_bytes(&self) -> usize {
-        let left = self.left.iter().map(|pool| pool.load(Ordering::Relaxed));
+        let outside = self
+            .outside_shares
+            .iter()
+            .map(|pool| pool.load(Ordering::Relaxed));
         let total = self.total_bytes.load(Ordering::Relaxed);
-        total.saturating_sub(left.sum()) / self.pools.len().max(1)
+        total.saturating_sub(outside.sum()) / self.pools.len().max(1)
     }
 
     /// The free part of `broker`'s share.
@@ -119,16 +124,16 @@ impl Memory {
     /// True if the response for a backlog also leaves room for long polls, and for a job that
     /// waits.
     pub(crate) fn has_room_for_backlog(&self, broker: BrokerId, bytes: usize) -> bool {
-        let wanted = self.wanted.filter(|(at, _)| *at == broker);
-        let job_bytes = wanted.map_or(0, |(_, bytes)| bytes.min(self.share_bytes() / 2));
+        let awaited = self.awaited_by_job.filter(|(at, _)| *at == broker);
+        let job_bytes = awaited.map_or(0, |(_, bytes)| bytes.min(self.share_bytes() / 2));
         let others_bytes = self.poll_bytes().max(job_bytes);
         self.has_room_for_poll(broker, bytes.saturating_add(others_bytes))
     }
 
     /// Keeps backlogs from taking the memory that the next job of a worker needs. They would leave
     /// room for a single job only.
-    pub(crate) fn keep_for_job(&mut self, wanted: Option<(BrokerId, usize)>) {
-        self.wanted = wanted;
+    pub(crate) fn keep_for_job(&mut self, awaited: Option<(BrokerId, usize)>) {
+        self.awaited_by_job = awaited;
     }
 
     /// Counts `bytes` against `broker`'s share, even beyond its size, because the bytes have
@@ -139,6 +144,7 @@ impl Memory {
         let Some(pool) = self.pools.get(&broker).map(Arc::clone) else {
             return self.reserve(bytes);
         };
+
         pool.fetch_add(bytes, Ordering::Relaxed);
         self.serial = self.serial.saturating_add(1);
         Held {
@@ -153,8 +159,9 @@ impl Memory {
     /// limit](Self::is_within_limit).
     pub(crate) fn reserve(&mut self, bytes: usize) -> Held {
         let pool = Arc::new(AtomicUsize::new(bytes));
-        self.left.retain(|pool| pool.load(Ordering::Relaxed) > 0);
-        self.left.push(Arc::clone(&pool));
+        self.outside_shares
+            .retain(|pool| pool.load(Ordering::Relaxed) > 0);
+        self.outside_shares.push(Arc::clone(&pool));
         Held {
             pool,
             bytes,
@@ -171,7 +178,7 @@ impl Memory {
     pub(crate) fn held_bytes(&self) -> usize {
         self.pools
             .values()
-            .chain(&self.left)
+            .chain(&self.outside_shares)
             .map(|pool| pool.load(Ordering::Relaxed))
             .sum()
     }

@@ -24,8 +24,8 @@ pub(crate) enum NoEnds {
     Silent,
 }
 
-fn in_any_epoch<K>(wanted: &[(K, TopicPartition)]) -> Vec<(TopicPartition, LeaderEpoch)> {
-    wanted
+fn in_any_epoch<K>(targets: &[(K, TopicPartition)]) -> Vec<(TopicPartition, LeaderEpoch)> {
+    targets
         .iter()
         .map(|(_, name)| (name.clone(), LeaderEpoch::NONE))
         .collect()
@@ -36,28 +36,32 @@ pub(crate) async fn read_offsets<K>(
     cluster: &Cluster,
     broker: BrokerId,
     kind: OffsetKind,
-    wanted: Vec<(K, TopicPartition)>,
+    targets: Vec<(K, TopicPartition)>,
     timeout: Duration,
 ) -> Vec<(K, i64)> {
-    let found = read_several(cluster, broker, [kind], wanted, timeout).await;
-    found
+    let offsets = read_several(cluster, broker, [kind], targets, timeout).await;
+    offsets
         .into_iter()
         .map(|(key, [offset])| (key, offset))
         .collect()
 }
 
-/// The same for several kinds of offsets.
+/// Several offsets of each log that `broker` leads. Partitions without a response are left out.
 pub(crate) async fn read_several<K, const N: usize>(
     cluster: &Cluster,
     broker: BrokerId,
     kinds: [OffsetKind; N],
-    wanted: Vec<(K, TopicPartition)>,
+    targets: Vec<(K, TopicPartition)>,
     timeout: Duration,
 ) -> Vec<(K, [i64; N])> {
     let ends = LogEnds::new(cluster, Lane::Control, timeout.min(READ_TIMEOUT), kinds);
-    let found = ends.at(broker, &in_any_epoch(&wanted)).await;
-    let known = |((key, _), end): (_, Found<N>)| end.ok().map(|end| (key, end));
-    wanted.into_iter().zip(found).filter_map(known).collect()
+    let responses = ends.at(broker, &in_any_epoch(&targets)).await;
+    let with_key = |((key, _), end): (_, Found<N>)| end.ok().map(|end| (key, end));
+    targets
+        .into_iter()
+        .zip(responses)
+        .filter_map(with_key)
+        .collect()
 }
 
 /// The start and the end of a log.
@@ -69,25 +73,26 @@ pub(crate) async fn read_log(
 ) -> Option<Range<i64>> {
     let kinds = [OffsetKind::LogStart, OffsetKind::LogEnd];
     let ends = LogEnds::new(cluster, Lane::Control, timeout.min(READ_TIMEOUT), kinds);
-    let found = ends.one_at(broker, (partition, LeaderEpoch::NONE)).await;
-    found.ok().map(|[start, end]| start..end)
+    let response = ends.one_at(broker, (partition, LeaderEpoch::NONE)).await;
+    response.ok().map(|[start, end]| start..end)
 }
 
 /// The ends of the source logs that `broker` leads.
 pub(crate) async fn read_source_ends<K>(
     cluster: &Cluster,
     broker: BrokerId,
-    wanted: Vec<(K, TopicPartition)>,
+    targets: Vec<(K, TopicPartition)>,
     timeout: Duration,
 ) -> Vec<(K, Result<SourceEnds, NoEnds>)> {
-    let partitions = in_any_epoch(&wanted);
+    let partitions = in_any_epoch(&targets);
     // The order matters: if no transaction is open, the last stable offset is then not below the
     // high watermark.
     let kinds = [OffsetKind::HighWatermark, OffsetKind::LastStable];
     let read = LogEnds::new(cluster, Lane::Control, timeout, kinds).at(broker, &partitions);
-    let found = tokio::time::timeout(timeout, read).await;
-    let mut found = found.unwrap_or_default().into_iter();
-    let mut next = || match found.next() {
+    let responses = tokio::time::timeout(timeout, read).await;
+    let mut responses = responses.unwrap_or_default().into_iter();
+
+    let mut next = || match responses.next() {
         Some(Ok([high_watermark, last_stable_offset])) => Ok(SourceEnds {
             last_stable_offset,
             high_watermark,
@@ -97,5 +102,5 @@ pub(crate) async fn read_source_ends<K>(
         }
         _ => Err(NoEnds::Silent),
     };
-    wanted.into_iter().map(|(key, _)| (key, next())).collect()
+    targets.into_iter().map(|(key, _)| (key, next())).collect()
 }

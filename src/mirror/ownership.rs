@@ -41,8 +41,18 @@ pub(crate) struct Members {
 
 impl Members {
     pub(crate) fn update(&mut self, membership: &Arc<Membership>) {
-        let stays = |id: &Arc<str>| membership.members.iter().any(|one| one.sidecar_id == *id);
-        if !self.last.members.iter().all(|one| stays(&one.sidecar_id)) {
+        let stays = |id: &Arc<str>| {
+            membership
+                .members
+                .iter()
+                .any(|member| member.sidecar_id == *id)
+        };
+        if !self
+            .last
+            .members
+            .iter()
+            .all(|member| stays(&member.sidecar_id))
+        {
             self.lost_at = Some(Instant::now());
         }
         self.last = Arc::clone(membership);
@@ -76,10 +86,14 @@ impl Ownership {
         let is_in_grace = contact != self.frozen_after
             && contact
                 .is_some_and(|at| boot_time().saturating_sub(at) < lease.limit() + LEASE_GRACE);
-        match self.group.membership().borrow().gaps == self.gaps {
-            true if has_lease => AppendRight::All,
-            true if is_in_grace => AppendRight::Continue,
-            _ => AppendRight::Nothing,
+
+        let is_unbroken = self.group.membership().borrow().gaps == self.gaps;
+        if is_unbroken && has_lease {
+            AppendRight::All
+        } else if is_unbroken && is_in_grace {
+            AppendRight::Continue
+        } else {
+            AppendRight::Nothing
         }
     }
 

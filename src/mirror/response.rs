@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_coordinator::{Unavailable, WriteResponse};
-use truemirror_domain::append::{
-    EndRead, FillResponse, ProducerEntry, {self},
-};
+use truemirror_domain::append::{self, EndRead, FillResponse, ProducerEntry};
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{Checked, SourceEnds, Undecided};
 use truemirror_domain::shard::PartitionWrite;
@@ -33,7 +31,7 @@ use super::keys::{FetcherKey, LaneKey, MarkerLane, PartitionKey, Tag};
 use super::offsets::NoEnds;
 use super::share_groups::Search;
 
-/// The end of a look for other producers at the destination.
+/// The result of a search for other producers at the destination.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OthersResponse {
     /// Whether the principal may describe all topics; `None` without a response.
@@ -62,20 +60,35 @@ pub(crate) enum Response {
     LogEnds(Vec<(Tag, Option<EndRead>)>),
     Watermarks(BrokerId, Vec<(Tag, i64)>),
     Filled(MarkerLane, Vec<(Tag, FillResponse)>),
-    Aligned(FetcherKey, Tag, Alignment),
-    /// The report is missing if the comparison panicked.
-    Verified(Tag, Range<i64>, Option<PartitionReport>),
-    Written(Vec<(PartitionKey, PartitionWrite, WriteResponse)>),
+    Aligned {
+        pair: FetcherKey,
+        tag: Tag,
+        alignment: Alignment,
+    },
+    Verified {
+        tag: Tag,
+        offsets: Range<i64>,
+        /// `None` if the comparison panicked.
+        report: Option<PartitionReport>,
+    },
+    Written(Vec<Written>),
     StateRead(PartitionKey, Result<Option<PartitionValue>, Unavailable>),
     StopEnds(Vec<(Tag, Result<SourceEnds, NoEnds>)>),
     /// For each partition, a leader epoch of the source and its end.
     EpochEnds(Vec<(Tag, (LeaderEpoch, i64))>),
-    /// The ends of the source's logs, and the high watermarks of the destination's.
-    RestingEnds(Vec<(Tag, SourceEnds)>, Vec<(Tag, i64)>),
+    RestingEnds {
+        source_ends: Vec<(Tag, SourceEnds)>,
+        destination_high_watermarks: Vec<(Tag, i64)>,
+    },
     Readers(Result<Readers, String>),
     ShareGroups(Search),
-    /// The end of a stopped log with a gap, and the end of our own batches in it.
-    OwnEnd(PartitionKey, i64, Result<i64, String>),
+    OwnEnd {
+        key: PartitionKey,
+        /// The end of a stopped log with a gap.
+        log_end: i64,
+        /// The end of truemirror's own batches in this log.
+        own_end: Result<i64, String>,
+    },
     Bulk(BulkResponse),
     ProducerExpiration(Option<Duration>),
     /// Empty if the task of the takeover panicked.
@@ -104,9 +117,12 @@ pub(crate) enum PartitionResponse {
     UnfetchedEnds(SourceEnds),
     /// The source has no batch at these offsets.
     Hole(Range<i64>),
-    /// The start and the high watermark of the destination's log.
-    Bounds([i64; 2]),
-    /// Its start, and the start of the source's log, which was read later.
+    /// The bounds of the destination's log.
+    Bounds {
+        start: i64,
+        high_watermark: i64,
+    },
+    /// The starts of both logs. That of the source was read later.
     Starts {
         destination: i64,
         source: Option<i64>,
@@ -115,6 +131,13 @@ pub(crate) enum PartitionResponse {
     Trimmed(Result<i64, Option<PartitionError>>),
     OpenTransaction(OpenTransaction),
     Undecided(Option<Undecided>),
+}
+
+/// A write to the state topic that has ended.
+pub(crate) struct Written {
+    pub(crate) key: PartitionKey,
+    pub(crate) write: PartitionWrite,
+    pub(crate) response: WriteResponse,
 }
 
 /// The end of a takeover, for one partition.
@@ -165,10 +188,18 @@ impl Served {
 /// A response for bulk fills. An error is the message of a request that failed.
 pub(crate) enum BulkResponse {
     Checked(Vec<(Tag, Result<Checked, String>)>),
-    /// `min.compaction.lag.ms`, if the brokers of these partitions show the configs of the stage.
-    Observed(FillStage, Vec<Tag>, Result<Option<i64>, String>),
-    /// The replica at this broker has no filler below this offset.
-    Scanned(Tag, BrokerId, Result<i64, String>),
+    Observed {
+        stage: FillStage,
+        tags: Vec<Tag>,
+        /// `min.compaction.lag.ms`, if the partitions' brokers show the configs of the stage.
+        lag_ms: Result<Option<i64>, String>,
+    },
+    Scanned {
+        tag: Tag,
+        broker: BrokerId,
+        /// The replica at this broker has no filler below this offset.
+        clean_end: Result<i64, String>,
+    },
 }
 
 /// One partition of a Fetch request.
@@ -224,7 +255,7 @@ pub(crate) struct Produced {
 #[derive(Clone, Debug)]
 pub(crate) struct SentBatch {
     pub(crate) key: PartitionKey,
-    pub(crate) round: u64,
+    pub(crate) position_id: u64,
     pub(crate) first_offset: i64,
     /// Several batches of the source are joined in it.
     pub(crate) is_joined: bool,

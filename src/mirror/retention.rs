@@ -17,8 +17,8 @@ use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::offsets::{OffsetKind, PartitionError, delete_records};
 use truemirror_wire::error_code::ErrorCode;
 
-use super::context::Context;
-use super::effects::{Effects, Step};
+use super::context::{Context, TimedCluster};
+use super::effects::{Effects, PartitionAction};
 use super::keys::{PartitionKey, Tag};
 use super::offsets::read_log;
 use super::ownership::Permit;
@@ -50,6 +50,7 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     let Some(cursor) = partition.machine().cursor() else {
         return;
     };
+
     let name = partition.name();
     let topic = cx.parts.states.model().topic(&cx.name, &name.topic);
     let is_added = topic.is_some_and(|topic| topic.has_added(name.partition));
@@ -58,12 +59,14 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     // A jump costs the same for any prefix.
     let jumps = cx.parts.config.fill.method == Method::Takeover;
     let is_gap = partition.fill_stage() == FillStage::Prefix;
-    let beginning = match is_gap {
-        true => partition.state().beginning_in_gap(cursor, partition.logs()),
-        false => partition
-            .state()
-            .beginning(cursor, partition.logs(), is_new),
+
+    let state = partition.state();
+    let beginning = if is_gap {
+        state.beginning_in_gap(cursor, partition.logs())
+    } else {
+        state.beginning(cursor, partition.logs(), is_new)
     };
+
     match beginning {
         // A prefix may be gone although the response to its removal was lost.
         Beginning::Record => partition.on(Event::Prefix(None), cx, effects),
@@ -90,8 +93,13 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
         } => {
             if offsets > 0 {
                 info!(
-                    mirror = %cx.name, topic = %name.topic, partition = name.partition, offset = cursor, start = end_offset,
-                    "the copy lacks the offsets in front of the source's log; truemirror fills them or leaves them out"
+                    mirror = %cx.name,
+                    topic = %name.topic,
+                    partition = name.partition,
+                    offset = cursor,
+                    start = end_offset,
+                    "the copy lacks the offsets in front of the source's log; truemirror fills \
+                     them or leaves them out"
                 );
             }
             if is_gap && !is_new {
@@ -105,7 +113,8 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
             partition.on(Event::Prefix(Some(prefix)), cx, effects);
         }
     }
-    effects.step(partition.key(), Step::Copy);
+
+    effects.schedule(partition.key(), PartitionAction::Copy);
 }
 
 /// Removes the first offsets of partitions at the destination, up to the start of the source's log.
@@ -117,21 +126,9 @@ pub(crate) fn trim(
 ) {
     let mut removals: BTreeMap<BrokerId, Vec<Removal>> = BTreeMap::new();
     partitions.each(keys, |partition| {
-        let is_due = match partition.state().trim() {
-            Trim::Idle => true,
-            Trim::InFlight => false,
-            Trim::Refused { until } => until <= Instant::now(),
-        };
-        let recorded = partition.recorded().value().state;
-        if let Some(broker) = partition.destination().broker().filter(|_| is_due)
-            && let Some(wanted) = partition
-                .state()
-                .wanted_start(partition.logs(), recorded)
-                .or_else(|| partition.start_after_gap())
-            && cx.ownership.holds(partition.name())
-            && partition.has_same_topics(cx)
-            && !partition.takeover().is_led()
-            && let Some(start) = partition.raise_start(wanted)
+        if let Some(broker) = partition.destination().broker()
+            && let Some(target) = trim_target(partition, cx)
+            && let Some(start) = partition.raise_start(target)
         {
             partition.on(Event::Trim(Trim::InFlight), cx, effects);
             removals.entry(broker).or_default().push(Removal {
@@ -142,10 +139,36 @@ pub(crate) fn trim(
             });
         }
     });
+
     for (broker, removals) in removals {
-        let (cluster, timeout) = cx.destination();
+        let TimedCluster { cluster, timeout } = cx.destination();
         effects.send(send_removals(cluster, broker, removals, timeout));
     }
+}
+
+/// The start that the partition's copy should get now, if this process may remove records.
+fn trim_target(partition: &Partition, cx: &Context) -> Option<i64> {
+    let is_due = match partition.state().trim() {
+        Trim::Idle => true,
+        Trim::InFlight => false,
+        Trim::Refused { until } => until <= Instant::now(),
+    };
+    if !is_due {
+        return None;
+    }
+
+    let recorded = partition.recorded().value().state;
+    let target = partition
+        .state()
+        .wanted_start(partition.logs(), recorded)
+        .or_else(|| partition.start_after_gap())?;
+
+    // The target is only valid for the owner, and for the two topics whose logs were compared.
+    // During a takeover, no broker of the destination leads the partition.
+    let may_remove = cx.ownership.holds(partition.name())
+        && partition.has_same_topics(cx)
+        && !partition.takeover().is_led();
+    may_remove.then_some(target)
 }
 
 async fn send_removals(
@@ -155,25 +178,29 @@ async fn send_removals(
     timeout: Duration,
 ) -> Response {
     let connection = cluster.broker(broker, Lane::Control).await;
+
+    // The partition may have got another owner while the connection was opened.
     let (sent, outdated): (Vec<_>, Vec<_>) = removals
         .iter()
-        .partition(|one| one.permit.holds(&one.partition));
+        .partition(|removal| removal.permit.holds(&removal.partition));
     let starts: Vec<_> = sent
         .iter()
-        .map(|one| (one.partition.clone(), one.start))
+        .map(|removal| (removal.partition.clone(), removal.start))
         .collect();
+
     let responses = match connection {
         Ok(connection) if !starts.is_empty() => {
             delete_records(&connection, &starts, timeout).await.ok()
         }
         _ => None,
     };
+
     let mut responses = responses.unwrap_or_default().into_iter();
-    let outcomes = sent.into_iter().chain(outdated).map(|one| {
+    let outcomes = sent.into_iter().chain(outdated).map(|removal| {
         let outcome = responses
             .next()
             .map_or(Err(None), |(_, outcome)| outcome.map_err(Some));
-        (one.tag, PartitionResponse::Trimmed(outcome))
+        (removal.tag, PartitionResponse::Trimmed(outcome))
     });
     Response::Partitions(outcomes.collect())
 }
@@ -189,11 +216,8 @@ impl Retention {
         let topic = &partition.name().topic;
         let event = match outcome {
             Ok(start) => {
-                if partition
-                    .state()
-                    .prefix()
-                    .is_some_and(|prefix| start >= prefix.end_offset)
-                {
+                let prefix = partition.state().prefix();
+                if prefix.is_some_and(|prefix| start >= prefix.end_offset) {
                     self.denied.remove(topic);
                 }
                 partition.logs_mut().destination_start = Some(start);
@@ -211,9 +235,11 @@ impl Retention {
                         tools.remedy(&["Delete"], &["--topic", topic])
                     };
                     error!(
-                        mirror = %cx.name, %topic, %code,
-                        "the destination refuses DeleteRecords, so the copy starts at a lower offset than the source; {remedy}; \
-                         truemirror retries by itself"
+                        mirror = %cx.name,
+                        %topic,
+                        %code,
+                        "the destination refuses DeleteRecords, so the copy starts at a lower \
+                         offset than the source; {remedy}; truemirror retries by itself"
                     );
                 }
                 Event::Trim(Trim::Refused {
@@ -224,31 +250,40 @@ impl Retention {
             // may have risen.
             Err(_) => Event::Trim(Trim::Idle),
         };
+
         partition.on(event, cx, effects);
-        effects.step(partition.key(), Step::Advance);
+        effects.schedule(partition.key(), PartitionAction::Advance);
     }
 }
 
 /// Reads the bounds of the destination's logs. Retention or another program may have removed or
 /// added records there.
 pub(crate) fn read_bounds(partitions: &Partitions, cx: &Context, effects: &mut Effects) {
-    let mut wanted: FxHashMap<BrokerId, Vec<_>> = FxHashMap::default();
-    for partition in partitions.iter().filter(|one| one.is_copied()) {
+    let mut by_broker: FxHashMap<BrokerId, Vec<_>> = FxHashMap::default();
+    for partition in partitions.iter().filter(|partition| partition.is_copied()) {
         if let Some(broker) = partition.destination().broker() {
-            wanted.entry(broker).or_default().push(partition.target());
+            by_broker
+                .entry(broker)
+                .or_default()
+                .push(partition.target());
         }
     }
-    for (broker, wanted) in wanted {
-        let (cluster, timeout) = cx.destination();
+
+    for (broker, targets) in by_broker {
+        let TimedCluster { cluster, timeout } = cx.destination();
         effects.send(async move {
             let kinds = [OffsetKind::LogStart, OffsetKind::HighWatermark];
-            let logs = read_several(&cluster, broker, kinds, wanted, timeout)
-                .await
-                .into_iter();
-            Response::Partitions(
-                logs.map(|(tag, log)| (tag, PartitionResponse::Bounds(log)))
-                    .collect(),
-            )
+            let logs = read_several(&cluster, broker, kinds, targets, timeout).await;
+            let responses = logs.into_iter().map(|(tag, [start, high_watermark])| {
+                (
+                    tag,
+                    PartitionResponse::Bounds {
+                        start,
+                        high_watermark,
+                    },
+                )
+            });
+            Response::Partitions(responses.collect())
         });
     }
 }
@@ -257,16 +292,18 @@ pub(crate) fn read_bounds(partitions: &Partitions, cx: &Context, effects: &mut E
 /// source, reads the source's start again.
 pub(crate) fn bounds_read(
     partition: &mut Partition,
-    [start, end]: [i64; 2],
+    start: i64,
+    high_watermark: i64,
     cx: &Context,
     effects: &mut Effects,
 ) {
-    foreign_writes::end_read(partition, end, cx, effects);
+    foreign_writes::end_read(partition, high_watermark, cx, effects);
+
     if !partition.logs().seems_cut(start) {
         let source_start = partition.logs().source_start;
         compare_starts(partition, start, source_start, cx, effects);
     } else if let Some(broker) = partition.source().broker() {
-        let (cluster, timeout) = cx.source();
+        let TimedCluster { cluster, timeout } = cx.source();
         let (tag, name) = partition.target();
         effects.send_for(tag, async move {
             let log = read_log(&cluster, broker, name, timeout).await;
@@ -291,14 +328,16 @@ pub(crate) fn compare_starts(
     if !partition.is_copied() || source_start.is_none() || !cx.ownership.holds(partition.name()) {
         return;
     }
+
     // Only a fetch may raise the start beyond the copy's: the destination's records are deleted up
     // to it.
     let logs = partition.logs_mut();
     logs.source_start = logs.source_start.max(source_start.min(Some(start)));
+
     // The destination's own retention works until the configs are held, which is after the
     // comparison of both logs.
     if let Err(missing) = logs.found_start(start)
-        && start > partition.shared(cx).removable_below()
+        && start > partition.newest_turn(cx).removable_below()
     {
         let cause = Cause::of_difference(missing.diverged_at());
         partition.fail("diverged", missing.reason(), cause, cx, effects);
@@ -320,12 +359,14 @@ pub(crate) fn find_missed_deletions(
     let keys: Vec<_> = compacted
         .flat_map(|topic| partitions.keys_of_topic(topic))
         .collect();
+
     partitions.each(&keys, |partition| {
         let name = partition.name();
         let recorded = partition.recorded();
         let labels = [&*cx.name, &name.topic, &name.partition.to_string()];
         let gauge = cx.parts.metrics.uncertain.with_label_values(&labels);
         gauge.set(i64::from(recorded.value().doubts.uncertain_from.is_some()));
+
         if recorded.data_loss().uncertain_from.is_none()
             && partition.follows_source()
             // Another owner may have kept up.

@@ -15,6 +15,8 @@ use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
 use truemirror_kafka::consumer_groups::share_offsets::{knows_share_groups, shared_topics};
 
+use crate::context::TimedCluster;
+
 /// The pause between two searches.
 const SEARCH_PAUSE: Duration = Duration::from_secs(60);
 
@@ -58,7 +60,12 @@ impl SharedTopics {
         self.knows_source |= search.side == Side::Source && search.is_complete;
         for topic in search.topics {
             if self.topics.insert(Arc::clone(&topic)) {
-                info!(%mirror, %topic, side = %search.side, "a share group reads the topic, so truemirror joins none of its batches");
+                info!(
+                    %mirror,
+                    %topic,
+                    side = %search.side,
+                    "a share group reads the topic, so truemirror joins none of its batches"
+                );
             }
         }
     }
@@ -73,25 +80,24 @@ impl SharedTopics {
 }
 
 /// Lists the share groups of all brokers, as soon as the cluster has named its brokers.
-pub(super) async fn search((cluster, timeout): (Cluster, Duration)) -> Search {
-    let mut known = cluster.watch();
-    tokio::time::timeout(timeout, known.wait_for(|known| !known.brokers.is_empty()))
-        .await
-        .ok();
+pub(super) async fn search(target: TimedCluster) -> Search {
+    let TimedCluster { cluster, timeout } = target;
+    let mut leaders = cluster.watch();
+    let has_brokers = leaders.wait_for(|leaders| !leaders.brokers.is_empty());
+    tokio::time::timeout(timeout, has_brokers).await.ok();
+
     let brokers: Vec<BrokerId> = cluster.leaders().brokers.keys().copied().collect();
     let mut search = Search {
         side: cluster.side(),
         is_complete: !brokers.is_empty(),
         topics: Vec::new(),
     };
-    for found in join_all(
-        brokers
-            .into_iter()
-            .map(|broker| topics_at(&cluster, broker, timeout)),
-    )
-    .await
-    {
-        let topics = found.unwrap_or_else(|error| {
+
+    let requests = brokers
+        .into_iter()
+        .map(|broker| topics_at(&cluster, broker, timeout));
+    for response in join_all(requests).await {
+        let topics = response.unwrap_or_else(|error| {
             debug!(side = %search.side, error = %chain(&error), "share groups are listed later");
             None
         });
@@ -110,10 +116,12 @@ async fn topics_at(
     let mut groups = Vec::new();
     if knows_share_groups(&connection) {
         let listed = list_groups(&connection, timeout).await?.into_iter();
-        let shares = listed
-            .filter(|one| group_kind(&one.protocol_type, &one.group_type) == GroupKind::Share);
-        groups.extend(shares.map(|one| one.group_id.as_str().into()));
+        let shares = listed.filter(|group| {
+            group_kind(&group.protocol_type, &group.group_type) == GroupKind::Share
+        });
+        groups.extend(shares.map(|group| group.group_id.as_str().into()));
     }
+
     if groups.is_empty() {
         return Ok(Some(Vec::new()));
     }

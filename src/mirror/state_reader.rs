@@ -9,7 +9,7 @@ use truemirror_domain::partition::{Desired, Event};
 use truemirror_domain::state_topic::switch::SwitchStep;
 
 use super::context::Context;
-use super::effects::{Effects, Step, Timer};
+use super::effects::{Effects, PartitionAction, Timer};
 use super::partition::Partitions;
 
 /// The minimum pause between two reads.
@@ -47,15 +47,16 @@ impl StateReader {
         effects: &mut Effects,
     ) {
         let model = cx.parts.states.model();
-        let begun = Instant::now();
+        let begun_at = Instant::now();
         if !model.is_loaded()
             || cx.producer_expiration.is_none()
             || self.deletion.look(model, &cx.name)
         {
             return;
         }
+
         let topics = model.topics(&cx.name);
-        // At these steps the source is quiet, so a partition records its round once.
+        // At these steps the source is quiet, so a partition records the mirror's turn once.
         let switch = model
             .switch(&cx.name)
             .filter(|switch| matches!(switch.step, SwitchStep::Commits | SwitchStep::Compare));
@@ -63,9 +64,13 @@ impl StateReader {
             .sorted()
             .map(|partition| partition.key())
             .collect();
+
         partitions.each(&keys, |partition| {
-            let found = model.partition(&partition.state_key(cx));
-            let state = found.as_ref().map(|found| found.state).unwrap_or_default();
+            let stored = model.partition(&partition.state_key(cx));
+            let state = stored
+                .as_ref()
+                .map(|stored| stored.state)
+                .unwrap_or_default();
             let topic = topics.get(&partition.name().topic);
             let desired = topic
                 .map(|topic| Desired::of(topic, state))
@@ -74,20 +79,26 @@ impl StateReader {
             if has_changed {
                 partition.on(Event::Desired(desired), cx, effects);
             }
+
             let recorded = partition.recorded_mut();
-            if let Some(found) = found
+            if let Some(stored) = stored
                 && !recorded.is_writing()
-                && found.state_epoch > recorded.value().state_epoch
+                && stored.state_epoch > recorded.value().state_epoch
             {
                 has_changed = true;
-                recorded.read(found);
+                recorded.read(stored);
                 partition.on(Event::Read, cx, effects);
             }
-            effects.steps(partition.key(), has_changed.then_some(Step::Reconcile));
-            if (switch.as_ref()).is_some_and(|one| one.has(&partition.name().topic)) {
-                partition.record_round(cx, effects);
+            effects.schedule_all(
+                partition.key(),
+                has_changed.then_some(PartitionAction::Reconcile),
+            );
+
+            let topic = &partition.name().topic;
+            if switch.as_ref().is_some_and(|switch| switch.has(topic)) {
+                partition.record_turn(cx, effects);
             }
         });
-        self.took = begun.elapsed();
+        self.took = begun_at.elapsed();
     }
 }

@@ -14,10 +14,10 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::PartitionValue;
 
 use super::context::Context;
-use super::effects::{Effects, Step, Timer};
+use super::effects::{Effects, PartitionAction, Timer};
 use super::keys::PartitionKey;
 use super::partition::{Partition, Partitions};
-use super::response::Response;
+use super::response::{Response, Written};
 
 /// The pause before a failed request is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -46,6 +46,7 @@ impl StateWriter {
         if self.due.is_empty() || !cx.parts.group.lease().may_decide() {
             return;
         }
+
         // Read before the ownership is checked, so that the coordinator refuses the writes if the
         // partitions move after the check.
         let generation = cx.parts.group.membership().borrow().generation;
@@ -53,9 +54,11 @@ impl StateWriter {
         let mut writes = Vec::new();
         self.due.retain(|key| {
             let partition = partitions.get_mut(*key);
-            let Some(partition) = partition.filter(|one| !one.recorded().is_writing()) else {
+            let Some(partition) = partition.filter(|partition| !partition.recorded().is_writing())
+            else {
                 return false;
             };
+
             let must_wait =
                 writes.len() >= WRITES_TOGETHER || !cx.ownership.holds(partition.name());
             if !must_wait && let Some(write) = partition.recorded_mut().begin_write() {
@@ -67,16 +70,20 @@ impl StateWriter {
         if writes.is_empty() {
             return;
         }
+
         let states = cx.parts.states.clone();
         let mirror = Arc::clone(&cx.name);
         effects.send(async move {
             let responses = states.write_as(Some(generation), &mirror, writes).await;
-            let responses = sent.into_iter().zip(responses);
-            Response::Written(
-                responses
-                    .map(|((key, write), response)| (key, write, response))
-                    .collect(),
-            )
+            let written = sent
+                .into_iter()
+                .zip(responses)
+                .map(|((key, write), response)| Written {
+                    key,
+                    write,
+                    response,
+                });
+            Response::Written(written.collect())
         });
     }
 
@@ -91,22 +98,33 @@ impl StateWriter {
         match response {
             Ok(Ok(state_epoch)) => {
                 partition.recorded_mut().accepted(&write, state_epoch);
-                // The retry of a bulk fill continues the round of an earlier owner.
+                // The retry of a bulk fill continues the work of an earlier owner, whose requests
+                // may still arrive.
                 if write.state == Some(PartitionState::LogTruncation)
                     && !partition.fill_stage().needs_cleaner()
                 {
-                    *partition.late_mut() = LateRequests::of_first_owner();
+                    *partition.late_requests_mut() = LateRequests::of_first_owner();
                 }
                 self.wake(partition.key());
                 partition.on(Event::Written, cx, effects);
             }
             Ok(Err(refusal)) => {
-                debug!(mirror = %cx.name, partition = %partition.name(), %refusal, "state not written, reading it again");
+                debug!(
+                    mirror = %cx.name,
+                    partition = %partition.name(),
+                    %refusal,
+                    "state not written, reading it again"
+                );
                 partition.recorded_mut().refused(&write);
                 read(partition, None, cx, effects);
             }
             Err(unavailable) => {
-                debug!(mirror = %cx.name, partition = %partition.name(), %unavailable, "state not written yet");
+                debug!(
+                    mirror = %cx.name,
+                    partition = %partition.name(),
+                    %unavailable,
+                    "state not written yet"
+                );
                 partition.recorded_mut().postponed(write);
                 effects.wake_in(RETRY_PAUSE, Timer::WriteState(partition.key()));
             }
@@ -117,17 +135,18 @@ impl StateWriter {
     pub(crate) fn state_read(
         &mut self,
         partition: &mut Partition,
-        found: Result<Option<PartitionValue>, Unavailable>,
+        state: Result<Option<PartitionValue>, Unavailable>,
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let Ok(found) = found else {
+        let Ok(state) = state else {
             return read(partition, Some(RETRY_PAUSE), cx, effects);
         };
-        partition.recorded_mut().read(found.unwrap_or_default());
+
+        partition.recorded_mut().read(state.unwrap_or_default());
         self.wake(partition.key());
         partition.on(Event::Read, cx, effects);
-        effects.step(partition.key(), Step::Reconcile);
+        effects.schedule(partition.key(), PartitionAction::Reconcile);
     }
 }
 
@@ -139,9 +158,10 @@ fn read(partition: &Partition, pause: Option<Duration>, cx: &Context, effects: &
         if let Some(pause) = pause {
             sleep(pause).await;
         }
+
         let mirror = Arc::clone(&name.mirror);
-        let found = states.read(&mirror, vec![name]).await.pop();
-        let found = found.unwrap_or(Err(Unavailable::NoCoordinator));
-        Response::StateRead(key, found.map(|(state, _)| state))
+        let response = states.read(&mirror, vec![name]).await.pop();
+        let response = response.unwrap_or(Err(Unavailable::NoCoordinator));
+        Response::StateRead(key, response.map(|(state, _)| state))
     });
 }

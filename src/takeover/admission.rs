@@ -57,28 +57,29 @@ impl Admission {
         config: &config::Takeover,
         listener: &BrokerListener,
     ) -> Result<Self, TakeoverError> {
-        const WHAT: &str = "cannot read the files of [destination.takeover]";
+        const CONTEXT: &str = "cannot read the files of [destination.takeover]";
         if !listener.has_tls && listener.mechanism.is_none() {
             return Ok(Self::default());
         }
+
         let config = config.clone();
         let listener = listener.clone();
-        timeout(
-            LIMIT,
-            spawn_blocking(move || Self::read(&config, &listener)),
-        )
-        .await
-        .map_err(|error| TakeoverError::retriable(WHAT, &error))?
-        .map_err(|error| TakeoverError::retriable(WHAT, &error))?
-        .map_err(TakeoverError::Refused)
+        let reading = spawn_blocking(move || Self::read(&config, &listener));
+        timeout(LIMIT, reading)
+            .await
+            .map_err(|error| TakeoverError::retriable(CONTEXT, &error))?
+            .map_err(|error| TakeoverError::retriable(CONTEXT, &error))?
+            .map_err(TakeoverError::Refused)
     }
 
     fn read(config: &config::Takeover, listener: &BrokerListener) -> Result<Self, String> {
         let name = &listener.name;
         let mut admission = Self::default();
+
         if let Some(mechanism) = &listener.mechanism {
-            let known = Mechanism::from_name(mechanism);
-            let Some(known) = known.filter(|known| *known != Mechanism::OauthBearer) else {
+            let supported =
+                Mechanism::from_name(mechanism).filter(|known| *known != Mechanism::OauthBearer);
+            let Some(supported) = supported else {
                 return Err(format!(
                     "the brokers log in to each other with {mechanism} (listener {name}), and \
                      truemirror can check only PLAIN and SCRAM: set on_divergence = \"recreate\" \
@@ -91,12 +92,12 @@ impl Admission {
                      [destination.takeover.sasl] with their user and password"
                 ));
             };
-            let login = Login::read(known, login);
-            admission.login = Some(
-                login
-                    .map_err(|error| format!("[destination.takeover.sasl]: {}", chain(&*error)))?,
-            );
+
+            let login = Login::read(supported, login)
+                .map_err(|error| format!("[destination.takeover.sasl]: {}", chain(&*error)))?;
+            admission.login = Some(login);
         }
+
         if listener.has_tls {
             let Some(tls) = &config.tls else {
                 return Err(format!(
@@ -114,8 +115,11 @@ impl Admission {
     /// The wrong certificate or login, if it has kept all brokers out. Another try would end in the
     /// same way.
     pub(super) fn last_error(&self) -> Option<TakeoverError> {
-        let refusal = self.refusal.get().cloned().map(TakeoverError::Refused);
-        refusal.filter(|_| !self.has_admitted.load(Ordering::Relaxed))
+        let refusal = self.refusal.get()?;
+        if self.has_admitted.load(Ordering::Relaxed) {
+            return None;
+        }
+        Some(TakeoverError::Refused(refusal.clone()))
     }
 
     /// Runs the TLS handshake and the login.
@@ -135,6 +139,7 @@ impl Admission {
                 }
             },
         };
+
         if let Some(login) = &self.login
             && !timeout(LIMIT, login.run(&mut peer)).await??
         {
@@ -143,6 +148,7 @@ impl Admission {
                            [destination.takeover.sasl]";
             return Err(self.refuse(message.to_owned()));
         }
+
         self.has_admitted.store(true, Ordering::Relaxed);
         Ok(peer)
     }
@@ -192,11 +198,13 @@ impl Login {
             }
             return exchange(peer, &header, Vec::new()).await.map(|()| true);
         };
+
         let (mut server, username) =
             ScramServer::start(hash, &first.auth_bytes.0).map_err(io::Error::other)?;
         let nonce = BASE64_STANDARD_NO_PAD.encode(rand::random::<[u8; 24]>());
         let challenge = server.challenge(&self.credential, &nonce);
         exchange(peer, &header, challenge.map_err(io::Error::other)?).await?;
+
         let (header, proof) = peer.request::<SaslAuthenticateRequest>().await?;
         match server.verify(&proof.auth_bytes.0) {
             Ok(last) if username == self.username => {
@@ -222,15 +230,17 @@ impl Login {
         };
         peer.respond::<ApiVersionsRequest>(&header, versions)
             .await?;
+
         let (header, requested) = peer.request::<SaslHandshakeRequest>().await?;
         if *requested.mechanism != *self.mechanism.name() {
             return Err(io::Error::other("brokers do not use this mechanism"));
         }
-        let agreed = SaslHandshakeResponse {
+        let accepted = SaslHandshakeResponse {
             mechanisms: vec![requested.mechanism],
             ..SaslHandshakeResponse::default()
         };
-        peer.respond::<SaslHandshakeRequest>(&header, agreed).await
+        peer.respond::<SaslHandshakeRequest>(&header, accepted)
+            .await
     }
 
     async fn is_password(&self, message: &[u8]) -> io::Result<bool> {

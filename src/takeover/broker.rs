@@ -96,7 +96,7 @@ pub(super) struct Broker {
     pub(super) epoch: i64,
     /// True if the controllers obey our cordon.
     pub(super) cordons: bool,
-    wanted: watch::Sender<BrokerState>,
+    requested_state: watch::Sender<BrokerState>,
     heartbeats: Heartbeats,
     _heartbeat: JoinSet<()>,
 }
@@ -136,6 +136,7 @@ impl Registration<'_> {
             features,
             cordons,
         } = self.cluster_info;
+
         let features = features.iter().map(|feature| Feature {
             name: Arc::clone(&feature.name),
             min_supported_version: feature.min_version,
@@ -156,6 +157,7 @@ impl Registration<'_> {
             log_dirs: vec![directory],
             ..BrokerRegistrationRequest::default()
         };
+
         let response = controllers
             .call(&request, |response| response.error_code)
             .await?;
@@ -163,26 +165,28 @@ impl Registration<'_> {
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => controllers.denied("BrokerRegistration"),
             code => refused(self.id, code),
         })?;
+
         // A later response renews no lease. A frozen controller must not keep us from its successor
         // until our session ends.
         controllers.timeout = controllers.timeout.min(LEASE);
         let heartbeats = statuses.subscribe();
-        let (wanted, changes) = watch::channel(BrokerState::Assignable);
+        let (requested_state, changes) = watch::channel(BrokerState::Assignable);
         let heartbeat = HeartbeatTask {
             controllers,
             id: self.id,
             epoch: response.broker_epoch,
             directory: cordons.then_some(directory),
-            wanted: changes,
+            requested_state: changes,
             statuses,
         };
         let mut task = JoinSet::new();
         task.spawn(heartbeat.run());
+
         let broker = Broker {
             id: self.id,
             epoch: response.broker_epoch,
             cordons: *cordons,
-            wanted,
+            requested_state,
             heartbeats,
             _heartbeat: task,
         };
@@ -212,12 +216,11 @@ fn ends_registration(code: ErrorCode) -> bool {
 impl Broker {
     /// Fails unless the controllers surely take us for alive.
     pub(super) fn check_alive(&self) -> Result<(), TakeoverError> {
-        match is_alive(&self.heartbeats) {
-            true => Ok(()),
-            false => Err(TakeoverError::Passing(
-                "the controllers do not answer heartbeats".to_owned(),
-            )),
+        if !is_alive(&self.heartbeats) {
+            let message = "the controllers do not answer heartbeats";
+            return Err(TakeoverError::Passing(message.to_owned()));
         }
+        Ok(())
     }
 
     /// True until a controller says that the registration is gone.
@@ -235,12 +238,15 @@ impl Broker {
     /// Changes our state, and waits until the controller has done it.
     pub(super) async fn change(&self, state: BrokerState) -> Result<(), TakeoverError> {
         let mut heartbeats = self.heartbeats.clone();
-        let begun = Instant::now();
+        let begun_at = Instant::now();
         let is_fenced = state.is_fenced();
-        self.wanted.send_replace(state);
+        self.requested_state.send_replace(state);
+
         let is_done = |status: &Option<HeartbeatStatus>| {
             status.is_some_and(|status| {
-                status.sent >= begun && status.requested == state && status.is_fenced == is_fenced
+                status.sent >= begun_at
+                    && status.requested == state
+                    && status.is_fenced == is_fenced
             })
         };
         match timeout(CHANGE_LIMIT, heartbeats.wait_for(is_done)).await {
@@ -261,14 +267,14 @@ struct HeartbeatTask {
     epoch: i64,
     /// Our only log directory, if the controllers can cordon it.
     directory: Option<Uuid>,
-    wanted: watch::Receiver<BrokerState>,
+    requested_state: watch::Receiver<BrokerState>,
     statuses: watch::Sender<Option<HeartbeatStatus>>,
 }
 
 impl HeartbeatTask {
     async fn run(mut self) {
         loop {
-            let requested = *self.wanted.borrow_and_update();
+            let requested = *self.requested_state.borrow_and_update();
             let request = BrokerHeartbeatRequest {
                 broker_id: self.id,
                 broker_epoch: self.epoch,
@@ -281,6 +287,7 @@ impl HeartbeatTask {
                     .map(|directory| requested.cordoned(directory)),
                 ..BrokerHeartbeatRequest::default()
             };
+
             let sent = Instant::now();
             let code = |response: &BrokerHeartbeatResponse| response.error_code;
             let mut is_done = false;
@@ -304,9 +311,10 @@ impl HeartbeatTask {
                     debug!(broker = self.id.0, %error, "heartbeat not answered")
                 }
             }
+
             tokio::select! {
                 () = sleep(if is_done { INTERVAL } else { SOON }) => {}
-                changed = self.wanted.changed() => if changed.is_err() { return },
+                changed = self.requested_state.changed() => if changed.is_err() { return },
             }
         }
     }

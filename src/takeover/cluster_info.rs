@@ -15,7 +15,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::error::TakeoverError;
 
-const WHAT: &str = "the destination does not say how its brokers are set up";
+const CONTEXT: &str = "the destination does not say how its brokers are set up";
 
 /// No topic can have this name, so only a right on all topics covers it.
 const ALL_TOPICS: &str = "*";
@@ -58,14 +58,16 @@ impl BrokerListener {
     /// Finds the listener in the configs of a broker. Brokers convert the names of listeners and
     /// protocols to upper case, and find a leader only by that name.
     fn of(config: impl Fn(&str) -> Option<Arc<str>>) -> Result<Self, String> {
-        let found = |key| {
+        let upper_case = |key| {
             let value = config(key).filter(|value| !value.is_empty());
             value.map(|value| Arc::<str>::from(value.to_uppercase()))
         };
-        let protocol = found("security.inter.broker.protocol");
+
+        let protocol = upper_case("security.inter.broker.protocol");
         let protocol = protocol.unwrap_or_else(|| "PLAINTEXT".into());
-        let name = found("inter.broker.listener.name").unwrap_or(protocol);
-        let map = found("listener.security.protocol.map").unwrap_or_default();
+        let name = upper_case("inter.broker.listener.name").unwrap_or(protocol);
+
+        let map = upper_case("listener.security.protocol.map").unwrap_or_default();
         let mut pairs = map
             .split(',')
             .filter_map(|pair| pair.trim().split_once(':'));
@@ -78,15 +80,19 @@ impl BrokerListener {
                 "listener {name} of the brokers has the unknown protocol {protocol}"
             ));
         };
-        let listeners = found("advertised.listeners").or_else(|| found("listeners"));
-        let controllers = found("controller.listener.names").unwrap_or_default();
-        let is_controllers = |name: &str| controllers.split(',').any(|one| one.trim() == name);
+
+        let listeners = upper_case("advertised.listeners").or_else(|| upper_case("listeners"));
+        let controllers = upper_case("controller.listener.names").unwrap_or_default();
+        let is_controllers = |name: &str| controllers.split(',').any(|entry| entry.trim() == name);
         let listeners = listeners.unwrap_or_default();
-        let names = listeners.split(',').filter_map(|one| one.split_once("://"));
+        let names = listeners
+            .split(',')
+            .filter_map(|entry| entry.split_once("://"));
         let others = names.filter(|(other, _)| {
             let other = other.trim();
             other != &*name && !is_controllers(other)
         });
+
         let mechanism = config("sasl.mechanism.inter.broker.protocol");
         let mechanism = mechanism.filter(|value| !value.is_empty());
         let mechanism = mechanism.unwrap_or_else(|| "GSSAPI".into());
@@ -107,10 +113,11 @@ async fn list_brokers(cluster: &Cluster, timeout: Duration) -> Result<Metadata, 
     let request = MetadataRequest::default()
         .with_topics(Some(vec![topic]))
         .with_allow_auto_topic_creation(false);
+
     let connection = cluster.any(Lane::Control).await;
-    let connection = connection.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
+    let connection = connection.map_err(|error| TakeoverError::retriable(CONTEXT, &error))?;
     let response = connection.call(&request, timeout).await;
-    let response = response.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
+    let response = response.map_err(|error| TakeoverError::retriable(CONTEXT, &error))?;
     Ok(Metadata::from_response(response))
 }
 
@@ -136,18 +143,19 @@ pub(super) async fn describe(
     let metadata = list_brokers(cluster, timeout).await?;
     let Some((id, node)) = metadata.brokers.first_key_value() else {
         return Err(TakeoverError::Passing(format!(
-            "{WHAT}: it lists no broker"
+            "{CONTEXT}: it lists no broker"
         )));
     };
     if cluster.leaders().brokers.get(id) != Some(node) {
         let refreshed = cluster.refresh(Topics::Named(Vec::new())).await;
-        refreshed.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
+        refreshed.map_err(|error| TakeoverError::retriable(CONTEXT, &error))?;
     }
+
     let connection = cluster.broker(*id, Lane::Control).await;
-    let connection = connection.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
+    let connection = connection.map_err(|error| TakeoverError::retriable(CONTEXT, &error))?;
     let configs = describe_broker_configs(&connection, *id, timeout).await;
     let configs = configs.map_err(|error| {
-        let retriable = TakeoverError::retriable(WHAT, &error);
+        let retriable = TakeoverError::retriable(CONTEXT, &error);
         match error.code() {
             Some(_) => {
                 let remedy = cluster.tools().remedy(&["DescribeConfigs"], &["--cluster"]);
@@ -157,6 +165,7 @@ pub(super) async fn describe(
         }
     })?;
     let configs = effective(&configs);
+
     let is_set = |key: &str| configs.get(key).is_some_and(|value| !value.is_empty());
     if is_set("zookeeper.connect") && !is_set("process.roles") {
         let reason = "the destination uses ZooKeeper, and a takeover needs KRaft: set \
@@ -164,18 +173,21 @@ pub(super) async fn describe(
                       \"append\" in place of \"takeover\"";
         return Err(TakeoverError::Refused(reason.to_owned()));
     }
+
     check_describe(metadata.topics.get(ALL_TOPICS).map(|topic| topic.error))?;
     let listener =
         BrokerListener::of(|key| configs.get(key).cloned()).map_err(TakeoverError::Refused)?;
+
     let request = ApiVersionsRequest {
         client_software_name: "truemirror".into(),
         client_software_version: env!("CARGO_PKG_VERSION").into(),
     };
     let versions = connection.call(&request, timeout).await;
-    let versions = versions.map_err(|error| TakeoverError::retriable(WHAT, &error))?;
+    let versions = versions.map_err(|error| TakeoverError::retriable(CONTEXT, &error))?;
     let mut finalized = versions.finalized_features.iter();
     let metadata_version = finalized.find(|feature| &*feature.name == "metadata.version");
     let racks = metadata.brokers.values().map(|node| node.rack.clone());
+
     Ok(ClusterInfo {
         cluster_id: metadata.cluster_id.clone().unwrap_or_default(),
         listener,

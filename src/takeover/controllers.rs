@@ -44,39 +44,41 @@ impl Controllers {
         request: &R,
         code: fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response, TakeoverError> {
-        let mut last = "there is no active controller".to_owned();
-        let known = self.active.take().filter(Connection::is_usable);
+        let mut last_error = "there is no active controller".to_owned();
+        let mut active = self.active.take().filter(Connection::is_usable);
         let addresses = Arc::clone(&self.addresses);
-        let mut others = addresses.iter();
-        let mut next = known;
+        let mut addresses = addresses.iter();
+
         loop {
-            let connection = match next.take() {
-                Some(connection) => connection,
-                None => match others.next() {
-                    None => break,
-                    Some(address) => match self.dial(address).await {
-                        Ok(connection) => connection,
-                        Err(message) => {
-                            last = message;
-                            continue;
-                        }
-                    },
-                },
+            let connection = if let Some(connection) = active.take() {
+                connection
+            } else if let Some(address) = addresses.next() {
+                match self.dial(address).await {
+                    Ok(connection) => connection,
+                    Err(message) => {
+                        last_error = message;
+                        continue;
+                    }
+                }
+            } else {
+                break;
             };
+
             match connection.call(request, self.timeout).await {
                 Ok(response) if code(&response) == ErrorCode::NOT_CONTROLLER => {
-                    last = format!("{} is not the active controller", connection.peer());
+                    last_error = format!("{} is not the active controller", connection.peer());
                 }
                 Ok(response) => {
                     self.active = Some(connection);
                     return Ok(response);
                 }
-                Err(error) => last = format!("{}: {}", connection.peer(), chain(&error)),
+                Err(error) => last_error = format!("{}: {}", connection.peer(), chain(&error)),
             }
         }
+
         Err(TakeoverError::Passing(format!(
-            "no controller in destination.takeover.controllers answers {}: {last}; check these \
-             addresses and [destination.takeover.security]",
+            "no controller in destination.takeover.controllers answers {}: {last_error}; check \
+             these addresses and [destination.takeover.security]",
             R::NAME
         )))
     }

@@ -18,8 +18,8 @@ pub enum TakeoverError {
 
 impl TakeoverError {
     /// An error that is retriable, with its causes.
-    pub(super) fn retriable(what: &str, error: &(dyn std::error::Error + 'static)) -> Self {
-        Self::Passing(format!("{what}: {}", chain(error)))
+    pub(super) fn retriable(context: &str, error: &(dyn std::error::Error + 'static)) -> Self {
+        Self::Passing(format!("{context}: {}", chain(error)))
     }
 
     /// Another process has the broker id.
@@ -51,10 +51,10 @@ impl TakeoverError {
     }
 
     /// A log does not end where it was compared.
-    pub(super) fn moved(partition: &TopicPartition, found: i64, end: i64) -> Self {
+    pub(super) fn moved(partition: &TopicPartition, end: i64, compared_end: i64) -> Self {
         Self::Passing(format!(
-            "the log of {partition} ends at offset {found} and not at {end} any more: stop the \
-             program that writes to it"
+            "the log of {partition} ends at offset {end} and not at {compared_end} any more: \
+             stop the program that writes to it"
         ))
     }
 }

@@ -49,12 +49,12 @@ fn list_offsets(request: &ListReplicaOffsetsRequest, logs: &Logs) -> ListReplica
                 partition_index: asked.partition_index,
                 ..ListOffsetsPartitionResponse::default()
             };
-            match start.filter(|_| ENDS.contains(&asked.timestamp)) {
-                Some(start) => {
+            match start {
+                Some(start) if ENDS.contains(&asked.timestamp) => {
                     response.offset = start;
                     response.leader_epoch = asked.current_leader_epoch;
                 }
-                None => response.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER,
+                _ => response.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER,
             }
             response
         });
@@ -63,6 +63,7 @@ fn list_offsets(request: &ListReplicaOffsetsRequest, logs: &Logs) -> ListReplica
             partitions: partitions.collect(),
         }
     });
+
     ListReplicaOffsetsResponse {
         topics: topics.collect(),
         ..ListReplicaOffsetsResponse::default()
@@ -72,10 +73,10 @@ fn list_offsets(request: &ListReplicaOffsetsRequest, logs: &Logs) -> ListReplica
 fn response(results: Vec<(TopicId, PartitionData)>) -> FetchResponse {
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     for (topic_id, data) in results {
-        match responses
+        let same_topic = responses
             .last_mut()
-            .filter(|last| last.topic_id == topic_id)
-        {
+            .filter(|last| last.topic_id == topic_id);
+        match same_topic {
             Some(last) => last.partitions.push(data),
             None => responses.push(FetchableTopicResponse {
                 topic_id,
@@ -84,6 +85,7 @@ fn response(results: Vec<(TopicId, PartitionData)>) -> FetchResponse {
             }),
         }
     }
+
     // Without a session the followers name all partitions in each request.
     FetchResponse {
         responses,
@@ -122,6 +124,7 @@ async fn accept(mut listener: Listener, admission: Arc<Admission>, logs: Arc<Log
             Some(_) = connections.join_next() => continue,
             accepted = listener.accept() => accepted,
         };
+
         match accepted {
             Ok((stream, peer)) => {
                 let Ok(permit) = connection_limit.take(peer.ip()) else {
@@ -164,10 +167,10 @@ async fn serve(stream: Box<dyn Stream>, admission: &Admission, logs: &Logs) -> i
 }
 
 fn check_follower(id: BrokerId) -> io::Result<()> {
-    match id < BrokerId(0) {
-        true => Err(io::Error::other("the request is from a consumer")),
-        false => Ok(()),
+    if id < BrokerId(0) {
+        return Err(io::Error::other("the request is from a consumer"));
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -190,8 +193,12 @@ mod tests {
     use super::super::load::{Chunk, Content, Load};
     use super::super::peer::read_frame;
     use super::*;
+    use crate::logs::LogKey;
 
-    const KEY: (TopicId, i32) = (TopicId([1; 16]), 0);
+    const KEY: LogKey = LogKey {
+        topic_id: TopicId([1; 16]),
+        partition: 0,
+    };
     const ONE: BrokerId = BrokerId(1);
     const OURS: LeaderEpoch = LeaderEpoch(2);
 
@@ -224,7 +231,7 @@ mod tests {
                 replica_epoch: 3,
             },
             topics: vec![FetchTopic {
-                topic_id: KEY.0,
+                topic_id: KEY.topic_id,
                 partitions: vec![FetchPartition {
                     fetch_offset,
                     current_leader_epoch: OURS,
@@ -251,7 +258,7 @@ mod tests {
             topics: vec![ListOffsetsTopic {
                 name: "t".into(),
                 partitions: vec![ListOffsetsPartition {
-                    partition_index: KEY.1,
+                    partition_index: KEY.partition,
                     current_leader_epoch: OURS,
                     timestamp,
                 }],
@@ -266,8 +273,8 @@ mod tests {
     fn load(content: Content, permit: &Arc<AtomicBool>, reached: &Arc<AtomicI64>) -> Load {
         let permit = Arc::clone(permit);
         Load {
-            partition: TopicPartition::new("t", KEY.1),
-            topic_id: KEY.0,
+            partition: TopicPartition::new("t", KEY.partition),
+            topic_id: KEY.topic_id,
             end: 7,
             content,
             permit: Arc::new(move || permit.load(Ordering::Relaxed)),

@@ -6,7 +6,9 @@ use std::time::Duration;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::records::log::Log;
-use truemirror_wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
+use truemirror_wire::api::fetch::{
+    FetchPartition, FetchRequest, FetchResponse, FetchTopic, ReplicaState,
+};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::error::TakeoverError;
@@ -42,9 +44,10 @@ pub(super) async fn follow(
     logs: &[Followed],
     timeout: Duration,
 ) -> Result<Vec<FollowOutcome>, TakeoverError> {
-    let what = format!("cannot follow broker {leader}");
+    let context = format!("cannot follow broker {leader}");
     let connection = cluster.broker(leader, Lane::Compare).await;
-    let connection = connection.map_err(|error| TakeoverError::retriable(&what, &error))?;
+    let connection = connection.map_err(|error| TakeoverError::retriable(&context, &error))?;
+
     let topics = logs.iter().map(|log| FetchTopic {
         topic_id: log.topic_id,
         partitions: vec![FetchPartition {
@@ -58,41 +61,38 @@ pub(super) async fn follow(
         ..FetchTopic::default()
     });
     let request = FetchRequest {
-        // Later versions say this in the state.
+        // Later versions of Fetch have the id in `replica_state`.
         replica_id: us.replica_id,
         replica_state: us,
         max_bytes: FETCH_BYTES,
         topics: topics.collect(),
         ..FetchRequest::default()
     };
+
     let response = connection.call(&request, timeout).await;
-    let response = response.map_err(|error| TakeoverError::retriable(&what, &error))?;
-    let outcome = logs.iter().map(|log| {
-        let mut results = response
-            .responses
-            .iter()
-            .filter(|one| one.topic_id == log.topic_id);
-        let found = results.find_map(|topic| {
-            let mut partitions = topic.partitions.iter();
-            partitions.find(|one| one.partition_index == log.partition)
-        });
-        let Some(found) = found else {
-            return FollowOutcome::Refused(response.error_code);
-        };
-        match found.error_code {
-            ErrorCode::NONE
-                if found
-                    .records
-                    .as_ref()
-                    .is_none_or(|records| records.is_empty()) =>
-            {
-                FollowOutcome::Nothing
-            }
-            ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => FollowOutcome::Moved,
-            code => FollowOutcome::Refused(code),
-        }
-    });
-    Ok(outcome.collect())
+    let response = response.map_err(|error| TakeoverError::retriable(&context, &error))?;
+    Ok(logs.iter().map(|log| outcome_of(log, &response)).collect())
+}
+
+fn outcome_of(log: &Followed, response: &FetchResponse) -> FollowOutcome {
+    let topics = response
+        .responses
+        .iter()
+        .filter(|topic| topic.topic_id == log.topic_id);
+    let mut partitions = topics.flat_map(|topic| &topic.partitions);
+    let Some(data) = partitions.find(|data| data.partition_index == log.partition) else {
+        return FollowOutcome::Refused(response.error_code);
+    };
+
+    let is_empty = data
+        .records
+        .as_ref()
+        .is_none_or(|records| records.is_empty());
+    match data.error_code {
+        ErrorCode::NONE if is_empty => FollowOutcome::Nothing,
+        ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => FollowOutcome::Moved,
+        code => FollowOutcome::Refused(code),
+    }
 }
 
 /// The leader epoch of the last record below `offset`; `None` if the log begins there.
@@ -101,9 +101,10 @@ pub(super) async fn epoch_below(
     offset: i64,
 ) -> Result<Option<LeaderEpoch>, TakeoverError> {
     let partition = &log.partition;
-    let what = format!("cannot read {partition} below offset {offset}");
+    let context = format!("cannot read {partition} below offset {offset}");
     let batch = log.batch_at(offset.saturating_sub(1)).await;
-    let batch = batch.map_err(|error| TakeoverError::retriable(&what, &error))?;
+    let batch = batch.map_err(|error| TakeoverError::retriable(&context, &error))?;
+
     match batch {
         Some(batch) if batch.end_offset == offset => Ok(Some(batch.leader_epoch)),
         // Kafka removes whole batches: it would remove records below the offset, too.

@@ -36,7 +36,7 @@ use tracing::{info, warn};
 use truemirror_config as config;
 use truemirror_domain::takeover::Tiering;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use truemirror_kafka::cluster::{Cluster, Lane, Topics};
+use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LogEnd, LogStart};
 use truemirror_kafka::offsets::log_ends::LogEnds;
@@ -50,14 +50,14 @@ use self::cluster_info::ClusterInfo;
 use self::controllers::Controllers;
 pub use self::error::TakeoverError;
 use self::followers::Port;
-use self::group::{Group, Lead, Outcomes};
+use self::group::{Cohort, Leadership, Outcomes};
 pub use self::load::{Chunk, Content, Load, TAKEOVER_PARTITIONS};
 use self::logs::Logs;
-use self::part::Part;
+use self::part::TakenPartition;
 pub use self::replicas::{Election, Replicas};
 use self::strays::{Leftovers, Strays};
 
-/// Partitions that are cut at the same time. The first one is led alone.
+/// The number of partitions that are cut at the same time. The first partition is led alone.
 const TOGETHER: usize = 8;
 
 /// How long UnregisterBroker is retried. A broker waits 30 s for a frozen controller before it
@@ -84,12 +84,12 @@ pub struct Cut {
 pub type Permission<'a> = &'a (dyn Fn() -> BoxFuture<'static, Result<(), TakeoverError>> + Sync);
 
 /// A load whose log was checked.
-struct Fit {
+struct CheckedLoad {
     load: Load,
     /// The real brokers.
     replicas: Vec<BrokerId>,
     /// The epoch of their leader.
-    followed: LeaderEpoch,
+    leader_epoch: LeaderEpoch,
 }
 
 /// The purpose of one registration.
@@ -99,7 +99,7 @@ enum Work<'a> {
         tierings: &'a BTreeMap<Arc<str>, Tiering>,
         permission: Permission<'a>,
     },
-    Loads(Vec<Fit>),
+    Loads(Vec<CheckedLoad>),
     Nothing,
 }
 
@@ -107,7 +107,10 @@ impl Work<'_> {
     fn partitions(&self) -> Vec<TopicPartition> {
         match self {
             Self::Cuts { cuts, .. } => cuts.iter().map(|cut| cut.partition.clone()).collect(),
-            Self::Loads(all) => all.iter().map(|fit| fit.load.partition.clone()).collect(),
+            Self::Loads(loads) => loads
+                .iter()
+                .map(|checked| checked.load.partition.clone())
+                .collect(),
             Self::Nothing => Vec::new(),
         }
     }
@@ -121,9 +124,9 @@ pub struct Takeover {
     secured: Secured,
     client_id: Arc<str>,
     timeout: Duration,
-    /// Topics and mirrors take turns, because there is one broker id. Each step of a takeover has a
-    /// deadline.
-    alone: Arc<Mutex<()>>,
+    /// Topics and mirrors wait for each other, because there is one broker id. The wait is bounded,
+    /// because each step of a takeover has a deadline.
+    broker_id_lock: Arc<Mutex<()>>,
 }
 
 impl Takeover {
@@ -140,7 +143,7 @@ impl Takeover {
             config: config.clone(),
             client_id: connection.client_id.as_str().into(),
             timeout: limit,
-            alone: Arc::default(),
+            broker_id_lock: Arc::default(),
         }
     }
 
@@ -150,7 +153,7 @@ impl Takeover {
     pub fn of(&self, cluster: Cluster) -> Self {
         Self {
             cluster,
-            alone: Arc::default(),
+            broker_id_lock: Arc::default(),
             ..self.clone()
         }
     }
@@ -159,7 +162,7 @@ impl Takeover {
     #[doc(hidden)]
     pub fn sharing_broker_id(self, other: &Self) -> Self {
         Self {
-            alone: Arc::clone(&other.alone),
+            broker_id_lock: Arc::clone(&other.broker_id_lock),
             ..self
         }
     }
@@ -204,9 +207,10 @@ impl Takeover {
     /// The first error, with its remedy.
     #[truemirror_host::boxed]
     pub async fn check(&self) -> Result<(), TakeoverError> {
-        let _alone = self.alone.lock().await;
+        let _broker_id_guard = self.broker_id_lock.lock().await;
         let cluster_info = self.cluster_info().await?;
         Admission::new(&self.config, &cluster_info.listener).await?;
+
         // Empty requests need the same rights.
         self.replicas().pending(&[]).await?;
         self.replicas().assign(Vec::new()).await?;
@@ -217,6 +221,7 @@ impl Takeover {
     async fn cluster_info(&self) -> Result<ClusterInfo, TakeoverError> {
         let cluster_info = cluster_info::describe(&self.cluster, self.timeout).await?;
         let mut controllers = self.controllers();
+
         // No broker has this epoch, so the response says only whether we may send heartbeats.
         let request = BrokerHeartbeatRequest {
             broker_id: self.broker_id(),
@@ -229,6 +234,7 @@ impl Takeover {
         if response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
             return Err(controllers.denied("BrokerHeartbeat"));
         }
+
         let listener = &cluster_info.listener;
         if listener.is_shared && !cluster_info.cordons {
             return Err(TakeoverError::Refused(format!(
@@ -254,20 +260,22 @@ impl Takeover {
             .replicas()
             .metadata(Topics::Named(topics.to_vec()))
             .await?;
+
         let us = self.broker_id();
-        let left = metadata.topics.iter().flat_map(|(name, topic)| {
+        let abandoned = metadata.topics.iter().flat_map(|(name, topic)| {
             let partitions = topic.partitions.iter();
-            let left = partitions.filter(|(_, partition)| partition.replicas.contains(&us));
-            left.map(|(index, _)| Part::abandoned(name, *index, topic.topic_id))
+            let abandoned = partitions.filter(|(_, partition)| partition.replicas.contains(&us));
+            abandoned.map(|(index, _)| TakenPartition::abandoned(name, *index, topic.topic_id))
         });
-        let parts: Vec<Part> = left.collect();
+        let parts: Vec<TakenPartition> = abandoned.collect();
         self.give_back(parts).await
     }
 
-    async fn give_back(&self, parts: Vec<Part>) -> Result<(), TakeoverError> {
+    async fn give_back(&self, parts: Vec<TakenPartition>) -> Result<(), TakeoverError> {
         if parts.is_empty() {
             return Ok(());
         }
+
         let first = parts.first().map(|part| part.partition.to_string());
         warn!(
             broker = self.broker_id().0,
@@ -276,11 +284,15 @@ impl Takeover {
             "an earlier process has left partitions behind: truemirror gives them back to their \
              brokers"
         );
-        self.group(parts, None).run().await
+        self.cohort(parts, None).run().await
     }
 
-    fn group<'a>(&'a self, parts: Vec<Part>, lead: Option<Lead<'a>>) -> Group<'a> {
-        Group {
+    fn cohort<'a>(
+        &'a self,
+        parts: Vec<TakenPartition>,
+        lead: Option<Leadership<'a>>,
+    ) -> Cohort<'a> {
+        Cohort {
             us: self.broker_id(),
             cluster: &self.cluster,
             replicas: self.replicas(),
@@ -316,16 +328,26 @@ impl Takeover {
         names.sort();
         names.dedup();
         let tierings = uploads::tierings(&self.cluster, &names, self.timeout).await?;
+
         let mut topics = BTreeMap::new();
         for cut in cuts {
             let partition = &cut.partition;
             let topic = &cut.partition.topic;
             let tiering = tierings.of(topic)?;
             topics.insert(Arc::clone(topic), tiering);
-            let Some(leader) = self.cluster.leader(partition) else {
+
+            let Some((leader, leader_epoch)) = self.cluster.leader(partition) else {
                 return Err(TakeoverError::Passing(format!("{partition} has no leader")));
             };
-            uploads::check_replica(&self.cluster, leader, cut, tiering, self.timeout).await?;
+            uploads::check_replica(
+                &self.cluster,
+                leader,
+                leader_epoch,
+                cut,
+                tiering,
+                self.timeout,
+            )
+            .await?;
         }
         Ok(topics)
     }
@@ -339,14 +361,16 @@ impl Takeover {
         cuts: &[Cut],
         permission: Permission<'a>,
     ) -> Result<(), TakeoverError> {
-        let _alone = self.alone.lock().await;
+        let _broker_id_guard = self.broker_id_lock.lock().await;
         let cluster_info = self.cluster_info().await?;
         self.strays().check_id().await?;
+
         let partitions: Vec<_> = cuts.iter().map(|cut| cut.partition.clone()).collect();
         if let Some(pending) = self.replicas().pending(&partitions).await? {
             return Err(TakeoverError::reassigned(&pending));
         }
         let tierings = self.check_uploads(cuts).await?;
+
         let work = Work::Cuts {
             cuts,
             tierings: &tierings,
@@ -369,6 +393,7 @@ impl Takeover {
         let logs = Arc::new(Logs::new(heartbeats));
         let admission = Arc::new(Admission::new(&self.config, &cluster_info.listener).await?);
         let _port = Port::open(self.config.bind, Arc::clone(&admission), Arc::clone(&logs)).await?;
+
         let registration = Registration {
             id: self.broker_id(),
             address: self.config.advertised.clone(),
@@ -381,51 +406,22 @@ impl Takeover {
             cordons = broker.cordons,
             "registered as a broker"
         );
+
         let mut partitions = work.partitions();
         partitions.extend(leftovers.named);
         let all_topics = OnceLock::new();
-        let lead = Lead {
+        let lead = Leadership {
             broker: &broker,
             logs: &logs,
             permission: None,
             all_topics: Some(&all_topics),
         };
-        let given_back = Box::pin(self.give_back(leftovers.abandoned)).await;
-        let outcomes = match work {
-            Work::Cuts {
-                cuts,
-                tierings,
-                permission,
-            } => {
-                let cut = Box::pin(self.cut_all(cuts, tierings, permission, lead)).await;
-                cut.map(|()| Vec::new())
-            }
-            Work::Loads(all) => {
-                if let Err(error) = given_back {
-                    warn!(%error, "partitions of an earlier process are not given back yet");
-                }
-                Ok(Box::pin(self.lead_loads(all, lead)).await)
-            }
-            Work::Nothing => given_back.map(|()| Vec::new()),
-        };
+        let outcomes = self.do_work(work, leftovers.abandoned, lead).await;
+
         let fenced = broker.change(BrokerState::Fenced).await;
-        // That list is from the time of our last cordon, so it has all partitions that the
-        // controller has placed on us.
-        let is_clean = broker.cordons
-            && all_topics.get().is_some_and(|metadata| {
-                let held = strays::held(self.broker_id(), metadata);
-                held.iter()
-                    .all(|(partition, _)| partitions.contains(partition))
-            });
-        if !is_clean && let Err(error) = Box::pin(self.strays().evict(&broker, &partitions)).await {
-            warn!(
-                broker = self.broker_id().0, %error,
-                "new partitions may have a replica on truemirror: look for this broker id with kafka-topics.sh --describe"
-            );
-        }
-        if let Err(error) = self.unregister(&broker).await {
-            warn!(broker = self.broker_id().0, %error, "truemirror stays registered as a fenced broker");
-        }
+        self.leave(&broker, &partitions, all_topics.get()).await;
+
+        // A wrong certificate or login that has kept all brokers out explains any other error.
         let cause = |error| admission.last_error().unwrap_or(error);
         let outcomes = outcomes.and_then(|outcomes| fenced.map(|()| outcomes));
         let outcomes = outcomes.map_err(cause)?.into_iter();
@@ -434,27 +430,92 @@ impl Takeover {
             .collect())
     }
 
-    async fn lead_loads(&self, all: Vec<Fit>, lead: Lead<'_>) -> Outcomes {
+    /// Gives the `abandoned` partitions back, and then does the work.
+    async fn do_work(
+        &self,
+        work: Work<'_>,
+        abandoned: Vec<TakenPartition>,
+        lead: Leadership<'_>,
+    ) -> Result<Outcomes, TakeoverError> {
+        let given_back = Box::pin(self.give_back(abandoned)).await;
+
+        match work {
+            Work::Cuts {
+                cuts,
+                tierings,
+                permission,
+            } => {
+                let cut = Box::pin(self.cut_all(cuts, tierings, permission, lead)).await;
+                cut.map(|()| Vec::new())
+            }
+            Work::Loads(loads) => {
+                if let Err(error) = given_back {
+                    warn!(%error, "partitions of an earlier process are not given back yet");
+                }
+                Ok(Box::pin(self.lead_loads(loads, lead)).await)
+            }
+            Work::Nothing => given_back.map(|()| Vec::new()),
+        }
+    }
+
+    /// Moves the stray partitions, and unregisters. `own` are the partitions of this takeover.
+    async fn leave(
+        &self,
+        broker: &Broker,
+        own: &[TopicPartition],
+        all_topics: Option<&Arc<Metadata>>,
+    ) {
+        // `all_topics` is from the time of our last cordon, so it has all partitions that the
+        // controller has placed on us.
+        let has_only_own = |metadata: &Arc<Metadata>| {
+            let on_us = strays::partitions_on(self.broker_id(), metadata);
+            on_us.iter().all(|(partition, _)| own.contains(partition))
+        };
+        let has_no_strays = broker.cordons && all_topics.is_some_and(has_only_own);
+        if !has_no_strays && let Err(error) = Box::pin(self.strays().evict(broker, own)).await {
+            warn!(
+                broker = self.broker_id().0,
+                %error,
+                "new partitions may have a replica on truemirror: look for this broker id with \
+                 kafka-topics.sh --describe"
+            );
+        }
+
+        if let Err(error) = self.unregister(broker).await {
+            warn!(
+                broker = self.broker_id().0,
+                %error,
+                "truemirror stays registered as a fenced broker"
+            );
+        }
+    }
+
+    async fn lead_loads(&self, loads: Vec<CheckedLoad>, lead: Leadership<'_>) -> Outcomes {
         let mut parts = Vec::new();
         let mut feeds = Vec::new();
-        for fit in all {
-            let part = Part::load(&fit.load, fit.followed);
-            if let Some(chunks) = lead.logs.load(fit.load, &fit.replicas, fit.followed) {
+        for checked in loads {
+            let part = TakenPartition::load(&checked.load, checked.leader_epoch);
+            if let Some(chunks) =
+                lead.logs
+                    .load(checked.load, &checked.replicas, checked.leader_epoch)
+            {
                 feeds.push(lead.logs.feed(part.key(), chunks));
             }
             parts.push(part);
         }
-        let group = self.group(parts, Some(lead));
-        join(group.run_each(), join_all(feeds)).await.0
+
+        let cohort = self.cohort(parts, Some(lead));
+        let (outcomes, _) = join(cohort.run_each(), join_all(feeds)).await;
+        outcomes
     }
 
-    /// Removes our registration, also across a change of the active controller. No later step
-    /// would, and it can get new replicas.
+    /// Removes our registration, also across a change of the active controller. Nothing else would
+    /// remove it, and a registered broker can get new replicas.
     async fn unregister(&self, broker: &Broker) -> Result<(), TakeoverError> {
-        let begun = Instant::now();
+        let begun_at = Instant::now();
         while broker.is_registered() {
             match self.replicas().unregister(self.broker_id()).await {
-                Err(TakeoverError::Passing(_)) if begun.elapsed() < UNREGISTER_LIMIT => {
+                Err(TakeoverError::Passing(_)) if begun_at.elapsed() < UNREGISTER_LIMIT => {
                     sleep(UNREGISTER_PAUSE).await;
                 }
                 outcome => return outcome,
@@ -468,25 +529,27 @@ impl Takeover {
         cuts: &[Cut],
         tierings: &BTreeMap<Arc<str>, Tiering>,
         permission: Permission<'_>,
-        lead: Lead<'_>,
+        lead: Leadership<'_>,
     ) -> Result<(), TakeoverError> {
         let (first, rest) = cuts.split_at(cuts.len().min(1));
         let groups: Vec<&[Cut]> = first.chunks(1).chain(rest.chunks(TOGETHER)).collect();
+
         for (number, together) in (1..).zip(&groups) {
             let is_last = number == groups.len();
             let mut parts = Vec::with_capacity(together.len());
             for cut in *together {
                 let tiering = tierings.get(&cut.partition.topic).copied();
-                parts.push(self.part(cut, tiering.unwrap_or(Tiering::Off)).await?);
+                parts.push(self.check_cut(cut, tiering.unwrap_or(Tiering::Off)).await?);
             }
+
             permission().await?;
-            let lead = Lead {
+            let lead = Leadership {
                 broker: lead.broker,
                 logs: lead.logs,
                 permission: Some(permission),
-                all_topics: lead.all_topics.filter(|_| is_last),
+                all_topics: if is_last { lead.all_topics } else { None },
             };
-            self.group(parts, Some(lead)).run().await?;
+            self.cohort(parts, Some(lead)).run().await?;
             if !is_last {
                 lead.broker.change(BrokerState::Assignable).await?;
             }
@@ -495,30 +558,37 @@ impl Takeover {
     }
 
     /// Checks the log once more. Nobody may have written to it since it was compared.
-    async fn part(&self, cut: &Cut, tiering: Tiering) -> Result<Part, TakeoverError> {
+    async fn check_cut(
+        &self,
+        cut: &Cut,
+        tiering: Tiering,
+    ) -> Result<TakenPartition, TakeoverError> {
         let Cut {
             partition,
             topic_id,
             from,
             end,
         } = cut;
-        let Some((leader, followed)) = self.cluster.leader(partition) else {
+        let Some((leader, leader_epoch)) = self.cluster.leader(partition) else {
             return Err(TakeoverError::Passing(format!("{partition} has no leader")));
         };
-        let what = format!("cannot ask for the ends of {partition}");
+
+        let context = format!("cannot ask for the ends of {partition}");
         let kinds = [LogStart, LogEnd, HighWatermark];
         let ends = LogEnds::new(&self.cluster, Lane::Control, self.timeout, kinds);
-        let ends = ends.one_at(leader, (partition.clone(), followed)).await;
-        let [start, found, replicated] =
-            ends.map_err(|error| TakeoverError::retriable(&what, &error))?;
-        if found != *end || replicated != *end {
-            return Err(TakeoverError::moved(partition, found, *end));
+        let ends = ends.one_at(leader, (partition.clone(), leader_epoch)).await;
+        let [start, log_end, high_watermark] =
+            ends.map_err(|error| TakeoverError::retriable(&context, &error))?;
+        if log_end != *end || high_watermark != *end {
+            return Err(TakeoverError::moved(partition, log_end, *end));
         }
+
         let log = Log::new(&self.cluster, partition, *topic_id).within(self.timeout);
-        let last_epoch = match *from > start {
-            true => following::epoch_below(&log, *from).await?,
-            false => None,
+        let last_epoch = if *from > start {
+            following::epoch_below(&log, *from).await?
+        } else {
+            None
         };
-        Ok(Part::cut(cut, last_epoch, followed, tiering))
+        Ok(TakenPartition::cut(cut, last_epoch, leader_epoch, tiering))
     }
 }

@@ -78,6 +78,7 @@ impl Chunk {
     pub(super) fn stamped(self, epoch: LeaderEpoch) -> Option<(Range<i64>, Bytes)> {
         let mut bytes = self.bytes;
         let first = i64::from_be_bytes(field(&bytes, 0)?);
+
         let mut position = 0;
         let mut end = first;
         while position < bytes.len() {
@@ -89,12 +90,14 @@ impl Chunk {
             if base < end || delta < 0 {
                 return None;
             }
+
             end = base.checked_add(i64::from(delta))?.checked_add(1)?;
             batch
                 .get_mut(LEADER_EPOCH)?
                 .copy_from_slice(&epoch.0.to_be_bytes());
             position = position.checked_add(batch.len())?;
         }
+
         let reserved = Reserved {
             bytes,
             _memory: self.memory,

@@ -23,7 +23,11 @@ use super::load::{Chunk, Content, Load, Permit};
 const LONG_POLL: Duration = Duration::from_millis(500);
 
 /// A partition by the id of its topic and by its index.
-pub(super) type Key = (TopicId, i32);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct LogKey {
+    pub(super) topic_id: TopicId,
+    pub(super) partition: i32,
+}
 
 enum Log {
     Cut(CutLog),
@@ -50,7 +54,7 @@ impl Loaded {
 
 /// One partition of a Fetch request, and its response so far.
 struct Asked {
-    key: Key,
+    key: LogKey,
     requested: FollowerRequest,
     data: PartitionData,
 }
@@ -79,7 +83,7 @@ fn accepted(partition_index: i32, high_watermark: i64, records: Bytes) -> Partit
 
 impl Asked {
     fn refuse(&mut self) {
-        self.data = refused(self.key.1, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        self.data = refused(self.key.partition, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
 
     /// Returns true if the response must not wait.
@@ -88,11 +92,13 @@ impl Asked {
         if self.data.error_code.is_none() {
             return false;
         }
+
         let response = log.answer(follower, self.requested);
         if response == FollowerResponse::NotLeader {
             return false;
         }
-        self.data = accepted(self.key.1, log.end(), Bytes::new());
+
+        self.data = accepted(self.key.partition, log.end(), Bytes::new());
         if let FollowerResponse::Diverges { epoch, end } = response {
             self.data.diverging_epoch = EpochEndOffset {
                 epoch,
@@ -111,8 +117,9 @@ impl Asked {
     ) -> bool {
         let response = log.answer(follower, self.requested, *room > 0);
         let is_news = !matches!(response, Served::NotLeader | Served::NothingNew);
-        let index = self.key.1;
+        let index = self.key.partition;
         let high_watermark = log.high_watermark();
+
         match response {
             Served::NotLeader => self.refuse(),
             Served::OutOfRange => self.data = refused(index, ErrorCode::OFFSET_OUT_OF_RANGE),
@@ -130,7 +137,7 @@ impl Asked {
 
 /// The logs that followers may ask about.
 pub(super) struct Logs {
-    logs: Mutex<HashMap<Key, Log>>,
+    logs: Mutex<HashMap<LogKey, Log>>,
     /// Wakes the requests that wait.
     changed: Notify,
     /// Wakes the feeds.
@@ -149,7 +156,7 @@ impl Logs {
         }
     }
 
-    fn logs(&self) -> MutexGuard<'_, HashMap<Key, Log>> {
+    fn logs(&self) -> MutexGuard<'_, HashMap<LogKey, Log>> {
         self.logs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -158,7 +165,11 @@ impl Logs {
         self.demanded.notify_waiters();
     }
 
-    fn with_served<T>(&self, key: Key, act: impl FnOnce(&mut ServedLog<Bytes>) -> T) -> Option<T> {
+    fn with_served<T>(
+        &self,
+        key: LogKey,
+        act: impl FnOnce(&mut ServedLog<Bytes>) -> T,
+    ) -> Option<T> {
         match self.logs().get_mut(&key) {
             Some(Log::Loaded(loaded)) => Some(act(loaded.permitted())),
             Some(Log::Cut(_)) | None => None,
@@ -166,7 +177,7 @@ impl Logs {
     }
 
     /// Serves a cut log as soon as we lead the partition.
-    pub(super) fn open(&self, key: Key, log: CutLog) {
+    pub(super) fn open(&self, key: LogKey, log: CutLog) {
         self.logs().insert(key, Log::Cut(log));
         self.changed.notify_waiters();
     }
@@ -187,7 +198,11 @@ impl Logs {
             }
             Content::Records(chunks) => Some(chunks),
         };
-        let key = (load.topic_id, load.partition.partition);
+
+        let key = LogKey {
+            topic_id: load.topic_id,
+            partition: load.partition.partition,
+        };
         let loaded = Loaded {
             partition: load.partition,
             log,
@@ -200,7 +215,7 @@ impl Logs {
 
     /// Moves chunks into a log whenever it has room. Ends with the chunks, and at the latest when
     /// the log is closed.
-    pub(super) async fn feed(&self, key: Key, mut chunks: mpsc::Receiver<Chunk>) {
+    pub(super) async fn feed(&self, key: LogKey, mut chunks: mpsc::Receiver<Chunk>) {
         loop {
             let demanded = self.demanded.notified();
             let epoch = match self.with_served(key, |log| log.demand()) {
@@ -211,11 +226,13 @@ impl Logs {
                 }
                 Some(Demand::Never) | None => return,
             };
+
             let chunk = tokio::select! {
                 biased;
                 chunk = chunks.recv() => chunk,
                 () = demanded => continue,
             };
+
             let stamped = chunk.map(|chunk| chunk.stamped(epoch));
             self.with_served(key, |log| match stamped {
                 Some(Some((offsets, bytes))) => log.push(offsets, bytes),
@@ -227,7 +244,7 @@ impl Logs {
     }
 
     /// Serves the log no more.
-    pub(super) fn close(&self, key: Key) {
+    pub(super) fn close(&self, key: LogKey) {
         match self.logs().get_mut(&key) {
             Some(Log::Cut(log)) => log.close(),
             Some(Log::Loaded(loaded)) => loaded.log.fail(Unserved::Withdrawn),
@@ -237,13 +254,13 @@ impl Logs {
     }
 
     /// True if the logs of all these brokers end where our cut log ends.
-    pub(super) fn is_cut_at(&self, key: Key, brokers: &[BrokerId]) -> bool {
+    pub(super) fn is_cut_at(&self, key: LogKey, brokers: &[BrokerId]) -> bool {
         matches!(self.logs().get(&key), Some(Log::Cut(log)) if log.is_cut_at(brokers))
     }
 
     /// The outcome of a load; `None` while it is served. If it `is_late`, it begins no further jump
     /// or chunk.
-    pub(super) fn outcome(&self, key: Key, is_late: bool) -> Option<Result<(), Unserved>> {
+    pub(super) fn outcome(&self, key: LogKey, is_late: bool) -> Option<Result<(), Unserved>> {
         self.with_served(key, |log| {
             if is_late {
                 log.finish(Unserved::Late);
@@ -265,7 +282,11 @@ impl Logs {
             }
             Log::Loaded(_) | Log::Cut(_) => None,
         });
-        start.filter(|_| is_alive(&self.heartbeats))
+        if is_alive(&self.heartbeats) {
+            start
+        } else {
+            None
+        }
     }
 
     /// The responses for all partitions of a request, in its order.
@@ -278,10 +299,14 @@ impl Logs {
         let deadline = Instant::now() + Duration::from_millis(wait).min(LONG_POLL);
         // As with a real leader, the first chunk always fits.
         let room = usize::try_from(request.max_bytes).unwrap_or(0).max(1);
+
         let mut asked = Vec::new();
         for topic in &request.topics {
             asked.extend(topic.partitions.iter().map(|partition| Asked {
-                key: (topic.topic_id, partition.partition),
+                key: LogKey {
+                    topic_id: topic.topic_id,
+                    partition: partition.partition,
+                },
                 requested: FollowerRequest {
                     leader_epoch: partition.current_leader_epoch,
                     offset: partition.fetch_offset,
@@ -290,6 +315,7 @@ impl Logs {
                 data: refused(partition.partition, ErrorCode::NOT_LEADER_OR_FOLLOWER),
             }));
         }
+
         self.note(follower, &asked);
         loop {
             let changed = self.changed.notified();
@@ -303,15 +329,18 @@ impl Logs {
                 () = sleep_until(deadline) => break,
             }
         }
-        let responses = asked.into_iter().map(|asked| (asked.key.0, asked.data));
+
+        let responses = asked
+            .into_iter()
+            .map(|asked| (asked.key.topic_id, asked.data));
         responses.collect()
     }
 
     /// Tells the logs of loads where a follower is. That can open a gate, move a high watermark and
     /// free a chunk.
-    fn note(&self, follower: BrokerId, all: &[Asked]) {
+    fn note(&self, follower: BrokerId, partitions: &[Asked]) {
         let mut logs = self.logs();
-        for asked in all {
+        for asked in partitions {
             if let Some(Log::Loaded(loaded)) = logs.get_mut(&asked.key) {
                 loaded.log.fetched(follower, asked.requested);
                 let high_watermark = loaded.log.high_watermark();
@@ -323,12 +352,17 @@ impl Logs {
     }
 
     /// Updates the responses. Returns true if one of them must not wait.
-    fn answer(&self, follower: BrokerId, all: &mut [Asked], mut room: usize) -> bool {
+    fn answer(&self, follower: BrokerId, partitions: &mut [Asked], mut room: usize) -> bool {
         let is_alive = is_alive(&self.heartbeats);
         let mut logs = self.logs();
         let mut has_news = false;
-        for asked in all {
-            match logs.get_mut(&asked.key).filter(|_| is_alive) {
+        for asked in partitions {
+            let log = if is_alive {
+                logs.get_mut(&asked.key)
+            } else {
+                None
+            };
+            match log {
                 Some(Log::Cut(log)) => has_news |= asked.answer_cut(follower, log),
                 Some(Log::Loaded(loaded)) => {
                     has_news |= asked.answer_served(follower, loaded.permitted(), &mut room);

@@ -12,10 +12,10 @@ use super::Cut;
 use super::error::TakeoverError;
 use super::following::Followed;
 use super::load::Load;
-use super::logs::{Key, Logs};
+use super::logs::{LogKey, Logs};
 
 /// A step is taken again if the cluster still does not show its effect after this time.
-const AGAIN: Duration = Duration::from_millis(500);
+const REPEAT_AFTER: Duration = Duration::from_millis(500);
 
 /// The longest time until a broker shows a change of replicas that the controller has accepted.
 const METADATA_LAG: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ const FINISH_LIMIT: Duration = Duration::from_secs(30);
 
 /// One partition of a takeover.
 #[derive(Clone, Debug)]
-pub(super) struct Part {
+pub(super) struct TakenPartition {
     pub(super) partition: TopicPartition,
     topic_id: TopicId,
     pub(super) task: Task,
@@ -65,7 +65,7 @@ pub(super) struct Planned {
     pub(super) unchecked: Tiering,
 }
 
-impl Part {
+impl TakenPartition {
     fn new(partition: &TopicPartition, topic_id: TopicId, task: Task) -> Self {
         Self {
             partition: partition.clone(),
@@ -104,8 +104,11 @@ impl Part {
         Self::new(&partition, topic_id, Task::Return)
     }
 
-    pub(super) const fn key(&self) -> Key {
-        (self.topic_id, self.partition.partition)
+    pub(super) const fn key(&self) -> LogKey {
+        LogKey {
+            topic_id: self.topic_id,
+            partition: self.partition.partition,
+        }
     }
 
     pub(super) const fn is_load(&self) -> bool {
@@ -157,26 +160,48 @@ impl Part {
         metadata: &Metadata,
         elapsed: Duration,
     ) -> Option<Result<(), TakeoverError>> {
-        let partition = &self.partition;
         let shown = self.shown(metadata);
-        if !self.is_load() {
-            let mut real = shown
-                .map(|shown| shown.replicas.clone())
-                .unwrap_or_default();
-            real.retain(|id| *id != us);
-            if !real.is_empty() && logs.is_cut_at(self.key(), &real) {
-                return Some(Ok(()));
-            }
-            return (elapsed > CUT_LIMIT).then(|| {
-                Err(TakeoverError::Passing(format!(
-                    "the brokers have not cut their logs within {CUT_LIMIT:?}"
-                )))
-            });
+        if self.is_load() {
+            self.load_outcome(logs, shown, elapsed)
+        } else {
+            self.cut_outcome(us, logs, shown, elapsed)
         }
+    }
+
+    fn cut_outcome(
+        &self,
+        us: BrokerId,
+        logs: &Logs,
+        shown: Option<&PartitionMetadata>,
+        elapsed: Duration,
+    ) -> Option<Result<(), TakeoverError>> {
+        let mut real_brokers = shown
+            .map(|shown| shown.replicas.clone())
+            .unwrap_or_default();
+        real_brokers.retain(|id| *id != us);
+        if !real_brokers.is_empty() && logs.is_cut_at(self.key(), &real_brokers) {
+            return Some(Ok(()));
+        }
+
+        (elapsed > CUT_LIMIT).then(|| {
+            Err(TakeoverError::Passing(format!(
+                "the brokers have not cut their logs within {CUT_LIMIT:?}"
+            )))
+        })
+    }
+
+    fn load_outcome(
+        &self,
+        logs: &Logs,
+        shown: Option<&PartitionMetadata>,
+        elapsed: Duration,
+    ) -> Option<Result<(), TakeoverError>> {
+        let partition = &self.partition;
         if shown.is_none() {
             let message = format!("the destination does not list {partition} any more");
             return Some(Err(TakeoverError::Passing(message)));
         }
+
         let overdue = (elapsed > FINISH_LIMIT).then_some(Err(Unserved::Late));
         let outcome = logs
             .outcome(self.key(), elapsed > SERVE_LIMIT)
@@ -222,7 +247,7 @@ impl Part {
         let is_known = self
             .taken
             .as_ref()
-            .is_some_and(|(taken, at)| taken == step && at.elapsed() < AGAIN);
+            .is_some_and(|(taken, at)| taken == step && at.elapsed() < REPEAT_AFTER);
         if !is_known {
             self.taken = Some((step.clone(), Instant::now()));
         }

@@ -89,6 +89,7 @@ pub(super) async fn read_frame(
             }
             missing = whole.saturating_sub(buffer.len());
         }
+
         buffer.reserve(missing.min(RESERVED_BYTES));
         if stream.read_buf(buffer).await? == 0 {
             return Ok(None);

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
-use kafka_protocol::messages::{
-    DescribeClusterRequest, DescribeTopicPartitionsRequest, {self},
-};
+use kafka_protocol::messages::{self, DescribeClusterRequest, DescribeTopicPartitionsRequest};
 use truemirror_domain::address::Address;
 use truemirror_domain::takeover::{RealBroker, Step, without_isr};
 use truemirror_domain::types::{BrokerId, TopicPartition, by_topic};
@@ -107,14 +105,14 @@ impl Replicas<'_> {
     #[truemirror_host::boxed]
     pub async fn assign(
         &self,
-        parts: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,
+        targets: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,
     ) -> Result<Vec<(TopicPartition, Refusal)>, TakeoverError> {
-        let partitions = parts.iter().map(|(tp, replicas)| {
+        let partitions = targets.iter().map(|(name, replicas)| {
             let partition = ReassignablePartition {
-                partition_index: tp.partition,
+                partition_index: name.partition,
                 replicas: replicas.clone(),
             };
-            (tp, partition)
+            (name, partition)
         });
         let topics = by_topic(partitions, |name, partitions| ReassignableTopic {
             name,
@@ -125,11 +123,13 @@ impl Replicas<'_> {
             topics,
             ..AlterPartitionReassignmentsRequest::default()
         };
+
         let response = self.call(&request).await?;
         self.check::<AlterPartitionReassignmentsRequest>(
             response.error_code,
             response.error_message,
         )?;
+
         let mut refusals = Vec::new();
         for topic in response.responses {
             for partition in topic.partitions {
@@ -138,8 +138,8 @@ impl Replicas<'_> {
                         code,
                         message: partition.error_message,
                     };
-                    let tp = TopicPartition::of(&topic.name, partition.partition_index);
-                    refusals.push((tp, refusal));
+                    let name = TopicPartition::of(&topic.name, partition.partition_index);
+                    refusals.push((name, refusal));
                 }
             }
         }
@@ -151,9 +151,9 @@ impl Replicas<'_> {
     pub async fn elect(
         &self,
         election: Election,
-        parts: &[TopicPartition],
+        targets: &[TopicPartition],
     ) -> Result<(), TakeoverError> {
-        let partitions = parts.iter().map(|tp| (tp, tp.partition));
+        let partitions = targets.iter().map(|name| (name, name.partition));
         let topics = by_topic(partitions, |topic, partitions| TopicPartitions {
             topic,
             partitions,
@@ -166,6 +166,7 @@ impl Replicas<'_> {
             topic_partitions: Some(topics),
             timeout_ms: self.timeout_ms(),
         };
+
         let response = self.call(&request).await?;
         self.check::<ElectLeadersRequest>(response.error_code, None)
     }
@@ -186,37 +187,39 @@ impl Replicas<'_> {
             ])
             .with_cursor(Some(cursor))
             .with_response_partition_limit(1);
+
         let topics = self.call(&request).await?.topics;
-        let mut all = topics.into_iter().flat_map(|topic| topic.partitions);
-        let found =
-            all.find(|one| one.partition_index == partition.partition && one.isr_nodes.is_empty());
+        let mut partitions = topics.into_iter().flat_map(|topic| topic.partitions);
+        let described = partitions.find(|described| {
+            described.partition_index == partition.partition && described.isr_nodes.is_empty()
+        });
+        let Some(described) = described else {
+            return Ok(None);
+        };
+
         let ids = |brokers: Option<Vec<messages::BrokerId>>| -> Vec<BrokerId> {
             brokers.iter().flatten().map(|id| BrokerId(id.0)).collect()
         };
-        Ok(found.and_then(|one| {
-            without_isr(
-                us,
-                &ids(one.eligible_leader_replicas),
-                &ids(one.last_known_elr),
-            )
-        }))
+        let eligible = ids(described.eligible_leader_replicas);
+        let last_known = ids(described.last_known_elr);
+        Ok(without_isr(us, &eligible, &last_known))
     }
 
     /// A partition among these whose replicas are being changed, if there is one.
     pub(super) async fn pending(
         &self,
-        parts: &[TopicPartition],
+        targets: &[TopicPartition],
     ) -> Result<Option<TopicPartition>, TakeoverError> {
-        Ok(self.all_pending(parts).await?.into_iter().next())
+        Ok(self.all_pending(targets).await?.into_iter().next())
     }
 
     /// The partitions among these whose replicas are being changed.
     #[truemirror_host::boxed]
     pub async fn all_pending(
         &self,
-        parts: &[TopicPartition],
+        targets: &[TopicPartition],
     ) -> Result<Vec<TopicPartition>, TakeoverError> {
-        let partitions = parts.iter().map(|tp| (tp, tp.partition));
+        let partitions = targets.iter().map(|name| (name, name.partition));
         let topics = by_topic(partitions, |name, partition_indexes| {
             ListPartitionReassignmentsTopics {
                 name,
@@ -227,18 +230,20 @@ impl Replicas<'_> {
             timeout_ms: self.timeout_ms(),
             topics: Some(topics),
         };
+
         let response = self.call(&request).await?;
         self.check::<ListPartitionReassignmentsRequest>(
             response.error_code,
             response.error_message,
         )?;
-        let mut found = Vec::new();
+
+        let mut pending = Vec::new();
         for topic in response.topics {
-            for one in topic.partitions {
-                found.push(TopicPartition::of(&topic.name, one.partition_index));
+            for partition in topic.partitions {
+                pending.push(TopicPartition::of(&topic.name, partition.partition_index));
             }
         }
-        Ok(found)
+        Ok(pending)
     }
 
     /// The registered brokers, also fenced brokers. The list has only brokers with the listener of
@@ -250,29 +255,30 @@ impl Replicas<'_> {
         Ok(response.brokers)
     }
 
-    /// Who has registered the id `us`. This process has the address `ours`.
+    /// Who has registered the id `us`. This process is at `own_address`.
     pub(super) async fn holder(
         &self,
         us: BrokerId,
-        ours: &Address,
+        own_address: &Address,
     ) -> Result<Holder, TakeoverError> {
         let brokers = self.brokers().await?;
-        Ok(
-            match brokers.iter().find(|broker| broker.broker_id.0 == us.0) {
-                None => Holder::Unlisted,
-                Some(broker) if is_at(broker, ours) => Holder::Ours,
-                Some(_) => Holder::Other,
-            },
-        )
+        let registered = brokers.iter().find(|broker| broker.broker_id.0 == us.0);
+        Ok(match registered {
+            None => Holder::Unlisted,
+            Some(broker) if is_at(broker, own_address) => Holder::Ours,
+            Some(_) => Holder::Other,
+        })
     }
 
-    /// The registered brokers, also fenced brokers, without truemirror at the address `ours`.
+    /// The registered brokers, also fenced brokers, without truemirror at `own_address`.
     pub(super) async fn real_brokers(
         &self,
-        ours: &Address,
+        own_address: &Address,
     ) -> Result<Vec<RealBroker>, TakeoverError> {
         let brokers = self.brokers().await?;
-        let real = brokers.into_iter().filter(|broker| !is_at(broker, ours));
+        let real = brokers
+            .into_iter()
+            .filter(|broker| !is_at(broker, own_address));
         let real = real.map(|broker| RealBroker {
             id: BrokerId(broker.broker_id.0),
             rack: broker.rack.as_deref().map(Arc::from),

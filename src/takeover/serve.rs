@@ -13,10 +13,10 @@ use truemirror_kafka::offsets::log_ends::LogEnds;
 use super::error::TakeoverError;
 use super::group::Outcomes;
 use super::load::{Load, TAKEOVER_PARTITIONS};
-use super::{Fit, Takeover, Work, uploads};
+use super::{CheckedLoad, Takeover, Work, uploads};
 
 /// The outcomes that are known so far.
-type Known = BTreeMap<TopicPartition, Result<(), TakeoverError>>;
+type KnownOutcomes = BTreeMap<TopicPartition, Result<(), TakeoverError>>;
 
 impl Takeover {
     /// Leads these partitions once, and serves each load to the real brokers. Returns an outcome
@@ -26,12 +26,14 @@ impl Takeover {
     pub async fn serve(&self, loads: Vec<Load>) -> Outcomes {
         let partitions: Vec<TopicPartition> =
             loads.iter().map(|load| load.partition.clone()).collect();
-        let _alone = self.alone.lock().await;
-        let mut known = Known::new();
-        let of_all = self.serve_fit(loads, &mut known).await;
+        let _broker_id_guard = self.broker_id_lock.lock().await;
+
+        let mut known = KnownOutcomes::new();
+        let common_outcome = self.serve_checked(loads, &mut known).await;
+
         let outcomes = partitions.into_iter().map(|partition| {
             let outcome = known.remove(&partition);
-            (partition, outcome.unwrap_or_else(|| of_all.clone()))
+            (partition, outcome.unwrap_or_else(|| common_outcome.clone()))
         });
         outcomes.collect()
     }
@@ -41,7 +43,7 @@ impl Takeover {
     #[truemirror_host::boxed]
     #[doc(hidden)]
     pub async fn tidy(&self) -> Result<(), TakeoverError> {
-        let _alone = self.alone.lock().await;
+        let _broker_id_guard = self.broker_id_lock.lock().await;
         let cluster_info = self.cluster_info().await?;
         let leftovers = self.strays().leftovers(cluster_info.cordons).await?;
         let incomplete = leftovers.incomplete.clone();
@@ -53,15 +55,21 @@ impl Takeover {
 
     /// Returns the error of all loads that have no outcome in `known`.
     #[truemirror_host::boxed]
-    async fn serve_fit(&self, loads: Vec<Load>, known: &mut Known) -> Result<(), TakeoverError> {
+    async fn serve_checked(
+        &self,
+        loads: Vec<Load>,
+        known: &mut KnownOutcomes,
+    ) -> Result<(), TakeoverError> {
         let cluster_info = self.cluster_info().await?;
         let leftovers = self.strays().leftovers(cluster_info.cordons).await?;
-        let mut fit = Vec::new();
+
+        let mut checked = Vec::new();
         for (leader, loads) in self.by_leader(loads, known).await? {
-            fit.extend(self.check_ends(leader, loads, known).await);
+            checked.extend(self.check_ends(leader, loads, known).await);
         }
-        if !fit.is_empty() {
-            let work = Work::Loads(fit);
+
+        if !checked.is_empty() {
+            let work = Work::Loads(checked);
             known.extend(Box::pin(self.as_broker(&cluster_info, leftovers, work)).await?);
         }
         Ok(())
@@ -71,17 +79,21 @@ impl Takeover {
     async fn by_leader(
         &self,
         loads: Vec<Load>,
-        known: &mut Known,
-    ) -> Result<BTreeMap<BrokerId, Vec<Fit>>, TakeoverError> {
+        known: &mut KnownOutcomes,
+    ) -> Result<BTreeMap<BrokerId, Vec<CheckedLoad>>, TakeoverError> {
         let partitions: Vec<TopicPartition> =
             loads.iter().map(|load| load.partition.clone()).collect();
-        let topics: BTreeSet<Arc<str>> =
-            partitions.iter().map(|tp| Arc::clone(&tp.topic)).collect();
+        let topics: BTreeSet<Arc<str>> = partitions
+            .iter()
+            .map(|partition| Arc::clone(&partition.topic))
+            .collect();
         let topics: Vec<Arc<str>> = topics.into_iter().collect();
+
         let tierings = uploads::tierings(&self.cluster, &topics, self.timeout).await?;
         let pending = self.replicas().all_pending(&partitions).await?;
         let metadata = self.replicas().metadata(Topics::Named(topics)).await?;
-        let mut by_leader = BTreeMap::<BrokerId, Vec<Fit>>::new();
+
+        let mut by_leader = BTreeMap::<BrokerId, Vec<CheckedLoad>>::new();
         for (number, load) in loads.into_iter().enumerate() {
             let partition = load.partition.clone();
             let checked = match tierings.of(&partition.topic) {
@@ -98,7 +110,7 @@ impl Takeover {
                     .map_err(|reason| TakeoverError::Passing(format!("{partition}: {reason}"))),
             };
             match checked {
-                Ok((leader, fit)) => by_leader.entry(leader).or_default().push(fit),
+                Ok((leader, checked)) => by_leader.entry(leader).or_default().push(checked),
                 Err(error) => {
                     known.insert(partition, Err(error));
                 }
@@ -108,16 +120,22 @@ impl Takeover {
     }
 
     /// Returns the loads whose logs are replicated, and end where they were compared.
-    async fn check_ends(&self, leader: BrokerId, mut all: Vec<Fit>, known: &mut Known) -> Vec<Fit> {
-        let part = |fit: &Fit| (fit.load.partition.clone(), fit.followed);
-        let parts: Vec<_> = all.iter().map(part).collect();
+    async fn check_ends(
+        &self,
+        leader: BrokerId,
+        mut loads: Vec<CheckedLoad>,
+        known: &mut KnownOutcomes,
+    ) -> Vec<CheckedLoad> {
+        let part = |checked: &CheckedLoad| (checked.load.partition.clone(), checked.leader_epoch);
+        let parts: Vec<_> = loads.iter().map(part).collect();
         let kinds = [OffsetKind::LogEnd, OffsetKind::HighWatermark];
         let ends = LogEnds::new(&self.cluster, Lane::Control, self.timeout, kinds);
         let mut listed = ends.at(leader, &parts).await.into_iter();
-        all.retain(|Fit { load, .. }| {
+
+        loads.retain(|CheckedLoad { load, .. }| {
             let error = match listed.next() {
                 Some(Ok(ends)) => match ends.into_iter().find(|end| *end != load.end) {
-                    Some(found) => TakeoverError::moved(&load.partition, found, load.end),
+                    Some(end) => TakeoverError::moved(&load.partition, end, load.end),
                     None => return true,
                 },
                 Some(Err(error)) => {
@@ -128,7 +146,7 @@ impl Takeover {
             known.insert(load.partition.clone(), Err(error));
             false
         });
-        all
+        loads
     }
 }
 
@@ -138,29 +156,31 @@ fn check_replicas(
     us: BrokerId,
     load: Load,
     metadata: &Metadata,
-) -> Result<(BrokerId, Fit), String> {
+) -> Result<(BrokerId, CheckedLoad), String> {
     if !(load.permit)() {
         return Err(Unserved::Withdrawn.to_string());
     }
+
     let topic = metadata.topics.get(&load.partition.topic);
     let topic = topic.filter(|topic| topic.topic_id == load.topic_id);
-    let Some(found) = topic.and_then(|topic| topic.partitions.get(&load.partition.partition))
+    let Some(partition) = topic.and_then(|topic| topic.partitions.get(&load.partition.partition))
     else {
         return Err("the destination does not list it any more".to_owned());
     };
+
     let shown = Shown {
-        replicas: &found.replicas,
-        isr: &found.isr,
+        replicas: &partition.replicas,
+        isr: &partition.isr,
     };
-    match (next(us, true, shown, Aim::Cut), found.leader) {
+    match (next(us, true, shown, Aim::Cut), partition.leader) {
         (Step::GiveUp(reason), _) => Err(reason.to_string()),
         (Step::Assign(_), Some(leader)) => {
-            let fit = Fit {
+            let checked = CheckedLoad {
                 load,
-                replicas: found.replicas.clone(),
-                followed: found.leader_epoch,
+                replicas: partition.replicas.clone(),
+                leader_epoch: partition.leader_epoch,
             };
-            Ok((leader, fit))
+            Ok((leader, checked))
         }
         (Step::Assign(_), None) => Err("it has no leader".to_owned()),
         _ => Err(format!("it still has a replica on broker {us}")),
@@ -213,7 +233,10 @@ mod tests {
             match check_replicas(BrokerId(9), load, &metadata) {
                 Ok((leader, fit)) => {
                     assert_eq!((words, leader), ("", BrokerId(2)));
-                    assert_eq!((fit.replicas, fit.followed), (ids(&[1, 2]), LeaderEpoch(4)));
+                    assert_eq!(
+                        (fit.replicas, fit.leader_epoch),
+                        (ids(&[1, 2]), LeaderEpoch(4))
+                    );
                 }
                 Err(reason) => assert!(!words.is_empty() && reason.contains(words), "{reason}"),
             }

@@ -13,7 +13,7 @@ use truemirror_kafka::cluster::{Metadata, Topics};
 
 use super::broker::Broker;
 use super::error::TakeoverError;
-use super::part::Part;
+use super::part::TakenPartition;
 use super::replicas::{Election, Holder, Replicas};
 
 /// The pause between two searches. Each lists all topics.
@@ -27,12 +27,18 @@ const METADATA_LAG: Duration = Duration::from_secs(1);
 const MOVE_LIMIT: Duration = Duration::from_secs(30);
 
 /// The partitions that have a replica on broker `us`, with all of their replicas.
-pub(super) fn held(us: BrokerId, metadata: &Metadata) -> Vec<(TopicPartition, &[BrokerId])> {
+pub(super) fn partitions_on(
+    us: BrokerId,
+    metadata: &Metadata,
+) -> Vec<(TopicPartition, &[BrokerId])> {
     let mut held = Vec::new();
-    for (topic, found) in &metadata.topics {
-        for (index, found) in &found.partitions {
-            if found.replicas.contains(&us) {
-                held.push((TopicPartition::of(topic, *index), found.replicas.as_slice()));
+    for (name, topic) in &metadata.topics {
+        for (index, partition) in &topic.partitions {
+            if partition.replicas.contains(&us) {
+                held.push((
+                    TopicPartition::of(name, *index),
+                    partition.replicas.as_slice(),
+                ));
             }
         }
     }
@@ -51,7 +57,7 @@ struct Move {
 #[derive(Debug, Default)]
 pub(super) struct Leftovers {
     /// The partitions that can go back to their real brokers now.
-    pub(super) abandoned: Vec<Part>,
+    pub(super) abandoned: Vec<TakenPartition>,
     /// All partitions that name the id but are no strays. They must get no other broker in its
     /// place.
     pub(super) named: Vec<TopicPartition>,
@@ -84,21 +90,27 @@ impl Strays<'_> {
     pub(super) async fn check_id(&self) -> Result<(), TakeoverError> {
         let us = self.us;
         let metadata = self.replicas.metadata(Topics::All).await?;
+
         let mut strays = Vec::new();
         let mut blocking = None;
-        for (partition, replicas) in held(us, &metadata) {
-            match is_stray(us, replicas, false) {
-                true => strays.push(partition),
-                false => blocking = blocking.or(Some(partition)),
+        for (partition, replicas) in partitions_on(us, &metadata) {
+            if is_stray(us, replicas, false) {
+                strays.push(partition);
+            } else {
+                blocking.get_or_insert(partition);
             }
         }
+
         if blocking.is_none() && !strays.is_empty() {
             let brokers = self.replicas.real_brokers(self.address).await?;
-            blocking = match brokers.iter().any(|broker| broker.id == us) {
-                true => strays.pop(),
-                false => self.replicas.pending(&strays).await?,
+            let is_real_broker = brokers.iter().any(|broker| broker.id == us);
+            blocking = if is_real_broker {
+                strays.pop()
+            } else {
+                self.replicas.pending(&strays).await?
             };
         }
+
         match blocking {
             None => Ok(()),
             Some(TopicPartition { topic, .. }) => Err(id_in_use(us, &topic)),
@@ -112,21 +124,24 @@ impl Strays<'_> {
         let us = self.us;
         let holder = self.replicas.holder(us, self.address).await?;
         let metadata = self.replicas.metadata(Topics::All).await?;
+
         let mut leftovers = Leftovers::default();
         let mut strays = Vec::new();
         for (name, topic) in &metadata.topics {
             let others = topic.partitions.values().map(|other| &other.replicas);
             let others = others.filter(|replicas| !replicas.contains(&us));
-            let fewest = others.map(Vec::len).min();
-            for (index, found) in &topic.partitions {
-                let replicas = found.replicas.as_slice();
+            let fewest_replicas = others.map(Vec::len).min();
+            for (index, shown) in &topic.partitions {
+                let replicas = shown.replicas.as_slice();
                 if !replicas.contains(&us) {
                     continue;
                 }
-                let is_added = is_added(us, replicas, fewest);
+
+                let is_added = is_added(us, replicas, fewest_replicas);
                 if !is_added && holder == Holder::Other {
                     return Err(id_in_use(us, name));
                 }
+
                 let partition = TopicPartition::of(name, *index);
                 if !is_added && is_stray(us, replicas, !cordons) {
                     strays.push(partition);
@@ -138,14 +153,17 @@ impl Strays<'_> {
                 leftovers.named.push(partition);
             }
         }
+
         // A hand-back that waits for a broker shows us last, like a stray partition. It ends by
         // itself.
-        let moving = match strays.is_empty() {
-            true => Vec::new(),
-            false => self.replicas.all_pending(&strays).await?,
+        let moving = if strays.is_empty() {
+            Vec::new()
+        } else {
+            self.replicas.all_pending(&strays).await?
         };
         let has_strays = strays.len() > moving.len();
         leftovers.named.extend(moving.iter().cloned());
+
         for partition in &leftovers.named {
             match self.return_step(partition, &metadata).await? {
                 Step::Incomplete(broker) => {
@@ -154,7 +172,7 @@ impl Strays<'_> {
                 step if step != Step::Revive && moving.contains(partition) => {}
                 _ => {
                     let topic = &partition.topic;
-                    leftovers.abandoned.push(Part::abandoned(
+                    leftovers.abandoned.push(TakenPartition::abandoned(
                         topic,
                         partition.partition,
                         metadata.topic_id(topic),
@@ -162,6 +180,7 @@ impl Strays<'_> {
                 }
             }
         }
+
         leftovers.is_due =
             holder != Holder::Unlisted || !leftovers.abandoned.is_empty() || has_strays;
         Ok(leftovers)
@@ -174,11 +193,12 @@ impl Strays<'_> {
         metadata: &Metadata,
     ) -> Result<Step, TakeoverError> {
         let topic = metadata.topics.get(&partition.topic);
-        let Some(found) = topic.and_then(|topic| topic.partitions.get(&partition.partition)) else {
+        let Some(shown) = topic.and_then(|topic| topic.partitions.get(&partition.partition)) else {
             return Ok(Step::Done);
         };
-        let replicas = found.replicas.as_slice();
-        let isr = found.isr.as_slice();
+
+        let replicas = shown.replicas.as_slice();
+        let isr = shown.isr.as_slice();
         if isr.is_empty()
             && let Some(step) = self.replicas.step_without_isr(self.us, partition).await?
         {
@@ -194,15 +214,15 @@ impl Strays<'_> {
         broker: &Broker,
         own: &[TopicPartition],
     ) -> Result<(), TakeoverError> {
-        let begun = Instant::now();
+        let begun_at = Instant::now();
         let mut moves = BTreeMap::new();
         loop {
-            let is_current = broker.cordons || begun.elapsed() >= METADATA_LAG;
+            let is_current = broker.cordons || begun_at.elapsed() >= METADATA_LAG;
             match self.move_strays(broker, own, &mut moves).await {
                 Ok(()) if is_current => return Ok(()),
                 Ok(()) => {}
                 Err(TakeoverError::Passing(_))
-                    if broker.is_registered() && begun.elapsed() < MOVE_LIMIT => {}
+                    if broker.is_registered() && begun_at.elapsed() < MOVE_LIMIT => {}
                 Err(error) => return Err(error),
             }
             sleep(POLL_INTERVAL).await;
@@ -220,14 +240,16 @@ impl Strays<'_> {
         // Only our session keeps other processes from this broker id, and their partitions must
         // stay.
         broker.check_alive()?;
+
         let metadata = self.replicas.metadata(Topics::All).await?;
-        let mut strays = held(us, &metadata);
+        let mut strays = partitions_on(us, &metadata);
         strays.retain(|(partition, replicas)| {
             !own.contains(partition) && is_stray(us, replicas, !broker.cordons)
         });
         let Some(first) = strays.first().map(|(partition, _)| partition.clone()) else {
             return Ok(());
         };
+
         let brokers = self.replicas.real_brokers(self.address).await?;
         let mut assigned = Vec::new();
         let mut empty = Vec::new();
@@ -247,10 +269,13 @@ impl Strays<'_> {
             // Kafka does not end a move with the election, but with the next request for it.
             assigned.push((partition, Some(planned.replicas.clone())));
         }
+
         let refusals = self.replicas.assign(assigned).await?;
+        // An unclean election loses nothing here, because these partitions have never had a record.
         if !empty.is_empty() {
             self.replicas.elect(Election::Unclean, &empty).await?;
         }
+
         Err(TakeoverError::Passing(match refusals.first() {
             Some((partition, refusal)) => {
                 format!("the destination refuses to move {partition}: {refusal}")

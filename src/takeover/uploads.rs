@@ -35,8 +35,8 @@ fn unknown(topic: &str) -> String {
 
 impl Tierings {
     pub(super) fn of(&self, topic: &str) -> Result<Tiering, TakeoverError> {
-        let found = self.0.get(topic).cloned();
-        found.unwrap_or_else(|| Err(TakeoverError::Passing(unknown(topic))))
+        let tiering = self.0.get(topic).cloned();
+        tiering.unwrap_or_else(|| Err(TakeoverError::Passing(unknown(topic))))
     }
 }
 
@@ -49,26 +49,29 @@ pub(super) async fn tierings(
     let Some(first) = topics.first() else {
         return Ok(Tierings::default());
     };
-    let what = unknown(first);
+
+    let context = unknown(first);
     let connection = cluster.any(Lane::Control).await;
-    let connection = connection.map_err(|error| TakeoverError::retriable(&what, &error))?;
-    let found = describe_configs(&connection, topics, timeout).await;
-    let found = found.map_err(|error| TakeoverError::retriable(&what, &error))?;
-    let found = found.into_iter().map(|(topic, configs)| {
+    let connection = connection.map_err(|error| TakeoverError::retriable(&context, &error))?;
+    let configs = describe_configs(&connection, topics, timeout).await;
+    let configs = configs.map_err(|error| TakeoverError::retriable(&context, &error))?;
+
+    let tierings = configs.into_iter().map(|(topic, configs)| {
         let tiering = match configs {
             Ok(configs) => Ok(Tiering::of(&effective(&configs))),
             Err(refusal) => Err(TakeoverError::retriable(&unknown(&topic), &refusal)),
         };
         (topic, tiering)
     });
-    Ok(Tierings(found.collect()))
+    Ok(Tierings(tierings.collect()))
 }
 
 /// Checks that one replica has the end of the log only in local segments. The broker answers only
 /// under this leader epoch.
 pub(super) async fn check_replica(
     cluster: &Cluster,
-    (broker, leader_epoch): (BrokerId, LeaderEpoch),
+    broker: BrokerId,
+    leader_epoch: LeaderEpoch,
     cut: &Cut,
     tiering: Tiering,
     timeout: Duration,
@@ -87,9 +90,10 @@ pub(super) async fn check_replica(
         Tiering::Proprietary => return Err(refused(Uncuttable::Unknown)),
         Tiering::Uploading | Tiering::ReadOnly => {}
     }
-    let what = format!("broker {broker} does not say how much of {partition} is uploaded");
+
+    let context = format!("broker {broker} does not say how much of {partition} is uploaded");
     let connection = cluster.broker(broker, Lane::Control).await;
-    let connection = connection.map_err(|error| TakeoverError::retriable(&what, &error))?;
+    let connection = connection.map_err(|error| TakeoverError::retriable(&context, &error))?;
     let offset = async |timestamp| {
         let request = ListTieredOffsetsRequest {
             replica_id: ANY_REPLICA,
@@ -106,18 +110,20 @@ pub(super) async fn check_replica(
         let response = connection.call(&request, timeout).await;
         let response = response.map_err(|error| match error {
             RequestError::UnsupportedVersion(_) => refused(Uncuttable::Unknown),
-            error => TakeoverError::retriable(&what, &error),
+            error => TakeoverError::retriable(&context, &error),
         })?;
+
         let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
         match results.next() {
             Some(result) if result.error_code.is_none() => Ok(result.offset),
             Some(result) => Err(TakeoverError::Passing(format!(
-                "{what}: {}",
+                "{context}: {}",
                 result.error_code
             ))),
-            None => Err(TakeoverError::Passing(what.clone())),
+            None => Err(TakeoverError::Passing(context.clone())),
         }
     };
+
     // In this order, an upload between two requests cannot hide.
     let uploads = Uploads {
         local_start: offset(EARLIEST_LOCAL).await?,

@@ -10,7 +10,7 @@ use truemirror_domain::throughput::other_producers::Producers;
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::network::connection::Connection;
 
-use crate::context::Context;
+use crate::context::{Context, TimedCluster};
 use crate::effects::{Effects, Timer};
 use crate::keys::LaneKey;
 use crate::response::{Produced, Response};
@@ -53,10 +53,11 @@ impl LaneBackOff {
         let key = produced.lane;
         let now = cx.started_at.elapsed();
         self.back_off.beside(producers);
-        if let Some(pause) = self
+
+        let pause = self
             .back_off
-            .answered(produced.backlog_bytes, produced.took, now)
-        {
+            .answered(produced.backlog_bytes, produced.took, now);
+        if let Some(pause) = pause {
             effects.wake_in(pause, Timer::Append(key));
         }
         if producers != Producers::Absent && !self.is_pinging {
@@ -66,7 +67,8 @@ impl LaneBackOff {
 
     fn ping(&mut self, key: LaneKey, cx: &Context, effects: &mut Effects) {
         self.is_pinging = true;
-        let (cluster, timeout) = cx.destination();
+        let TimedCluster { cluster, timeout } = cx.destination();
+
         // In the mirror's task, the time for joining batches would count as the broker's.
         let mut task = JoinSet::new();
         task.spawn(async move {
@@ -76,8 +78,10 @@ impl LaneBackOff {
             connection.ping(timeout).await.ok()?;
             Some(sent_at.elapsed())
         });
+
         effects.send(async move {
-            Response::Pinged(key, task.join_next().await.and_then(Result::ok).flatten())
+            let took = task.join_next().await.and_then(Result::ok).flatten();
+            Response::Pinged(key, took)
         });
     }
 

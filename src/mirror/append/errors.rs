@@ -27,21 +27,23 @@ pub(crate) fn failed(
 ) {
     let (tag, name) = partition.target();
     let reason = failure.to_string();
+
     let (kind, reason, cause) = match failure {
         // Late appends can still arrive, so truemirror waits until none can.
         _ if partition.is_fencing() => {
             let wait = cx.parts.unfenced_wait;
             warn!(
-                mirror = %cx.name, topic = %name.topic, partition = name.partition, fenced = false, ?wait, reason,
-                "stopping without a fence; a frozen truemirror process that wakes up could still append until it reads the state topic"
+                mirror = %cx.name,
+                topic = %name.topic,
+                partition = name.partition,
+                fenced = false,
+                ?wait,
+                reason,
+                "stopping without a fence; a frozen truemirror process that wakes up could still \
+                 append until it reads the state topic"
             );
-            return partition.on(
-                Event::FenceRefused {
-                    until: Instant::now() + wait,
-                },
-                cx,
-                effects,
-            );
+            let until = Instant::now() + wait;
+            return partition.on(Event::FenceRefused { until }, cx, effects);
         }
         AppendFailure::ForeignWriter { expected, .. } => {
             let topic_id = partition.destination_topic_id();
@@ -102,6 +104,7 @@ pub(crate) fn failed(
             Cause::Passing,
         ),
     };
+
     partition.fail(kind, reason, cause, cx, effects);
 }
 
@@ -121,6 +124,7 @@ pub(crate) fn foreign_writer_read(
         Some(id) => format!("producer id {id} wrote the record there"),
         None => "truemirror could not read the producer id of the record there".to_owned(),
     };
+
     partition.fail(
         "foreign_writer",
         Code::ForeignWriter.with(format!("{reason} ({writer})")),

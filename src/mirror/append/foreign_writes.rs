@@ -18,37 +18,29 @@ const REMEDY: &str = "stop the program that writes to this topic on the destinat
 pub(crate) fn end_read(partition: &Partition, end: i64, cx: &Context, effects: &mut Effects) {
     let is_mirroring = partition.recorded().value().state == PartitionState::Mirroring
         && cx.ownership.holds(partition.name());
-    let Some(offset) = partition
-        .machine()
-        .cursor()
-        .filter(|cursor| is_mirroring && *cursor < end)
-    else {
+    let Some(offset) = partition.machine().cursor() else {
         return;
     };
+    if !is_mirroring || offset >= end {
+        return;
+    }
+
     let (tag, name) = partition.target();
-    let log = Log::new(
-        &cx.parts.destination,
-        &name,
-        partition.destination_topic_id(),
-    )
-    .with_patience(READ_TIMEOUT);
+    let topic_id = partition.destination_topic_id();
+    let log = Log::new(&cx.parts.destination, &name, topic_id).with_patience(READ_TIMEOUT);
     effects.send(async move {
-        let producer_id = log
-            .writer_at(offset)
-            .await
-            .ok()
-            .flatten()
-            .filter(|id| !is_of_truemirror(*id));
+        let writer = log.writer_at(offset).await.ok().flatten();
+        let producer_id = writer.filter(|id| !is_of_truemirror(*id));
+        if producer_id.is_none() {
+            return Response::Partitions(Vec::new());
+        }
+
         let reason = format!("destination changed by another writer at offset {offset}; {REMEDY}");
-        Response::Partitions(Vec::from_iter(producer_id.map(|_| {
-            (
-                tag,
-                PartitionResponse::ForeignWriter {
-                    offset,
-                    reason,
-                    producer_id,
-                },
-            )
-        })))
+        let response = PartitionResponse::ForeignWriter {
+            offset,
+            reason,
+            producer_id,
+        };
+        Response::Partitions(vec![(tag, response)])
     });
 }

@@ -22,31 +22,40 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
     // The next owner could not tell a filled gap from a hole, so the gap is recorded first. The
     // next tick tries again.
     let may_fill = cx.ownership.holds(partition.name()) && !partition.recorded().may_lack_gap();
-    let Some(hole) = partition.queue().next_hole().filter(|_| may_fill) else {
-        return false;
-    };
-    if takeovers::takes(partition, cx, effects) || gaps::takes(partition, cx, effects) {
+    if !may_fill {
         return false;
     }
+    let Some(hole) = partition.queue().next_hole() else {
+        return false;
+    };
+    if takeovers::holds_back(partition, cx, effects) || gaps::holds_back(partition, cx, effects) {
+        return false;
+    }
+
     // On its new lane, the machine must read the leader's log again.
     let is_first = partition.destination_mut().add_hole();
     // No comparison would find a filler in place of a record that the source has removed.
     let is_gap = Some(hole.first_offset) < partition.logs().source_start;
-    // The way for the rest of the hole is chosen again.
+    // Only a part of a wide hole is filled, so that the way for its rest is chosen again.
     let end_offset = hole
         .end_offset
         .min(hole.first_offset.saturating_add(CONTROL_STEP));
     partition.drive(effects, |machine| {
         machine.fill(end_offset, is_first || is_gap)
     });
+
     if partition.machine().is_filling() {
         let spoils = |stretch| spoils_times(stretch, partition.means(cx));
         if is_gap && hole.begun.is_none() && partition.stretch().is_some_and(spoils) {
             let name = partition.name();
             warn!(
-                mirror = %cx.name, topic = %name.topic, partition = name.partition, offset = hole.first_offset,
-                "control records fill this gap, so a look-up of an earlier time can find no offset until the first segment of the copy \
-                 is deleted; run truemirror verify before you reset a group by time"
+                mirror = %cx.name,
+                topic = %name.topic,
+                partition = name.partition,
+                offset = hole.first_offset,
+                "control records fill this gap, so a look-up of an earlier time can find no \
+                 offset until the first segment of the copy is deleted; run truemirror verify \
+                 before you reset a group by time"
             );
         }
         partition.queue_mut().begin_hole(Instant::now());
@@ -62,12 +71,13 @@ pub(super) fn queue_prefix(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let (Some(prefix), Some(broker)) =
-        (partition.state().prefix(), partition.destination().broker())
-    else {
+    let Some(prefix) = partition.state().prefix() else {
         return;
     };
-    if takeovers::takes(partition, cx, effects) || gaps::takes(partition, cx, effects) {
+    let Some(broker) = partition.destination().broker() else {
+        return;
+    };
+    if takeovers::holds_back(partition, cx, effects) || gaps::holds_back(partition, cx, effects) {
         return;
     }
 
@@ -76,12 +86,8 @@ pub(super) fn queue_prefix(
     let batch_bytes = config.max_batch_bytes;
     let queue = partition.queue_mut();
     while queue.len() < depth && queue.reading().offset < prefix.end_offset {
-        match empties.batch(
-            queue.reading().offset,
-            prefix.end_offset,
-            batch_bytes,
-            FILLER_TIME,
-        ) {
+        let offset = queue.reading().offset;
+        match empties.batch(offset, prefix.end_offset, batch_bytes, FILLER_TIME) {
             Ok(batch) => queue.push(Queued::new(batch, Arc::new(memory.hold(broker, 0)))),
             Err(error) => {
                 let reason = format!("empty records cannot be encoded: {error}");

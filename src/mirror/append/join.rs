@@ -9,15 +9,13 @@ use truemirror_domain::append::Span;
 use truemirror_domain::partition::Gate;
 use truemirror_domain::throughput::joining::{Cost, Facts, joins};
 use truemirror_domain::types::{BrokerId, Codec};
-use truemirror_host::workers::{
-    Pool, {self},
-};
+use truemirror_host::workers::{self, Pool};
 use truemirror_wire::batch::RawBatch;
 use truemirror_wire::join::join;
 
 use super::lane::ProduceLane;
 use crate::admission::{Admission, admit};
-use crate::effects::{Effects, Step};
+use crate::effects::{Effects, PartitionAction};
 use crate::keys::{LaneKey, PartitionKey};
 use crate::memory::{Held, Memory};
 use crate::partition::{Entry, Partition, Partitions, Queued};
@@ -65,6 +63,7 @@ fn joinable(partition: &Partition) -> impl Iterator<Item = &RawBatch> {
         Gate::Open | Gate::Shut | Gate::Closing { .. } => None,
     };
     let codec = front(partition).map(|first| first.batch.header.codec_number());
+
     partition.queue().batches().take_while(move |batch| {
         may_join
             && is_worth_joining(batch)
@@ -83,7 +82,7 @@ fn front(partition: &Partition) -> Option<&Queued> {
 }
 
 /// Puts a joined batch in the place of its `count` batches.
-fn replace(partition: &mut Partition, (batch, count): (RawBatch, usize), held: Held) {
+fn replace(partition: &mut Partition, batch: RawBatch, count: usize, held: Held) {
     let mut joined = Queued::new(batch, Arc::new(held));
     joined.span.batches = u32::try_from(count).unwrap_or(u32::MAX);
     partition.queue_mut().join(count, joined);
@@ -96,10 +95,10 @@ fn copy(partition: &mut Partition, memory: &mut Memory, broker: BrokerId, reques
         .min(request_bytes)
         .min(partition.machine().config().max_batch_bytes)
         .min(memory.free_bytes(broker));
-    let joined = join(joinable(partition), limit_bytes);
-    if let Some(joined) = joined {
-        let held = memory.hold(broker, joined.0.bytes.len());
-        replace(partition, joined, held);
+
+    if let Some((batch, count)) = join(joinable(partition), limit_bytes) {
+        let held = memory.hold(broker, batch.bytes.len());
+        replace(partition, batch, count, held);
     }
 }
 
@@ -121,6 +120,14 @@ enum Stage {
     },
     /// The next batch is sent as it is.
     Done,
+}
+
+/// A waiting partition that a worker may take. The lowest value goes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct NextJob {
+    rank: u64,
+    key: PartitionKey,
+    lane: LaneKey,
 }
 
 /// The partitions whose compressed batches are joined. Each has one job at a time.
@@ -155,15 +162,17 @@ impl Joiner {
         } else {
             AT_ONCE
         };
+
         match self.stages.get(&key) {
             Some(Stage::Running { .. }) => return None,
             Some(Stage::Waiting {
-                lane: at,
-                rank: known,
+                lane: waiting_lane,
+                rank: waiting_rank,
                 ..
-            }) if (*at, *known) == (lane.key(), rank) => return None,
+            }) if (*waiting_lane, *waiting_rank) == (lane.key(), rank) => return None,
             Some(Stage::Waiting { .. } | Stage::Done) | None => {}
         }
+
         let is_done = matches!(self.stages.remove(&key), Some(Stage::Done));
         if first.batch.header.codec() == Ok(Codec::None) {
             copy(partition, memory, lane.key().broker, request_bytes);
@@ -172,6 +181,7 @@ impl Joiner {
         if is_done || first.span.batches > 1 || joinable(partition).nth(1).is_none() {
             return Some(first.span);
         }
+
         let waiting: usize = self.waiting.values().map(BTreeSet::len).sum();
         let cost = self.costs.get(&first.batch.header.codec_number());
         let facts = Facts {
@@ -187,6 +197,7 @@ impl Joiner {
         if !joins(&facts) {
             return Some(first.span);
         }
+
         let lane = lane.key();
         self.waiting.entry(lane).or_default().insert((rank, key));
         self.stages.insert(
@@ -211,40 +222,27 @@ impl Joiner {
     ) -> Vec<PartitionKey> {
         let mut released = Vec::new();
         loop {
-            let firsts = self.waiting.iter().filter_map(|(lane, waiting)| {
-                let (rank, key) = *waiting.first()?;
-                let state = lanes.get(lane)?;
-                // A result that the lane cannot send yet would only take memory.
-                let is_next = state.oldest_backlog().is_none_or(|oldest| rank < oldest);
-                let frees_memory = self.running > 0 || state.in_flight() > 0;
-                let has_room = self.plain_bytes(memory, lane.broker).is_some();
-                let admission = admit(self.running, rank == AT_ONCE || !frees_memory, has_room);
-                (is_next && admission == Admission::Granted).then_some((rank, key, *lane))
-            });
-            let Some((rank, key, lane)) = firsts.min() else {
+            let Some(NextJob { rank, key, lane }) = self.next_job(lanes, memory) else {
                 break;
             };
+
             self.waiting.entry(lane).or_default().remove(&(rank, key));
             self.waiting.retain(|_, waiting| !waiting.is_empty());
             let request_bytes = match self.stages.get(&key) {
                 Some(Stage::Waiting {
-                    lane: at,
-                    rank: known,
+                    lane: waiting_lane,
+                    rank: waiting_rank,
                     request_bytes,
-                }) if (*at, *known) == (lane, rank) => *request_bytes,
+                }) if (*waiting_lane, *waiting_rank) == (lane, rank) => *request_bytes,
                 Some(_) | None => continue,
             };
             let Some(partition) = partitions.get(key) else {
                 self.stages.remove(&key);
                 continue;
             };
-            let stage = self.send(
-                partition,
-                lane.broker,
-                (rank, request_bytes),
-                memory,
-                effects,
-            );
+
+            let stage = self.send(partition, lane.broker, rank, request_bytes, memory, effects);
+
             if stage.is_some() {
                 self.running = self.running.saturating_add(1);
                 let brokers: BTreeSet<_> = lanes.keys().map(|lane| lane.broker).collect();
@@ -255,6 +253,26 @@ impl Joiner {
             self.stages.insert(key, stage.unwrap_or(Stage::Done));
         }
         released
+    }
+
+    /// The waiting partition with the lowest rank among the lanes that may start a job.
+    fn next_job(
+        &self,
+        lanes: &FxHashMap<LaneKey, ProduceLane>,
+        memory: &Memory,
+    ) -> Option<NextJob> {
+        let firsts = self.waiting.iter().filter_map(|(&lane, waiting)| {
+            let (rank, key) = *waiting.first()?;
+            let state = lanes.get(&lane)?;
+
+            // A result that the lane cannot send yet would only take memory.
+            let is_next = state.oldest_backlog().is_none_or(|oldest| rank < oldest);
+            let frees_memory = self.running > 0 || state.in_flight() > 0;
+            let has_room = self.plain_bytes(memory, lane.broker).is_some();
+            let admission = admit(self.running, rank == AT_ONCE || !frees_memory, has_room);
+            (is_next && admission == Admission::Granted).then_some(NextJob { rank, key, lane })
+        });
+        firsts.min()
     }
 
     /// The room for the decompressed records of the next job. Only a single job may take the memory
@@ -275,7 +293,8 @@ impl Joiner {
         &self,
         partition: &Partition,
         broker: BrokerId,
-        (rank, request_bytes): (u64, usize),
+        rank: u64,
+        request_bytes: usize,
         memory: &mut Memory,
         effects: &mut Effects,
     ) -> Option<Stage> {
@@ -283,6 +302,7 @@ impl Joiner {
             .plain_bytes(memory, broker)?
             .min(partition.machine().config().max_batch_bytes);
         let first = front(partition).filter(|first| first.span.batches == 1)?;
+
         let mut bytes = 0_usize;
         let batches = joinable(partition).take_while(|batch| {
             bytes = bytes.saturating_add(batch.bytes.len());
@@ -292,6 +312,7 @@ impl Joiner {
         if batches.len() < 2 {
             return None;
         }
+
         let pool = if rank == AT_ONCE {
             Pool::Current
         } else {
@@ -330,25 +351,28 @@ impl Joiner {
             cpu_time,
         } = joined;
         self.running = self.running.saturating_sub(1);
-        let (
-            Some(Stage::Running {
-                broker,
-                batches,
-                origin,
-                ..
-            }),
-            Some(partition),
-        ) = (self.stages.remove(&key), partitions.get_mut(key))
+        let stage = self.stages.remove(&key);
+        let Some(Stage::Running {
+            broker,
+            batches,
+            origin,
+            ..
+        }) = stage
         else {
             return;
         };
+        let Some(partition) = partitions.get_mut(key) else {
+            return;
+        };
+
         if let Some((batch, count)) = batch {
             self.costs
                 .entry(batch.header.codec_number())
                 .or_default()
                 .add(cpu_time, count);
-            // Offsets would not do: a queue that was dropped and fetched again may have other
-            // records at them.
+
+            // The batches are compared by address, not by offset: a queue that was dropped and
+            // fetched again may have other records at the same offsets.
             let address = |batch: &RawBatch| batch.bytes.as_ptr();
             let is_current = joinable(partition)
                 .take(count)
@@ -356,11 +380,12 @@ impl Joiner {
                 .eq(batches.iter().take(count).map(address));
             if is_current {
                 let held = memory.hold(broker, batch.bytes.len()).in_place_of(&origin);
-                replace(partition, (batch, count), held);
+                replace(partition, batch, count, held);
             }
         }
+
         self.stages.insert(key, Stage::Done);
-        effects.step(key, Step::Append);
+        effects.schedule(key, PartitionAction::Append);
     }
 }
 

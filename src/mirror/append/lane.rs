@@ -33,7 +33,7 @@ pub(super) struct ProduceLane {
     replicating: usize,
     /// Partitions that may have something to send.
     listed: VecDeque<PartitionKey>,
-    /// The same for partitions with a backlog. They come last, and only as fast as `back_off`
+    /// Such partitions that have a backlog. They come last, and only as fast as `back_off`
     /// allows. The oldest response of the source is appended first, because its memory is free only
     /// after its last batch.
     behind: BTreeSet<(u64, PartitionKey)>,
@@ -103,7 +103,7 @@ impl ProduceLane {
         }
     }
 
-    /// Removes the partition that has the next turn.
+    /// Removes the partition that sends next.
     pub(super) fn pop(&mut self) -> Option<PartitionKey> {
         self.listed
             .pop_front()
@@ -123,14 +123,13 @@ impl ProduceLane {
         if self.is_empty() {
             return None;
         }
+
         if self.connection.is_none() && !std::mem::replace(&mut self.is_connecting, true) {
             let cluster = cx.parts.destination.clone();
             let key = self.key;
             effects.send(async move {
-                Response::Connected(
-                    key,
-                    cluster.broker(key.broker, Lane::Produce(key.number)).await,
-                )
+                let connection = cluster.broker(key.broker, Lane::Produce(key.number)).await;
+                Response::Connected(key, connection)
             });
         }
         self.connection.clone()
@@ -151,10 +150,16 @@ impl ProduceLane {
                 self.back_off.connected(connection);
             }
             Err(error) => {
-                debug!(mirror = %cx.name, broker = %self.key.broker, error = %chain(error), "no connection to append");
+                debug!(
+                    mirror = %cx.name,
+                    broker = %self.key.broker,
+                    error = %chain(error),
+                    "no connection to append"
+                );
                 cx.parts.destination.request_refresh();
             }
         }
+
         self.connection = connection.ok();
         self.connection.is_some()
     }
@@ -176,11 +181,10 @@ impl ProduceLane {
     /// After a lost connection, even an idle connection, the lane's partitions resume before they
     /// send anything again.
     fn notice_loss(&mut self) {
-        if self
+        let lost = self
             .connection
-            .take_if(|connection| !connection.is_usable())
-            .is_some()
-        {
+            .take_if(|connection| !connection.is_usable());
+        if lost.is_some() {
             self.losses = self.losses.saturating_add(1);
         }
     }

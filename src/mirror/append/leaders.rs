@@ -17,16 +17,14 @@ const OLD_LEADER_GRACE: Duration = Duration::from_secs(2);
 pub(crate) fn follow_leaders(partitions: &mut Partitions, cx: &Context, effects: &mut Effects) {
     let leaders = cx.parts.destination.leaders();
     for partition in partitions.iter_mut() {
-        let known = partition.destination().leader();
-        let found = leaders.leader(partition.name());
-        if found.is_some() && found != known {
-            if known.is_some() && partition.machine().in_flight() > 0 {
-                effects.wake_in(
-                    OLD_LEADER_GRACE,
-                    Timer::OldLeader(partition.key(), partition.round()),
-                );
+        let old_leader = partition.destination().leader();
+        let leader = leaders.leader(partition.name());
+        if leader.is_some() && leader != old_leader {
+            if old_leader.is_some() && partition.machine().in_flight() > 0 {
+                let timer = Timer::OldLeader(partition.key(), partition.position_id());
+                effects.wake_in(OLD_LEADER_GRACE, timer);
             }
-            partition.destination_mut().follow(found);
+            partition.destination_mut().follow(leader);
             partition.drive(effects, AppendMachine::leader_moved);
         }
     }
@@ -35,7 +33,7 @@ pub(crate) fn follow_leaders(partitions: &mut Partitions, cx: &Context, effects:
 /// A deposed leader does not respond. The batches that were sent to it have an unknown outcome.
 pub(crate) fn give_up_responses(partition: &mut Partition, effects: &mut Effects) {
     for first_offset in partition.machine().unanswered() {
-        partition.late_mut().batch_lost(Instant::now());
+        partition.late_requests_mut().batch_lost(Instant::now());
         partition.drive(effects, |machine| {
             machine.answered(first_offset, Response::Lost)
         });
@@ -53,7 +51,15 @@ pub(crate) fn resumed(partition: &mut Partition, cursor: i64, cx: &Context, effe
         ResumeCause::FillDoubt => "fill",
     };
     cx.count(&cx.parts.metrics.resumes, cause);
+
     let name = partition.name();
-    debug!(mirror = %cx.name, topic = %name.topic, partition = name.partition, cursor, cause, "resumed");
+    debug!(
+        mirror = %cx.name,
+        topic = %name.topic,
+        partition = name.partition,
+        cursor,
+        cause,
+        "resumed"
+    );
     partition.position(cursor, cx, effects);
 }

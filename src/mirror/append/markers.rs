@@ -17,7 +17,7 @@ use truemirror_wire::api::txn_markers::{
 };
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::context::Context;
+use crate::context::{Context, TimedCluster};
 use crate::effects::Effects;
 use crate::keys::{MarkerLane, Tag};
 use crate::ownership::Permit;
@@ -67,27 +67,27 @@ impl Markers {
         let Some(broker) = partition.destination().broker() else {
             return partition.drive(effects, |machine| machine.filled(FillResponse::Lost));
         };
+
         let end = partition.machine().acknowledged_end().saturating_add(count);
-        partition.late_mut().sent(end, Instant::now());
+        partition.late_requests_mut().sent(end, Instant::now());
         if count <= FEW {
             partition.hole_sent(cx);
         }
+
         let lane = MarkerLane {
             broker,
             is_wide: count > FEW,
         };
-        self.lanes
-            .entry(lane)
-            .or_default()
-            .waiting
-            .push_back(Fillers {
-                tag: partition.tag(),
-                permit: partition.permit(cx),
-                partition: partition.name().clone(),
-                producer_id: partition.machine().producer_id(),
-                producer_epoch,
-                count,
-            });
+        let fillers = Fillers {
+            tag: partition.tag(),
+            permit: partition.permit(cx),
+            partition: partition.name().clone(),
+            producer_id: partition.machine().producer_id(),
+            producer_epoch,
+            count,
+        };
+        let queue = self.lanes.entry(lane).or_default();
+        queue.waiting.push_back(fillers);
     }
 
     /// Sends the next request of each lane that has none in flight. Control batches have no
@@ -99,29 +99,32 @@ impl Markers {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        for (lane, queue) in self
-            .lanes
-            .iter_mut()
-            .filter(|(_, queue)| !queue.waiting.is_empty())
-        {
+        for (lane, queue) in &mut self.lanes {
+            if queue.waiting.is_empty() {
+                continue;
+            }
+
             let may_decide = cx.parts.group.lease().may_decide();
             // The queue is checked before the next request, not at every response of the mirror.
             if queue.in_flight && may_decide {
                 continue;
             }
+
             queue
                 .waiting
-                .retain(|one| match partitions.current(one.tag) {
+                .retain(|fillers| match partitions.current(fillers.tag) {
                     Some(partition) if !may_decide => {
                         partition.drive(effects, |machine| machine.filled(FillResponse::Lost));
                         false
                     }
                     partition => partition.is_some(),
                 });
+
             if !queue.in_flight && !queue.waiting.is_empty() {
                 queue.in_flight = true;
-                let (cluster, timeout) = cx.destination();
-                effects.send(write(cluster, *lane, next_of(&mut queue.waiting), timeout));
+                let TimedCluster { cluster, timeout } = cx.destination();
+                let sent = next_of(&mut queue.waiting);
+                effects.send(write(cluster, *lane, sent, timeout));
             }
         }
     }
@@ -139,7 +142,7 @@ impl Markers {
             if response == FillResponse::Lost
                 && let Some(partition) = partitions.get_mut(tag.key)
             {
-                partition.late_mut().filler_lost(Instant::now());
+                partition.late_requests_mut().filler_lost(Instant::now());
             }
             if let Some(partition) = partitions.current(tag) {
                 if response == FillResponse::Written && !lane.is_wide {
@@ -165,7 +168,7 @@ fn next_of(waiting: &mut VecDeque<Fillers>) -> Vec<Fillers> {
     sent
 }
 
-/// No response says how many control batches were applied.
+/// Sends one request. No response says how many control batches were applied.
 async fn write(
     cluster: Cluster,
     lane: MarkerLane,
@@ -178,6 +181,7 @@ async fn write(
         Lane::Markers
     };
     let connection = cluster.broker(lane.broker, purpose).await;
+
     let request = request(&sent);
     let responses = match connection {
         Ok(connection) if !request.markers.is_empty() => {
@@ -188,10 +192,9 @@ async fn write(
         }
         _ => vec![FillResponse::Lost; sent.len()],
     };
-    Response::Filled(
-        lane,
-        sent.iter().map(|one| one.tag).zip(responses).collect(),
-    )
+
+    let tags = sent.iter().map(|fillers| fillers.tag);
+    Response::Filled(lane, tags.zip(responses).collect())
 }
 
 /// The outcome of a request that got no response. No retry helps if the broker lacks the request.
@@ -206,19 +209,21 @@ fn without_response(error: &RequestError) -> FillResponse {
 
 /// The request leaves out fillers whose permit has ended.
 fn request(sent: &[Fillers]) -> WriteTxnMarkersRequest {
-    let permitted = sent.iter().filter(|one| one.permit.holds(&one.partition));
-    let markers = permitted.flat_map(|one| {
+    let permitted = sent
+        .iter()
+        .filter(|fillers| fillers.permit.holds(&fillers.partition));
+    let markers = permitted.flat_map(|fillers| {
         let marker = WritableTxnMarker {
-            producer_id: one.producer_id,
-            producer_epoch: one.producer_epoch,
+            producer_id: fillers.producer_id,
+            producer_epoch: fillers.producer_epoch,
             transaction_result: false,
             topics: vec![WritableTxnMarkerTopic {
-                name: Arc::clone(&one.partition.topic),
-                partition_indexes: vec![one.partition.partition],
+                name: Arc::clone(&fillers.partition.topic),
+                partition_indexes: vec![fillers.partition.partition],
             }],
             coordinator_epoch: 0,
         };
-        std::iter::repeat_n(marker, usize::try_from(one.count).unwrap_or(0))
+        std::iter::repeat_n(marker, usize::try_from(fillers.count).unwrap_or(0))
     });
     WriteTxnMarkersRequest {
         markers: markers.collect(),
@@ -243,9 +248,10 @@ fn responses(sent: &[Fillers], response: &WriteTxnMarkersResponse) -> Vec<FillRe
             }
         }
     }
-    let outcome = |one: &Fillers| {
-        let name = &one.partition;
-        match codes.get(&(one.producer_id, &*name.topic, name.partition)) {
+
+    let outcome = |fillers: &Fillers| {
+        let name = &fillers.partition;
+        match codes.get(&(fillers.producer_id, &*name.topic, name.partition)) {
             None => FillResponse::Lost,
             Some(&ErrorCode::NONE) => FillResponse::Written,
             Some(

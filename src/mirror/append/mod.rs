@@ -30,16 +30,16 @@ pub(super) use self::errors::{failed, foreign_writer_read};
 use self::lane::ProduceLane;
 pub(super) use self::leaders::{follow_leaders, give_up_responses, resumed};
 pub(super) use self::markers::Markers;
-use self::produce::{Jobs, REQUEST_BYTES};
+use self::produce::{Draft, Jobs, REQUEST_BYTES};
 pub(super) use self::reads::{Reads, log_end_read, read_producer_expiration};
 use super::bulk;
 use super::context::Context;
-use super::effects::{Effects, Step};
+use super::effects::{Effects, PartitionAction};
 use super::keys::LaneKey;
 use super::memory::Memory;
 use super::partition::{Partition, Partitions};
 use super::rate_limit::{RateLimit, SharedPace};
-use super::response::{Joined, OthersResponse, Produced};
+use super::response::{BatchOutcome, Joined, OthersResponse, Produced, SentBatch};
 
 #[derive(Debug)]
 pub(super) struct Appenders {
@@ -136,47 +136,9 @@ impl Appenders {
         effects: &mut Effects,
     ) {
         for key in std::mem::take(&mut self.due) {
-            let lane = self.lanes.get_mut(&key);
-            let Some(connection) = lane.and_then(|lane| lane.connection(cx, effects)) else {
-                continue;
-            };
-            while let Some(lane) = self.lanes.get_mut(&key)
-                && lane.has_room(cx)
-                && !self.rate_limit.must_wait(effects)
-            {
-                for key in lane.listed() {
-                    if let Some(partition) = partitions.get_mut(*key) {
-                        holes::queue_prefix(partition, &mut self.empties, memory, cx, effects);
-                    }
-                }
-                let request_bytes = self.rate_limit.request_bytes(REQUEST_BYTES);
-                let draft = produce::draft(
-                    lane,
-                    &mut self.jobs,
-                    request_bytes,
-                    partitions,
-                    memory,
-                    cx,
-                    effects,
-                );
-                let bytes = draft
-                    .normal
-                    .send(lane, &connection, Acks::Leader, cx, effects)
-                    + draft
-                        .replicated
-                        .send(lane, &connection, Acks::All, cx, effects);
-                partitions.each(&draft.holes, |partition| {
-                    // The first hole moves the partition to another lane.
-                    if holes::fill(partition, cx, effects) {
-                        self.note_losses(partition, cx);
-                    }
-                });
-                if bytes == 0 {
-                    break;
-                }
-                self.rate_limit.count(bytes);
-            }
+            self.send_lane(key, partitions, memory, cx, effects);
         }
+
         let released = self
             .jobs
             .joiner
@@ -184,6 +146,62 @@ impl Appenders {
         if !released.is_empty() {
             partitions.each(&released, |partition| self.list(partition, cx));
             self.send(partitions, memory, cx, effects);
+        }
+    }
+
+    /// Sends requests over one lane until it is full, has nothing to send, or meets the rate limit.
+    fn send_lane(
+        &mut self,
+        key: LaneKey,
+        partitions: &mut Partitions,
+        memory: &mut Memory,
+        cx: &Context,
+        effects: &mut Effects,
+    ) {
+        let lane = self.lanes.get_mut(&key);
+        let Some(connection) = lane.and_then(|lane| lane.connection(cx, effects)) else {
+            return;
+        };
+
+        while let Some(lane) = self.lanes.get_mut(&key)
+            && lane.has_room(cx)
+            && !self.rate_limit.must_wait(effects)
+        {
+            for key in lane.listed() {
+                if let Some(partition) = partitions.get_mut(*key) {
+                    holes::queue_prefix(partition, &mut self.empties, memory, cx, effects);
+                }
+            }
+
+            let request_bytes = self.rate_limit.request_bytes(REQUEST_BYTES);
+            let Draft {
+                normal,
+                replicated,
+                holes,
+            } = produce::draft(
+                lane,
+                &mut self.jobs,
+                request_bytes,
+                partitions,
+                memory,
+                cx,
+                effects,
+            );
+            let normal_bytes = normal.send(lane, &connection, Acks::Leader, cx, effects);
+            let replicated_bytes = replicated.send(lane, &connection, Acks::All, cx, effects);
+
+            partitions.each(&holes, |partition| {
+                // The first hole moves the partition to another lane.
+                if holes::fill(partition, cx, effects) {
+                    self.note_losses(partition, cx);
+                }
+            });
+
+            let bytes = normal_bytes + replicated_bytes;
+            if bytes == 0 {
+                break;
+            }
+            self.rate_limit.count(bytes);
         }
     }
 
@@ -213,11 +231,12 @@ impl Appenders {
             lane.ended(&produced);
             if produced.backlog_bytes > 0 {
                 let broker = produced.lane.broker;
-                let producers = other_producers::look(&mut self.others, broker, cx, effects);
+                let producers = other_producers::search(&mut self.others, broker, cx, effects);
                 lane.back_off_mut().ended(&produced, producers, cx, effects);
             }
         }
         self.due.insert(produced.lane);
+
         match produced.lost {
             Some(cause) => {
                 cx.count(&metrics.append_errors, cause);
@@ -225,37 +244,13 @@ impl Appenders {
             }
             None => metrics.append_requests.inc(),
         }
+
         for (sent, outcome) in produced.outcomes {
-            let Some(partition) = partitions
-                .get_mut(sent.key)
-                .filter(|one| one.round() == sent.round)
-            else {
-                continue;
-            };
-            match outcome.response {
-                // Its batches go one by one next. The batch at fault is refused again, and counted.
-                Response::Refused(_) if sent.is_joined => {
-                    let message = outcome.message.as_deref().or_else(|| outcome.code.name());
-                    bulk::refused(partition, message.unwrap_or("unknown error"), cx);
-                }
-                Response::Transient(_) | Response::Refused(_) => {
-                    cx.count(
-                        &metrics.append_errors,
-                        outcome.code.name().unwrap_or("unknown"),
-                    );
-                    partition.destination_mut().refused(outcome.message);
-                    cx.parts.destination.request_refresh();
-                }
-                Response::Appended { repeated: true, .. } => metrics.duplicate_answers.inc(),
-                Response::Lost => partition.late_mut().batch_lost(Instant::now()),
-                Response::Appended { .. } => {}
+            if let Some(partition) = partitions.get_mut(sent.key)
+                && partition.position_id() == sent.position_id
+            {
+                take_outcome(partition, &sent, outcome, cx, effects);
             }
-            let effect = partition
-                .drive_now(|machine| machine.answered(sent.first_offset, outcome.response));
-            effects.steps(
-                sent.key,
-                [Step::Machine(effect), Step::Advance, Step::Append],
-            );
         }
     }
 
@@ -271,6 +266,7 @@ impl Appenders {
         let Some(lane) = self.lanes.get_mut(&key) else {
             return;
         };
+
         if !lane.connected(connection, cx) {
             // The partitions of this lane look for their leader again.
             let listed: Vec<_> = std::iter::from_fn(|| lane.pop()).collect();
@@ -288,9 +284,47 @@ impl Appenders {
         }
     }
 
-    pub(super) fn looked(&mut self, response: OthersResponse, cx: &Context) {
-        other_producers::looked(&mut self.others, response, cx);
+    pub(super) fn others_read(&mut self, response: OthersResponse, cx: &Context) {
+        other_producers::take_response(&mut self.others, response, cx);
     }
+}
+
+/// Counts the outcome of one batch, and passes it to the partition's append machine.
+fn take_outcome(
+    partition: &mut Partition,
+    sent: &SentBatch,
+    outcome: BatchOutcome,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let metrics = &cx.parts.metrics;
+    match outcome.response {
+        // The joined batches go one by one next. The batch at fault is refused again, and counted.
+        Response::Refused(_) if sent.is_joined => {
+            let message = outcome.message.as_deref().or_else(|| outcome.code.name());
+            bulk::refused(partition, message.unwrap_or("unknown error"), cx);
+        }
+        Response::Transient(_) | Response::Refused(_) => {
+            let label = outcome.code.name().unwrap_or("unknown");
+            cx.count(&metrics.append_errors, label);
+            partition.destination_mut().refused(outcome.message);
+            cx.parts.destination.request_refresh();
+        }
+        Response::Appended { repeated: true, .. } => metrics.duplicate_answers.inc(),
+        Response::Lost => partition.late_requests_mut().batch_lost(Instant::now()),
+        Response::Appended { .. } => {}
+    }
+
+    let effect =
+        partition.drive_now(|machine| machine.answered(sent.first_offset, outcome.response));
+    effects.schedule_all(
+        sent.key,
+        [
+            PartitionAction::Machine(effect),
+            PartitionAction::Advance,
+            PartitionAction::Append,
+        ],
+    );
 }
 
 #[cfg(test)]

@@ -10,13 +10,13 @@ use truemirror_kafka::admin::permissions::{DESCRIBE, allowed, lacks};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::offsets::OffsetKind;
 
-use crate::context::Context;
+use crate::context::{Context, TimedCluster};
 use crate::effects::Effects;
 use crate::offsets::read_offsets;
 use crate::response::{OthersResponse, Response};
 
 /// Sends the requests that are due. Returns the producers that can feel the load of `broker`.
-pub(super) fn look(
+pub(super) fn search(
     others: &mut OtherProducers,
     broker: BrokerId,
     cx: &Context,
@@ -25,6 +25,7 @@ pub(super) fn look(
     if !cx.parts.config.append.back_off {
         return Producers::Absent;
     }
+
     let now = cx.started_at.elapsed();
     if others.begin_right_check(now) {
         check_right(cx, effects);
@@ -34,11 +35,12 @@ pub(super) fn look(
             read_ends(*leader, partitions, cx, effects);
         }
     }
+
     others.at(broker, cx.topics.others.keys().copied())
 }
 
 fn check_right(cx: &Context, effects: &mut Effects) {
-    let (cluster, timeout) = cx.destination();
+    let TimedCluster { cluster, timeout } = cx.destination();
     let sees_all_topics = async move {
         // No topic can have this name, so only a right on all topics covers it.
         let all_topics: [Arc<str>; 1] = ["*".into()];
@@ -52,12 +54,12 @@ fn check_right(cx: &Context, effects: &mut Effects) {
 }
 
 fn read_ends(leader: BrokerId, partitions: &[TopicPartition], cx: &Context, effects: &mut Effects) {
-    let wanted: Vec<_> = partitions.iter().map(|name| ((), name.clone())).collect();
-    let (cluster, timeout) = cx.destination();
+    let targets: Vec<_> = partitions.iter().map(|name| ((), name.clone())).collect();
+    let TimedCluster { cluster, timeout } = cx.destination();
     effects.send(async move {
         let kind = OffsetKind::HighWatermark;
-        let count = wanted.len();
-        let ends = read_offsets(&cluster, leader, kind, wanted, timeout).await;
+        let count = targets.len();
+        let ends = read_offsets(&cluster, leader, kind, targets, timeout).await;
         Response::Others(OthersResponse::Ends {
             leader,
             sum: ends.iter().fold(0, |sum, ((), end)| end.wrapping_add(sum)),
@@ -67,14 +69,16 @@ fn read_ends(leader: BrokerId, partitions: &[TopicPartition], cx: &Context, effe
     });
 }
 
-pub(super) fn looked(others: &mut OtherProducers, response: OthersResponse, cx: &Context) {
+pub(super) fn take_response(others: &mut OtherProducers, response: OthersResponse, cx: &Context) {
     let now = cx.started_at.elapsed();
     match response {
         OthersResponse::SeesAllTopics(result) => {
             if others.right_checked(result, now) {
                 info!(
                     mirror = %cx.name,
-                    "the destination may hide topics with other producers; backlogs slow down whenever a broker answers late; grant Describe on all topics (--topic '*'), or set mirror.append.back_off = false"
+                    "the destination may hide topics with other producers; backlogs slow down \
+                     whenever a broker answers late; grant Describe on all topics (--topic '*'), \
+                     or set mirror.append.back_off = false"
                 );
             }
         }
@@ -88,8 +92,10 @@ pub(super) fn looked(others: &mut OtherProducers, response: OthersResponse, cx: 
             looks.ended(sum, is_complete, now);
             if looks.found() == Producers::Present && before != Producers::Present {
                 info!(
-                    mirror = %cx.name, broker = %leader,
-                    "other producers write to the destination broker; backlogs slow down while it answers late; mirror.append.back_off = false copies at full speed"
+                    mirror = %cx.name,
+                    broker = %leader,
+                    "other producers write to the destination broker; backlogs slow down while it \
+                     answers late; mirror.append.back_off = false copies at full speed"
                 );
             }
         }

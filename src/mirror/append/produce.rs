@@ -7,11 +7,9 @@ use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use tracing::debug;
 use truemirror_config::Acks;
-use truemirror_domain::append::{
-    AppendMachine, {self},
-};
+use truemirror_domain::append::{self, AppendMachine};
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::types::TopicId;
+use truemirror_domain::types::{BrokerId, TopicId};
 use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_kafka::records::append::classify;
 use truemirror_wire::api::produce::{
@@ -59,80 +57,87 @@ pub(super) struct Jobs {
 /// Takes the next batch of every listed partition that may send a batch.
 pub(super) fn draft(
     lane: &mut ProduceLane,
-    Jobs { joiner, encoder }: &mut Jobs,
+    jobs: &mut Jobs,
     request_bytes: usize,
     partitions: &mut Partitions,
     memory: &mut Memory,
     cx: &Context,
     effects: &mut Effects,
 ) -> Draft {
+    let Jobs { joiner, encoder } = jobs;
     let broker = lane.key().broker;
     let now_ms = (cx.parts.wall_clock_ms)();
     let backlog_bytes = request_bytes.min(lane.back_off().request_bytes(cx));
-    let mut draft = Draft::default();
-    let mut again = Vec::new();
     let right = cx.ownership.append_right();
     // A broker checks every record, so the time of a fill follows its offsets, not its bytes.
     let is_for_fills = lane.key() == LaneKey::for_fills(broker);
+    let has_admitted_batch = |partition: &Partition| {
+        let span = partition.queue().next_span();
+        span.is_some_and(|span| partition.machine().admits(&span, now_ms))
+    };
+
+    let mut draft = Draft::default();
+    let mut relisted = Vec::new();
     let mut offsets = 0_i64;
     loop {
         let is_backlog = lane.listed().is_empty();
-        let limit = if is_backlog {
+        let limit_bytes = if is_backlog {
             backlog_bytes
         } else {
             request_bytes
         };
-        let drafted = draft.normal.bytes.saturating_add(draft.replicated.bytes);
+        let drafted_bytes = draft.normal.bytes.saturating_add(draft.replicated.bytes);
         // The last quarter of a request is too small for a joined batch.
-        let has_room = drafted < limit - limit / 4 && (!is_for_fills || offsets <= FILL_OFFSETS);
-        let Some(key) = has_room.then(|| lane.pop()).flatten() else {
+        let has_room = drafted_bytes < limit_bytes - limit_bytes / 4
+            && (!is_for_fills || offsets <= FILL_OFFSETS);
+        if !has_room {
+            break;
+        }
+
+        let Some(key) = lane.pop() else {
             break;
         };
         let Some(partition) = partitions.get_mut(key) else {
             continue;
         };
-        if !partition.destination_mut().unlist(broker)
-            || !cx.topics.is_held(&partition.name().topic)
-            || !(partition.may_append() || partition.state().prefix().is_some())
-            || cx.is_ending
-            || partition.destination().broker() != Some(broker)
-        {
+        if !partition.destination_mut().unlist(broker) || !is_open_for(partition, broker, cx) {
             continue;
         }
         if partition.destination().lane_losses() != lane.losses() {
             partition.drive(effects, AppendMachine::leader_moved);
             continue;
         }
+
         match bulk_next(partition, memory, broker, encoder, cx, effects) {
             Front::Plain => {}
             Front::Later => {
-                again.push(key);
+                relisted.push(key);
                 continue;
             }
             Front::Held => continue,
         }
+
         if partition.queue().next_hole().is_some() && partition.machine().in_flight() == 0 {
             draft.holes.push(key);
         }
-        let admitted = |one: &Partition| {
-            one.queue()
-                .next_span()
-                .filter(|span| one.machine().admits(span, now_ms))
-        };
-        if admitted(partition).is_none() {
+        if !has_admitted_batch(partition) {
             continue;
         }
         if !partition.may_send(right, now_ms) {
-            again.push(key);
+            relisted.push(key);
             continue;
         }
-        let span = match cx.may_join(&partition.name().topic) {
-            true => joiner.next(partition, memory, lane, is_backlog, limit - drafted),
-            false => partition.queue().next_span(),
+
+        let span = if cx.may_join(&partition.name().topic) {
+            let free_bytes = limit_bytes - drafted_bytes;
+            joiner.next(partition, memory, lane, is_backlog, free_bytes)
+        } else {
+            partition.queue().next_span()
         };
         let Some(span) = span else {
             continue;
         };
+
         // The first hole waits for the high watermark in any case.
         let replicated = cx.parts.config.append.acks == Acks::All
             || partition.destination().has_holes() && partition.queue().hole_follows();
@@ -146,16 +151,27 @@ pub(super) fn draft(
                 request.add(partition, send, is_backlog);
                 offsets = offsets.saturating_add(span.end_offset.saturating_sub(span.first_offset));
                 partition.queue_mut().send();
-                again.extend(admitted(partition).map(|_| key));
+                if has_admitted_batch(partition) {
+                    relisted.push(key);
+                }
             }
             Err(effect) => effects.machine(partition.tag(), effect),
         }
     }
-    partitions.each(&again, |partition| {
+
+    partitions.each(&relisted, |partition| {
         partition.destination_mut().list();
         lane.list(partition);
     });
     draft
+}
+
+/// True if the partition may append now, and `broker` is still its leader.
+fn is_open_for(partition: &Partition, broker: BrokerId, cx: &Context) -> bool {
+    cx.topics.is_held(&partition.name().topic)
+        && (partition.may_append() || partition.state().prefix().is_some())
+        && !cx.is_ending
+        && partition.destination().broker() == Some(broker)
 }
 
 /// A Produce request under construction. The protocol allows one batch for each partition.
@@ -180,6 +196,7 @@ impl Request {
             producer_epoch: send.producer_epoch,
             base_sequence: send.base_sequence,
         };
+
         let name = partition.name();
         let topic_id = partition.destination_topic_id();
         let topic = self
@@ -194,13 +211,14 @@ impl Request {
             index: name.partition,
             records: RecordSlices(Vec::from(rewrite_header(&queued.batch, &stamp))),
         });
+
         self.bytes = self.bytes.saturating_add(queued.span.size_bytes);
         if is_backlog {
             self.backlog_bytes = self.backlog_bytes.saturating_add(queued.span.size_bytes);
         }
         self.sent.push(SentBatch {
             key: partition.key(),
-            round: partition.round(),
+            position_id: partition.position_id(),
             first_offset: queued.span.first_offset,
             is_joined: queued.span.batches > 1,
             partition: name.clone(),
@@ -226,10 +244,12 @@ impl Request {
         if sent.is_empty() {
             return 0;
         }
+
         let timeout = cx.parts.request_timeout;
         let acks_all = acks == Acks::All;
         let sent_at = Instant::now();
         lane.sent(acks_all, backlog_bytes);
+
         let request = ProduceRequest {
             transactional_id: None,
             acks: acks.number(),
@@ -238,6 +258,7 @@ impl Request {
             topic_data: topics.into_values().collect(),
         };
         let pending = connection.enqueue_produce(&request, timeout);
+
         let lane = lane.key();
         effects.send(async move {
             let response = pending.await;
@@ -277,30 +298,37 @@ fn outcomes(sent: Vec<SentBatch>, response: ProduceResponse) -> Vec<(SentBatch, 
             responses.insert((Arc::clone(&topic.name), id, partition.index), partition);
         }
     }
+
     let nameless: Arc<str> = "".into();
-    let outcome = |one: SentBatch| {
-        let index = one.partition.partition;
-        let by_name =
-            responses.remove(&(Arc::clone(&one.partition.topic), TopicId::default(), index));
-        let outcome = match by_name
-            .or_else(|| responses.remove(&(Arc::clone(&nameless), one.topic_id, index)))
-        {
+    let outcome = |batch: SentBatch| {
+        let index = batch.partition.partition;
+        let by_name = (
+            Arc::clone(&batch.partition.topic),
+            TopicId::default(),
+            index,
+        );
+        let by_id = || (Arc::clone(&nameless), batch.topic_id, index);
+        let response = responses
+            .remove(&by_name)
+            .or_else(|| responses.remove(&by_id()));
+
+        let outcome = match response {
             None => BatchOutcome {
                 response: append::Response::Lost,
                 code: ErrorCode::NONE,
                 message: None,
             },
-            Some(found) => BatchOutcome {
-                response: classify(&found),
-                code: found.error_code,
-                message: found
+            Some(response) => BatchOutcome {
+                response: classify(&response),
+                code: response.error_code,
+                message: response
                     .record_errors
                     .into_iter()
                     .find_map(|error| error.batch_index_error_message)
-                    .or(found.error_message),
+                    .or(response.error_message),
             },
         };
-        (one, outcome)
+        (batch, outcome)
     };
     sent.into_iter().map(outcome).collect()
 }

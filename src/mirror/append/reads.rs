@@ -15,8 +15,8 @@ use truemirror_kafka::offsets::log_ends::LogEnds;
 use truemirror_kafka::offsets::{OffsetKind, describe_producers};
 use truemirror_kafka::records::append::entry_of;
 
-use crate::context::Context;
-use crate::effects::{Effects, Step};
+use crate::context::{Context, TimedCluster};
+use crate::effects::{Effects, PartitionAction};
 use crate::keys::{PartitionKey, Tag};
 use crate::offsets::{READ_TIMEOUT, read_offsets};
 use crate::partition::{Partition, Partitions};
@@ -27,11 +27,25 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 type ByBroker<T> = FxHashMap<BrokerId, Vec<T>>;
 
+#[derive(Debug)]
+struct EndQuery {
+    tag: Tag,
+    partition: TopicPartition,
+    leader_epoch: LeaderEpoch,
+}
+
+#[derive(Debug)]
+struct ProducerQuery {
+    tag: Tag,
+    partition: TopicPartition,
+    producer_id: ProducerId,
+}
+
 /// The requests that are not sent yet.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    ends: ByBroker<(Tag, (TopicPartition, LeaderEpoch))>,
-    producers: ByBroker<((Tag, ProducerId), TopicPartition)>,
+    ends: ByBroker<EndQuery>,
+    producers: ByBroker<ProducerQuery>,
     /// Brokers with a request for high watermarks in flight.
     reading_watermarks: HashSet<BrokerId>,
 }
@@ -48,44 +62,37 @@ impl Reads {
         let (tag, name) = partition.target();
         let leader = cx.parts.destination.leader(&name);
         partition.destination_mut().follow(leader);
-        match (leader, effect) {
-            (None, _) => {
-                cx.parts.destination.request_refresh();
-                partition.drive(effects, AppendMachine::read_failed);
-            }
-            (Some((broker, epoch)), Effect::ReadEnd) => self
-                .ends
-                .entry(broker)
-                .or_default()
-                .push((tag, (name, epoch))),
-            (Some((broker, _)), _) => {
-                let producer_id = partition.machine().producer_id();
-                self.producers
-                    .entry(broker)
-                    .or_default()
-                    .push(((tag, producer_id), name));
-            }
+        let Some((broker, leader_epoch)) = leader else {
+            cx.parts.destination.request_refresh();
+            return partition.drive(effects, AppendMachine::read_failed);
+        };
+
+        if *effect == Effect::ReadEnd {
+            let query = EndQuery {
+                tag,
+                partition: name,
+                leader_epoch,
+            };
+            self.ends.entry(broker).or_default().push(query);
+        } else {
+            let query = ProducerQuery {
+                tag,
+                partition: name,
+                producer_id: partition.machine().producer_id(),
+            };
+            self.producers.entry(broker).or_default().push(query);
         }
     }
 
     pub(crate) fn send(&mut self, cx: &Context, effects: &mut Effects) {
         let cluster = &cx.parts.destination;
         let timeout = cx.parts.request_timeout.min(READ_TIMEOUT);
-        for (broker, wanted) in std::mem::take(&mut self.ends) {
-            effects.send(read_ends(
-                cluster.clone(),
-                broker,
-                wanted.into_iter().unzip(),
-                timeout,
-            ));
+
+        for (broker, queries) in std::mem::take(&mut self.ends) {
+            effects.send(read_ends(cluster.clone(), broker, queries, timeout));
         }
-        for (broker, wanted) in std::mem::take(&mut self.producers) {
-            effects.send(read_producers(
-                cluster.clone(),
-                broker,
-                wanted.into_iter().unzip(),
-                timeout,
-            ));
+        for (broker, queries) in std::mem::take(&mut self.producers) {
+            effects.send(read_producers(cluster.clone(), broker, queries, timeout));
         }
     }
 
@@ -97,23 +104,26 @@ impl Reads {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let mut wanted = ByBroker::default();
-        for partition in partitions
-            .among(keys)
-            .filter(|one| one.state().has_work() && !one.is_replicated())
-        {
-            if let Some(broker) = partition.destination().broker() {
-                wanted.entry(broker).or_default().push(partition.target());
+        let mut by_broker = ByBroker::default();
+        for partition in partitions.among(keys) {
+            if partition.state().has_work()
+                && !partition.is_replicated()
+                && let Some(broker) = partition.destination().broker()
+            {
+                by_broker
+                    .entry(broker)
+                    .or_default()
+                    .push(partition.target());
             }
         }
-        for (broker, wanted) in wanted {
+
+        for (broker, targets) in by_broker {
             if self.reading_watermarks.insert(broker) {
-                let (cluster, timeout) = cx.destination();
+                let TimedCluster { cluster, timeout } = cx.destination();
                 effects.send(async move {
-                    let found =
-                        read_offsets(&cluster, broker, OffsetKind::HighWatermark, wanted, timeout)
-                            .await;
-                    Response::Watermarks(broker, found)
+                    let kind = OffsetKind::HighWatermark;
+                    let watermarks = read_offsets(&cluster, broker, kind, targets, timeout).await;
+                    Response::Watermarks(broker, watermarks)
                 });
             }
         }
@@ -122,15 +132,15 @@ impl Reads {
     pub(crate) fn watermarks_read(
         &mut self,
         broker: BrokerId,
-        found: &[(Tag, i64)],
+        watermarks: &[(Tag, i64)],
         partitions: &mut Partitions,
         effects: &mut Effects,
     ) {
         self.reading_watermarks.remove(&broker);
-        for (tag, high_watermark) in found {
+        for (tag, high_watermark) in watermarks {
             if let Some(partition) = partitions.get_mut(tag.key) {
                 partition.logs_mut().destination_high_watermark = Some(*high_watermark);
-                effects.step(tag.key, Step::Advance);
+                effects.schedule(tag.key, PartitionAction::Advance);
             }
         }
     }
@@ -146,22 +156,28 @@ pub(crate) fn log_end_read(
     let (_, leader_epoch) = partition.destination().leader()?;
     let end = end.filter(|end| end.leader_epoch == leader_epoch)?;
     partition.logs_mut().destination_high_watermark = Some(end.high_watermark);
-    effects.step(partition.key(), Step::Advance);
+    effects.schedule(partition.key(), PartitionAction::Advance);
     Some(end)
 }
 
 async fn read_ends(
     cluster: Cluster,
     broker: BrokerId,
-    (tags, partitions): (Vec<Tag>, Vec<(TopicPartition, LeaderEpoch)>),
+    queries: Vec<EndQuery>,
     timeout: Duration,
 ) -> Response {
+    let (tags, partitions): (Vec<_>, Vec<_>) = queries
+        .into_iter()
+        .map(|query| (query.tag, (query.partition, query.leader_epoch)))
+        .unzip();
+
     // The log end comes first, so the high watermark is not older.
     let kinds = [OffsetKind::LogEnd, OffsetKind::HighWatermark];
     let ends = LogEnds::new(&cluster, Lane::Control, timeout, kinds);
-    let mut found = ends.at(broker, &partitions).await.into_iter();
+    let mut responses = ends.at(broker, &partitions).await.into_iter();
+
     let mut next = |leader_epoch| {
-        let [log_end_offset, high_watermark] = found.next()?.ok()?;
+        let [log_end_offset, high_watermark] = responses.next()?.ok()?;
         Some(EndRead {
             leader_epoch,
             log_end_offset,
@@ -173,6 +189,7 @@ async fn read_ends(
         .zip(&partitions)
         .map(|(tag, (_, epoch))| (tag, next(*epoch)))
         .collect();
+
     if ends.iter().any(|(_, end)| end.is_none()) {
         cluster.request_refresh();
     }
@@ -182,21 +199,27 @@ async fn read_ends(
 async fn read_producers(
     cluster: Cluster,
     broker: BrokerId,
-    (wanted, partitions): (Vec<(Tag, ProducerId)>, Vec<TopicPartition>),
+    queries: Vec<ProducerQuery>,
     timeout: Duration,
 ) -> Response {
-    let found = match cluster.broker(broker, Lane::Control).await {
+    let (producers, partitions): (Vec<_>, Vec<_>) = queries
+        .into_iter()
+        .map(|query| ((query.tag, query.producer_id), query.partition))
+        .unzip();
+
+    let responses = match cluster.broker(broker, Lane::Control).await {
         Ok(connection) => describe_producers(&connection, &partitions, timeout)
             .await
             .ok(),
         Err(_) => None,
     };
-    if found.is_none() {
+    if responses.is_none() {
         cluster.request_refresh();
     }
-    let mut found = found.unwrap_or_default().into_iter();
-    let mut next = |producer_id| Some(entry_of(&found.next()?.1.ok()?, producer_id));
-    let entries = wanted
+
+    let mut responses = responses.unwrap_or_default().into_iter();
+    let mut next = |producer_id| Some(entry_of(&responses.next()?.1.ok()?, producer_id));
+    let entries = producers
         .into_iter()
         .map(|(tag, producer_id)| (tag, PartitionResponse::Producer(next(producer_id))));
     Response::Partitions(entries.collect())
@@ -204,19 +227,20 @@ async fn read_producers(
 
 /// How long the destination's brokers remember an idle producer (`producer.id.expiration.ms`).
 /// Retries until a broker responds; `None` if truemirror may not read it.
-pub(crate) async fn read_producer_expiration(
-    (cluster, timeout): (Cluster, Duration),
-) -> Option<Duration> {
+pub(crate) async fn read_producer_expiration(destination: TimedCluster) -> Option<Duration> {
+    let TimedCluster { cluster, timeout } = destination;
     loop {
         // `sync` reports that the cluster cannot be reached.
         let Ok(metadata) = cluster.refresh(Topics::Named(Vec::new())).await else {
             sleep(RETRY_PAUSE).await;
             continue;
         };
+
         let broker = metadata.brokers.keys().next().copied()?;
         let Ok(connection) = cluster.broker(broker, Lane::Control).await else {
             continue;
         };
+
         match describe_broker_configs(&connection, broker, timeout).await {
             Ok(configs) => {
                 let value = configs.get("producer.id.expiration.ms")?.value.clone()?;

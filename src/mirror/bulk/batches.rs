@@ -23,7 +23,7 @@ const ENTRIES: usize = 4_096;
 pub(crate) enum Front {
     /// It appends the entry as usual.
     Plain,
-    /// It comes back to the partition in its next round.
+    /// It comes back to the partition with its next request.
     Later,
     /// Nothing. A response or the next tick lists the partition again.
     Held,
@@ -49,29 +49,28 @@ pub(crate) fn bulk_next(
     let Some(first_offset) = machine.cursor() else {
         return Front::Held;
     };
+
     let plain = match queue.next_span() {
         Some(span) if bounds.admit(span.end_offset, span.max_timestamp) => Front::Plain,
         Some(_) | None => Front::Held,
     };
     let is_encoded = matches!(queue.front(), Some(Entry::Batch(first)) if first.fillers > 0);
     let count = fillable(partition, bounds, cx.may_join(&partition.name().topic));
-    if is_encoded
-        || !queue
-            .entries()
-            .take(count)
-            .any(|entry| matches!(entry, Entry::Hole(_)))
-    {
+    let is_hole = |entry: &Entry| matches!(entry, Entry::Hole(_));
+    if is_encoded || !queue.entries().take(count).any(is_hole) {
         return plain;
     }
+
     let continues = queue.front().map(Entry::first_offset) == Some(first_offset);
     if !continues || machine.in_flight() > 0 || !may_fill(partition, cx) {
         return Front::Held;
     }
+
     let options = FillOptions {
         first_offset,
         batch_bytes: machine.config().max_batch_bytes,
     };
-    let filled = match encoder.next(partition, (options, count), broker, memory, effects) {
+    let filled = match encoder.next(partition, options, count, broker, memory, effects) {
         Encoding::Waiting => return Front::Later,
         Encoding::Running => return Front::Held,
         Encoding::Done(filled) => filled,
@@ -82,6 +81,7 @@ pub(crate) fn bulk_next(
         }
         return plain;
     };
+
     let held = Arc::new(memory.hold(broker, filled.batch.bytes.len()));
     let mut queued = Queued::new(filled.batch, held);
     // The machine takes the refusal of a single batch for the fault of a record, and fails.
@@ -100,10 +100,13 @@ fn fillable(partition: &Partition, bounds: Bounds, may_join: bool) -> usize {
         let Entry::Batch(Queued { span, .. }) = entry else {
             continue;
         };
-        match bounds.admit(span.end_offset, span.max_timestamp) {
-            true if may_join || count == 0 => count = index.saturating_add(1),
-            false if count > 0 => return index,
-            _ => break,
+        let is_admitted = bounds.admit(span.end_offset, span.max_timestamp);
+        if is_admitted && (may_join || count == 0) {
+            count = index.saturating_add(1);
+        } else if !is_admitted && count > 0 {
+            return index;
+        } else {
+            break;
         }
     }
     count
@@ -114,7 +117,7 @@ fn may_fill(partition: &Partition, cx: &Context) -> bool {
     cx.ownership.holds(partition.name()) && !partition.recorded().may_lack_gap()
 }
 
-/// With `segment.ms=1` every append makes a segment. So a hole gets only one control record now.
+/// With `segment.ms=1` every append makes a segment. So a hole gets only one control record here.
 fn close(partition: &mut Partition, offset: i64, cx: &Context, effects: &mut Effects) -> Front {
     if partition.machine().cursor() != Some(offset) {
         return Front::Held;
@@ -135,8 +138,12 @@ pub(crate) fn refused(partition: &mut Partition, message: &str, cx: &Context) {
     if partition.bulk_mut().refused(message) {
         let name = partition.name();
         warn!(
-            mirror = %cx.name, topic = %name.topic, partition = name.partition, reason = message,
-            "the destination has refused three batches of a bulk fill; control records fill the remaining holes, which is slower"
+            mirror = %cx.name,
+            topic = %name.topic,
+            partition = name.partition,
+            reason = message,
+            "the destination has refused three batches of a bulk fill; control records fill the \
+             remaining holes, which is slower"
         );
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use truemirror_domain::partition::{BEHIND_HORIZON, Checked};
+use truemirror_domain::side::BySide;
 use truemirror_domain::topics::cleaning::excluded_key;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
@@ -14,7 +15,7 @@ use truemirror_kafka::offsets::times::look_up;
 use truemirror_kafka::records::cleaner::{compaction_lag, horizon, obstacle};
 use truemirror_wire::fillers::FILLER_TIME;
 
-use crate::context::Context;
+use crate::context::{Context, TimedCluster};
 use crate::keys::Tag;
 use crate::response::BulkResponse;
 
@@ -54,43 +55,69 @@ pub(super) fn check(
     is_begun: bool,
     cx: &Context,
 ) -> impl Future<Output = BulkResponse> + Send + use<> {
-    let replicas = candidates.iter().flat_map(|one| &one.replicas).copied();
+    let replicas = candidates
+        .iter()
+        .flat_map(|candidate| &candidate.replicas)
+        .copied();
     let replicas = Vec::from_iter(replicas.collect::<BTreeSet<_>>());
-    let (destination, timeout) = cx.destination();
+    let TimedCluster {
+        cluster: destination,
+        timeout,
+    } = cx.destination();
     let source = cx.parts.source.clone();
     let now_ms = (cx.parts.wall_clock_ms)();
+
     async move {
         let of_topic =
             &Box::pin(obstacle(&destination, &topic, &replicas, is_begun, timeout)).await;
         let lag_ms = &Box::pin(compaction_lag(&destination, &topic, timeout)).await;
-        let clusters = (&source, &destination);
-        let found = stream::iter(candidates).map(|one| async move {
-            let found = match (of_topic.clone(), lag_ms.clone()) {
+
+        let clusters = BySide {
+            source: &source,
+            destination: &destination,
+        };
+        let checks = stream::iter(candidates).map(|candidate| async move {
+            let result = match (of_topic.clone(), lag_ms.clone()) {
                 (Ok(Some(obstacle)), _) => Ok(Checked::Obstacle(obstacle)),
                 (Err(error), _) | (_, Err(error)) => Err(error),
                 (Ok(None), Ok(lag_ms)) => {
-                    Box::pin(check_times(clusters, &one.name, (now_ms, lag_ms), timeout)).await
+                    Box::pin(check_times(
+                        clusters,
+                        &candidate.name,
+                        now_ms,
+                        lag_ms,
+                        timeout,
+                    ))
+                    .await
                 }
             };
-            (one.tag, found)
+            (candidate.tag, result)
         });
-        BulkResponse::Checked(found.buffered(AT_ONCE).collect().await)
+        BulkResponse::Checked(checks.buffered(AT_ONCE).collect().await)
     }
 }
 
 async fn check_times(
-    (source, destination): (&Cluster, &Cluster),
+    clusters: BySide<&Cluster>,
     name: &TopicPartition,
-    (now_ms, lag_ms): (i64, i64),
+    now_ms: i64,
+    lag_ms: i64,
     timeout: Duration,
 ) -> Result<Checked, String> {
-    let horizon = horizon(source, name, now_ms, lag_ms, timeout).await?;
+    let horizon = horizon(clusters.source, name, now_ms, lag_ms, timeout).await?;
+    if horizon < FILLER_TIME {
+        return Ok(Checked::Obstacle(BEHIND_HORIZON.to_owned()));
+    }
+
     // Records that the copy has already can be in the segment that gets fillers.
-    if horizon < FILLER_TIME
-        || look_up(destination, name, horizon.saturating_add(1), timeout)
-            .await?
-            .is_some()
-    {
+    let later_record = look_up(
+        clusters.destination,
+        name,
+        horizon.saturating_add(1),
+        timeout,
+    )
+    .await?;
+    if later_record.is_some() {
         return Ok(Checked::Obstacle(BEHIND_HORIZON.to_owned()));
     }
     Ok(Checked::Horizon(horizon))

@@ -6,13 +6,11 @@ use std::sync::Arc;
 
 use truemirror_domain::partition::Gate;
 use truemirror_domain::types::BrokerId;
-use truemirror_host::workers::{
-    Pool, {self},
-};
+use truemirror_host::workers::{self, Pool};
 use truemirror_wire::fillers::{FillOptions, Filled, Part, WORK_BYTES, fill};
 
 use crate::admission::{Admission, admit};
-use crate::effects::{Effects, Step};
+use crate::effects::{Effects, PartitionAction};
 use crate::keys::PartitionKey;
 use crate::memory::{Held, Memory};
 use crate::partition::{Entry, Partition, Partitions};
@@ -73,7 +71,8 @@ impl Encoder {
     pub(super) fn next(
         &mut self,
         partition: &Partition,
-        (options, entries): (FillOptions, usize),
+        options: FillOptions,
+        entries: usize,
         broker: BrokerId,
         memory: &mut Memory,
         effects: &mut Effects,
@@ -99,6 +98,7 @@ impl Encoder {
         if admit(others, others == 0, has_room) != Admission::Granted {
             return Encoding::Waiting;
         }
+
         let parts: Arc<[Part]> = partition
             .queue()
             .entries()
@@ -110,6 +110,7 @@ impl Encoder {
             let ended = workers::run(Pool::Backlog, move || fill(&input, options)).await;
             Response::Encoded(key, Box::new(ended.and_then(|(filled, _)| filled)))
         });
+
         // Long polls keep their memory.
         let spare_bytes = (memory.free_bytes(broker)).saturating_sub(2 * memory.poll_bytes());
         let job = FillerBatch {
@@ -131,12 +132,12 @@ impl Encoder {
     ) {
         if let Some(job) = self.jobs.get_mut(&key) {
             job.encoding = Encoding::Done(filled);
-            effects.step(key, Step::Append);
+            effects.schedule(key, PartitionAction::Append);
         }
     }
 
-    /// Frees the results of partitions that cannot append them now, so that other partitions get
-    /// their turn.
+    /// Frees the results of partitions that cannot append them now, so that other partitions can
+    /// start a job.
     pub(crate) fn drop_unused(&mut self, partitions: &Partitions) {
         self.jobs.retain(|key, job| {
             job.is_running()
@@ -171,7 +172,8 @@ mod tests {
         let partition = mirror.partitions.get(key).unwrap();
         encoder.next(
             partition,
-            (options, 1),
+            options,
+            1,
             BrokerId(1),
             &mut mirror.memory,
             &mut mirror.effects,

@@ -22,8 +22,8 @@ use truemirror_kafka::records::cleaner::{Scan, first_filler, shows};
 pub(super) use self::batches::{Front, bulk_next, refused};
 use self::check::{Candidate, check, known_obstacle};
 pub(super) use self::encoder::Encoder;
-use super::context::Context;
-use super::effects::{Effects, Step};
+use super::context::{Context, TimedCluster};
+use super::effects::{Effects, PartitionAction};
 use super::keys::{PartitionKey, Tag};
 use super::offsets::READ_TIMEOUT;
 use super::partition::{Partition, Partitions};
@@ -40,7 +40,7 @@ pub(super) struct Bulks {
     /// By topic and number of the stage.
     observations: BTreeMap<(Arc<str>, i8), Observation>,
     /// At most one entry for each replica.
-    scans: VecDeque<(Tag, BrokerId, Range<i64>)>,
+    scans: VecDeque<QueuedScan>,
     running_scans: usize,
     /// The brokers whose cleaner has left fillers. No further fill relies on them.
     stuck_brokers: BTreeSet<BrokerId>,
@@ -54,6 +54,14 @@ struct Observation {
     brokers: BTreeSet<BrokerId>,
 }
 
+/// The search for fillers in these offsets of the replica at `broker`.
+#[derive(Debug)]
+struct QueuedScan {
+    tag: Tag,
+    broker: BrokerId,
+    range: Range<i64>,
+}
+
 impl Bulks {
     /// Takes the next step of the partition's bulk fill, if it has one.
     pub(super) fn advance(
@@ -65,38 +73,30 @@ impl Bulks {
         if !partition.has_bulk_work() {
             return;
         }
+
         let had_obstacle = partition.bulk().obstacle().is_some();
         let task = partition.advance_bulk(cx, effects);
         if !had_obstacle && partition.bulk().obstacle().is_some() {
             warn_of_obstacle(partition, cx);
         }
+
         let (tag, name) = partition.target();
         match task {
             BulkTask::Wait | BulkTask::Mirror | BulkTask::FenceAgain => {}
             BulkTask::Write(stage) => {
                 let topic = &name.topic;
                 let offset = partition.machine().acknowledged_end();
-                info!(mirror = %cx.name, %topic, partition = name.partition, offset, ?stage, "the bulk fill of holes goes to its next stage");
+                info!(
+                    mirror = %cx.name,
+                    %topic,
+                    partition = name.partition,
+                    offset,
+                    ?stage,
+                    "the bulk fill of holes goes to its next stage"
+                );
                 warn_of_remains(partition, stage, cx);
             }
-            BulkTask::Check => {
-                let leaders = cx.parts.destination.leaders();
-                let replicas = leaders.partition(&name).map(|one| one.replicas.clone());
-                // A fill that has begun needs only its horizon, and goes on while a broker
-                // restarts.
-                let replicas = replicas
-                    .filter(|_| partition.fill_stage() == FillStage::None)
-                    .unwrap_or_default();
-                if let Some(found) = known_obstacle(&replicas, &self.stuck_brokers, cx) {
-                    return checked(partition, Ok(Checked::Obstacle(found)), cx, effects);
-                }
-                let candidates = self.checks.entry(Arc::clone(&name.topic)).or_default();
-                candidates.push(Candidate {
-                    tag,
-                    name,
-                    replicas,
-                });
-            }
+            BulkTask::Check => self.queue_check(partition, cx, effects),
             BulkTask::Observe(stage) => match observed_brokers(partition, stage, cx) {
                 Ok(brokers) => {
                     let key = (name.topic, stage.number());
@@ -112,14 +112,36 @@ impl Bulks {
                 }
             },
             BulkTask::Scan(due) => {
-                let due = due.into_iter();
-                self.scans
-                    .extend(due.map(|(broker, range)| (tag, broker, range)));
+                let scans =
+                    due.into_iter()
+                        .map(|(broker, range)| QueuedScan { tag, broker, range });
+                self.scans.extend(scans);
             }
         }
     }
 
-    /// Repeats the steps for which no response comes. `keys` are the partitions that are not idle.
+    fn queue_check(&mut self, partition: &mut Partition, cx: &Context, effects: &mut Effects) {
+        let (tag, name) = partition.target();
+
+        // A fill that has begun needs only its horizon, and goes on while a broker restarts.
+        let has_begun = partition.fill_stage() != FillStage::None;
+        let replicas = match cx.parts.destination.leaders().partition(&name) {
+            Some(metadata) if !has_begun => metadata.replicas.clone(),
+            _ => Vec::new(),
+        };
+        if let Some(obstacle) = known_obstacle(&replicas, &self.stuck_brokers, cx) {
+            return checked(partition, Ok(Checked::Obstacle(obstacle)), cx, effects);
+        }
+
+        let candidates = self.checks.entry(Arc::clone(&name.topic)).or_default();
+        candidates.push(Candidate {
+            tag,
+            name,
+            replicas,
+        });
+    }
+
+    /// Repeats the steps that no response triggers. `keys` are the partitions that are not idle.
     pub(super) fn tick(
         &mut self,
         partitions: &Partitions,
@@ -128,13 +150,17 @@ impl Bulks {
         effects: &mut Effects,
     ) {
         let mut stuck = 0_usize;
-        for partition in partitions.among(keys).filter(|one| one.has_bulk_work()) {
+        for partition in partitions
+            .among(keys)
+            .filter(|partition| partition.has_bulk_work())
+        {
             stuck = stuck.saturating_add(usize::from(partition.bulk().is_stuck()));
             if partition.bulk().absent_broker().is_some() {
                 cx.parts.destination.request_refresh();
             }
-            effects.step(partition.key(), Step::Append);
+            effects.schedule(partition.key(), PartitionAction::Append);
         }
+
         if self.stuck_partitions.replace(stuck) != Some(stuck) {
             let gauge = cx
                 .parts
@@ -155,18 +181,24 @@ impl Bulks {
             let is_begun = stage_of(&topic, cx).is_some();
             effects.send(check(topic, candidates, is_begun, cx).map(Response::Bulk));
         }
+
         while let Some(((topic, number), observation)) = self.observations.pop_first() {
             let stage = FillStage::from_number(number);
             let brokers = Vec::from_iter(observation.brokers);
             let cluster = cx.parts.destination.clone();
             let tags = observation.tags;
             effects.send(async move {
-                let found = Box::pin(shows(&cluster, &topic, &brokers, stage, READ_TIMEOUT)).await;
-                Response::Bulk(BulkResponse::Observed(stage, tags, found))
+                let lag_ms = Box::pin(shows(&cluster, &topic, &brokers, stage, READ_TIMEOUT)).await;
+                Response::Bulk(BulkResponse::Observed {
+                    stage,
+                    tags,
+                    lag_ms,
+                })
             });
         }
+
         while self.running_scans < SCANS
-            && let Some((tag, broker, range)) = self.scans.pop_front()
+            && let Some(QueuedScan { tag, broker, range }) = self.scans.pop_front()
         {
             if let Some(partition) = partitions.current(tag) {
                 self.running_scans = self.running_scans.saturating_add(1);
@@ -183,28 +215,39 @@ impl Bulks {
         effects: &mut Effects,
     ) {
         match response {
-            BulkResponse::Checked(found) => {
-                for (tag, obstacle) in found {
+            BulkResponse::Checked(results) => {
+                for (tag, result) in results {
                     if let Some(partition) = partitions.current(tag) {
-                        checked(partition, obstacle, cx, effects);
+                        checked(partition, result, cx, effects);
                     }
                 }
             }
-            BulkResponse::Observed(stage, tags, found) => {
+            BulkResponse::Observed {
+                stage,
+                tags,
+                lag_ms,
+            } => {
                 for tag in tags {
                     if let Some(partition) = partitions.current(tag) {
                         partition
                             .bulk_mut()
-                            .observed(stage, found.clone(), Instant::now());
-                        effects.steps(tag.key, [Step::Append, Step::Advance]);
+                            .observed(stage, lag_ms.clone(), Instant::now());
+                        effects.schedule_all(
+                            tag.key,
+                            [PartitionAction::Append, PartitionAction::Advance],
+                        );
                     }
                 }
             }
-            BulkResponse::Scanned(tag, broker, clean_below) => {
+            BulkResponse::Scanned {
+                tag,
+                broker,
+                clean_end,
+            } => {
                 self.running_scans = self.running_scans.saturating_sub(1);
                 if let Some(partition) = partitions.current(tag) {
-                    self.scanned(partition, broker, clean_below, cx);
-                    effects.step(tag.key, Step::Append);
+                    self.scanned(partition, broker, clean_end, cx);
+                    effects.schedule(tag.key, PartitionAction::Append);
                 }
             }
         }
@@ -214,7 +257,7 @@ impl Bulks {
         &mut self,
         partition: &mut Partition,
         broker: BrokerId,
-        clean_below: Result<i64, String>,
+        clean_end: Result<i64, String>,
         cx: &Context,
     ) {
         let name = partition.name().clone();
@@ -222,12 +265,18 @@ impl Bulks {
         let bulk = partition.bulk_mut();
         let is_off = || stage_of(&name.topic, cx) == Some(FillStage::Filling);
         let was_stuck = bulk.is_stuck();
-        if bulk.scanned(broker, clean_below, is_off, now) {
+
+        if bulk.scanned(broker, clean_end, is_off, now) {
             self.stuck_brokers.insert(broker);
             let reason = bulk.reason(now).unwrap_or_default();
             warn!(
-                mirror = %cx.name, topic = %name.topic, partition = name.partition, %broker, reason,
-                "the cleaner of a destination broker is stuck; the partition becomes MIRRORING or STOPPED only when its fillers are gone"
+                mirror = %cx.name,
+                topic = %name.topic,
+                partition = name.partition,
+                %broker,
+                reason,
+                "the cleaner of a destination broker is stuck; the partition becomes MIRRORING or \
+                 STOPPED only when its fillers are gone"
             );
         } else if was_stuck && !bulk.is_stuck() {
             self.stuck_brokers.remove(&broker);
@@ -239,8 +288,12 @@ fn warn_of_obstacle(partition: &Partition, cx: &Context) {
     let name = partition.name();
     let reason = partition.bulk().obstacle();
     warn!(
-        mirror = %cx.name, topic = %name.topic, partition = name.partition, reason,
-        "truemirror cannot fill the holes of the partition in bulk; control records fill them, which takes more time and disk space"
+        mirror = %cx.name,
+        topic = %name.topic,
+        partition = name.partition,
+        reason,
+        "truemirror cannot fill the holes of the partition in bulk; control records fill them, \
+         which takes more time and disk space"
     );
 }
 
@@ -250,32 +303,45 @@ fn warn_of_remains(partition: &Partition, stage: FillStage, cx: &Context) {
     let name = partition.name();
     let bulk = partition.bulk();
     let offset = partition.machine().acknowledged_end();
+
     if bulk.may_end_empty() {
         warn!(
-            %mirror, topic = %name.topic, partition = name.partition, offset,
-            "the stop ends a bulk fill in a topic with min.compaction.lag.ms, so a segment can end with an empty batch. kafka-go then \
-             reads the partition again and again until the cleaner has passed the next segment; other clients are not affected"
+            %mirror,
+            topic = %name.topic,
+            partition = name.partition,
+            offset,
+            "the stop ends a bulk fill in a topic with min.compaction.lag.ms, so a segment can \
+             end with an empty batch. kafka-go then reads the partition again and again until the \
+             cleaner has passed the next segment; other clients are not affected"
         );
     }
-    if let Some(broker) = bulk.absent_broker().filter(|_| stage == FillStage::None) {
+
+    if stage == FillStage::None
+        && let Some(broker) = bulk.absent_broker()
+    {
         warn!(
-            %mirror, topic = %name.topic, partition = name.partition, offset, %broker,
-            "the bulk fill ends without this broker, which is not in sync. Its replica can show records without a key until its cleaner \
-             has passed. Move the replica with kafka-reassign-partitions.sh before you start the broker"
+            %mirror,
+            topic = %name.topic,
+            partition = name.partition,
+            offset,
+            %broker,
+            "the bulk fill ends without this broker, which is not in sync. Its replica can show \
+             records without a key until its cleaner has passed. Move the replica with \
+             kafka-reassign-partitions.sh before you start the broker"
         );
     }
 }
 
 fn checked(
     partition: &mut Partition,
-    found: Result<Checked, String>,
+    result: Result<Checked, String>,
     cx: &Context,
     effects: &mut Effects,
 ) {
-    if partition.bulk_mut().checked(found, Instant::now()) {
+    if partition.bulk_mut().checked(result, Instant::now()) {
         warn_of_obstacle(partition, cx);
     }
-    effects.step(partition.key(), Step::Append);
+    effects.schedule(partition.key(), PartitionAction::Append);
 }
 
 /// The stage whose configs the topic needs. `None` if no fill has changed its configs.
@@ -296,13 +362,14 @@ fn observed_brokers(
     cx: &Context,
 ) -> Result<Vec<BrokerId>, String> {
     let leaders = cx.parts.destination.leaders();
-    let found = leaders.partition(partition.name());
-    let Some((found, leader)) = found.and_then(|found| Some((found, found.leader?))) else {
+    let metadata = leaders.partition(partition.name());
+    let Some((metadata, leader)) = metadata.and_then(|metadata| Some((metadata, metadata.leader?)))
+    else {
         return Err("the partition has no leader".to_owned());
     };
     Ok(match stage {
         FillStage::Filling => vec![leader],
-        _ => found.isr.clone(),
+        _ => metadata.isr.clone(),
     })
 }
 
@@ -315,8 +382,9 @@ fn scan(
 ) {
     let (tag, name) = partition.target();
     let topic_id = partition.destination_topic_id();
-    let (cluster, timeout) = cx.destination();
+    let TimedCluster { cluster, timeout } = cx.destination();
     let end = range.end;
+
     // The mirror's task must not wait while batches are decompressed.
     let mut task = JoinSet::new();
     task.spawn(async move {
@@ -325,13 +393,19 @@ fn scan(
         ))
         .await
     });
+
     effects.send(async move {
-        let found = task.join_next().await.and_then(Result::ok);
-        let found = found.unwrap_or_else(|| Err("the scan has ended without a result".to_owned()));
-        let clean_below = found.map(|found| match found {
+        let result = task.join_next().await.and_then(Result::ok);
+        let result =
+            result.unwrap_or_else(|| Err("the scan has ended without a result".to_owned()));
+        let clean_end = result.map(|scan| match scan {
             Scan::Clean => end,
             Scan::FillerAt(offset) | Scan::ReadUpTo(offset) => offset,
         });
-        Response::Bulk(BulkResponse::Scanned(tag, broker, clean_below))
+        Response::Bulk(BulkResponse::Scanned {
+            tag,
+            broker,
+            clean_end,
+        })
     });
 }

@@ -18,10 +18,8 @@ use truemirror_verify::alignment::{Alignment, Request, align};
 use truemirror_verify::bounds::read_bounds;
 use truemirror_verify::{BothTopics, PartitionHistory};
 
-use super::markers::{
-    Coordinators, follows_clients, {self},
-};
-use crate::context::Context;
+use super::markers::{self, Coordinators, follows_clients};
+use crate::context::{Context, TimedCluster};
 use crate::effects::Effects;
 use crate::keys::{FetcherKey, Tag};
 use crate::partition::{Partition, Partitions};
@@ -80,7 +78,7 @@ impl Aligner {
             partition.drive(effects, |machine| machine.compared(Comparison::Equal));
         } else if let Some(pair) = partition.source().fetcher() {
             let at_once = match end {
-                0 if partition.shared(cx).stopped_end() == Some(0) => STOPPED_EMPTY_AT_ONCE,
+                0 if partition.newest_turn(cx).stopped_end() == Some(0) => STOPPED_EMPTY_AT_ONCE,
                 0 => EMPTY_AT_ONCE,
                 _ => AT_ONCE,
             };
@@ -107,10 +105,17 @@ impl Aligner {
                     continue;
                 };
                 *running = running.saturating_add(1);
+
                 let request = request(partition, end, cx);
-                if let Some(cause) = cause_to_wait(partition, cx).filter(|_| !request.stops) {
+                if let Some(cause) = cause_to_wait(partition, cx)
+                    && !request.stops
+                {
                     let alignment = Alignment::Unavailable(cause);
-                    effects.send(ready(Response::Aligned(pair, tag, alignment)));
+                    effects.send(ready(Response::Aligned {
+                        pair,
+                        tag,
+                        alignment,
+                    }));
                 } else {
                     together.push((tag, request));
                 }
@@ -135,6 +140,7 @@ impl Aligner {
         if comparisons.running == 0 && comparisons.waiting.is_empty() {
             self.pairs.remove(&pair);
         }
+
         if let Some(partition) = partition {
             let comparison = evaluate(partition, alignment, cx, effects);
             partition.drive(effects, |machine| machine.compared(comparison));
@@ -142,10 +148,12 @@ impl Aligner {
     }
 }
 
+/// Why the comparison cannot begin yet.
 fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
     if cx.topics.outdated.contains(&partition.name().topic) {
         return Some(NOT_LISTED.to_owned());
     }
+
     let ids = [
         partition.source_topic_id(),
         partition.destination_topic_id(),
@@ -156,6 +164,7 @@ fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
     {
         return Some("the offsets of mirror.topics.start are not recorded yet".to_owned());
     }
+
     // A comparison would take fillers for records, and a first copy would not see its prefix and
     // its holes.
     let mirror = cx
@@ -177,10 +186,13 @@ fn send_together(
 ) {
     let names = requests
         .iter()
-        .map(|(_, one)| one.sides.partition().clone());
+        .map(|(_, request)| request.sides.partition().clone());
     let names = names.collect::<Vec<_>>();
     let source = cx.parts.source.clone();
-    let (destination, timeout) = cx.destination();
+    let TimedCluster {
+        cluster: destination,
+        timeout,
+    } = cx.destination();
     let needs_markers = requests.iter().any(|(_, request)| follows_clients(request));
     let lookup = needs_markers.then(|| coordinators.ask(&destination));
 
@@ -208,7 +220,11 @@ fn send_together(
                 (Alignment::Equal(_), Some(cause)) => Alignment::Unavailable(cause),
                 (alignment, _) => alignment,
             };
-            Response::Aligned(pair, tag, alignment)
+            Response::Aligned {
+                pair,
+                tag,
+                alignment,
+            }
         });
     }
 }
@@ -226,6 +242,7 @@ fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
         destination_id: partition.destination_topic_id(),
     };
     let sides = both.to_align(partition.name(), cx.parts.request_timeout);
+
     Request {
         sides: sides.once_compacted_below(compacted_below),
         ours: generations
@@ -249,17 +266,12 @@ fn evaluate(
     let mut differs_since = partition
         .state()
         .incomparable()
-        .and_then(|known| known.differs_since);
+        .and_then(|incomparable| incomparable.differs_since);
     let cause = match alignment {
-        Alignment::Equal(agreed) => {
-            partition.on(
-                Event::Compared {
-                    unread: agreed.unread,
-                },
-                cx,
-                effects,
-            );
-            partition.agreed(agreed, cx);
+        Alignment::Equal(aligned) => {
+            let unread = aligned.unread;
+            partition.on(Event::Compared { unread }, cx, effects);
+            partition.take_alignment(aligned, cx);
             return Comparison::Equal;
         }
         Alignment::Stop(failure) => {
@@ -285,17 +297,22 @@ fn evaluate(
         }
         Alignment::Unavailable(cause) => cause,
     };
+
     let name = partition.name();
-    debug!(mirror = %cx.name, topic = %name.topic, partition = name.partition, %cause, "cannot compare yet");
-    let reason = format!("cannot compare both logs yet: {cause}");
-    partition.on(
-        Event::Incomparable(Incomparable {
-            reason,
-            differs_since,
-        }),
-        cx,
-        effects,
+    debug!(
+        mirror = %cx.name,
+        topic = %name.topic,
+        partition = name.partition,
+        %cause,
+        "cannot compare yet"
     );
+    let reason = format!("cannot compare both logs yet: {cause}");
+    let incomparable = Incomparable {
+        reason,
+        differs_since,
+    };
+    partition.on(Event::Incomparable(incomparable), cx, effects);
+
     cx.parts.source.request_refresh();
     cx.parts.destination.request_refresh();
     Comparison::Unavailable

@@ -23,7 +23,7 @@ use crate::response::Response;
 const FETCH_BYTES: i32 = 256 << 10;
 
 /// If a partition cannot be read for this long, it is compared later.
-const PATIENCE: Duration = Duration::from_secs(30);
+const READ_RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(crate) struct Verifier {
@@ -39,11 +39,11 @@ impl Verifier {
     pub(crate) fn earn(&mut self, partitions: &Partitions, cx: &Context) {
         let mirrored = partitions
             .iter()
-            .map(|one| one.metrics().bytes_mirrored.get());
+            .map(|partition| partition.metrics().bytes_mirrored.get());
         let bytes = mirrored.fold(0, u64::saturating_add);
         // The sum falls when partitions have gone to another process.
-        let more = bytes.saturating_sub(std::mem::replace(&mut self.mirrored_bytes, bytes));
-        self.allowance.earn(more, cx.parts.verify.percent);
+        let new_bytes = bytes.saturating_sub(std::mem::replace(&mut self.mirrored_bytes, bytes));
+        self.allowance.earn(new_bytes, cx.parts.verify.percent);
     }
 
     /// Begins comparisons that are due or affordable.
@@ -59,6 +59,7 @@ impl Verifier {
         let at_once = partitions
             .len()
             .div_ceil(usize::try_from(ticks).unwrap_or(usize::MAX).max(1));
+
         while cx.parts.verify.enabled
             && self.running < at_once
             && let Some((partition, offsets)) = self.next(partitions, now, cx)
@@ -78,11 +79,16 @@ impl Verifier {
     ) -> Option<(&'p mut Partition, Range<i64>)> {
         let idle = partitions
             .iter_mut()
-            .filter(|one| one.is_copied() && one.samples().may_begin(now));
-        let comparable = idle.filter_map(|one| one.logs().common().map(|log| (one, log)));
-        let (partition, log) = comparable.min_by_key(|(one, _)| {
-            (one.samples().differed().is_none(), one.samples().begun_at())
+            .filter(|partition| partition.is_copied() && partition.samples().may_begin(now));
+        let comparable =
+            idle.filter_map(|partition| partition.logs().common().map(|log| (partition, log)));
+        let (partition, log) = comparable.min_by_key(|(partition, _)| {
+            (
+                partition.samples().differed().is_none(),
+                partition.samples().begun_at(),
+            )
         })?;
+
         let samples = partition.samples();
         let is_due = samples
             .begun_at()
@@ -107,7 +113,9 @@ impl Verifier {
         let Some(partition) = partitions.get_mut(tag.key) else {
             return;
         };
-        let report = report.filter(|_| partition.tag() == tag);
+
+        // A report from before the machine was replaced says nothing about the present log.
+        let report = if partition.tag() == tag { report } else { None };
         let is_read =
             |report: &PartitionReport| !matches!(report.outcome, Outcome::Unreadable { .. });
         let had_differed = partition
@@ -133,17 +141,23 @@ fn compare(partition: &Partition, offsets: Range<i64>, cx: &Context, effects: &m
         options: VerifyOptions {
             fetch_bytes: FETCH_BYTES,
             request_timeout: cx.parts.request_timeout,
-            patience: PATIENCE,
+            patience: READ_RETRY_TIMEOUT,
             ..VerifyOptions::default()
         },
     };
+
     // This runs in a task of its own, because the mirror's task must not wait while records are
     // decompressed and compared.
     let mut task = JoinSet::new();
     let tag = partition.tag();
     task.spawn(sample.compare_with_history(partition.history(cx)));
     effects.send(async move {
-        Response::Verified(tag, offsets, task.join_next().await.and_then(Result::ok))
+        let report = task.join_next().await.and_then(Result::ok);
+        Response::Verified {
+            tag,
+            offsets,
+            report,
+        }
     });
 }
 
@@ -161,7 +175,7 @@ fn evaluate(
         Outcome::Equal => {
             let compared = report
                 .compared
-                .map_or(offsets, |found| found.start..found.end);
+                .map_or(offsets, |range| range.start..range.end);
             if !compared.is_empty()
                 && let Some(offset) = partition.samples_mut().found_equal(compared, report.bytes)
             {
@@ -172,18 +186,32 @@ fn evaluate(
             return;
         }
         Outcome::Uncertain { reason } | Outcome::Unreadable { reason } => {
-            return debug!(mirror, topic = %name.topic, partition = name.partition, ?offsets, reason, "records could not be compared with the source");
+            return debug!(
+                mirror,
+                topic = %name.topic,
+                partition = name.partition,
+                ?offsets,
+                reason,
+                "records could not be compared with the source"
+            );
         }
         Outcome::Different(difference) => difference,
     };
+
     let offset = difference.offset.unwrap_or(offsets.start);
     partition.samples_mut().found_different(offsets);
     if !had_differed {
         return warn!(
-            mirror, topic = %name.topic, partition = name.partition, offset, reason = difference.reason,
-            "the copy differs from the source in a comparison; truemirror compares these offsets again"
+            mirror,
+            topic = %name.topic,
+            partition = name.partition,
+            offset,
+            reason = difference.reason,
+            "the copy differs from the source in a comparison; truemirror compares these offsets \
+             again"
         );
     }
+
     let reason = Code::VerificationFailed.with(format!(
         "the copy is not equal to the source at offset {offset}: {}; source: {}; destination: {}; \
          to mirror the topic again, first save the records that only the destination has, then \
@@ -219,7 +247,11 @@ mod tests {
             let partition = harness.partition(key);
             let report = PartitionReport::new(partition.name(), outcome);
             let tag = partition.tag();
-            harness.handle(Response::Verified(tag, 0..10, Some(report)));
+            harness.handle(Response::Verified {
+                tag,
+                offsets: 0..10,
+                report: Some(report),
+            });
             assert_eq!(harness.partition(key).samples().differed(), Some(0..10));
             assert_eq!(harness.partition(key).shown_state(), state);
         }

@@ -1,5 +1,5 @@
-//! Fetches partitions that are behind, in turns and on connections of their own. So the long poll
-//! of all other partitions stays small and quick. Must not choose the sizes of requests:
+//! Fetches partitions that are behind, one after the other and on connections of their own. So the
+//! long poll of all other partitions stays small and quick. Must not choose the sizes of requests:
 //! `domain::throughput::fetch_sizes` does.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -8,19 +8,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 use truemirror_domain::memory::Overhead;
 use truemirror_domain::throughput::fetch_sizes::Distance;
-use truemirror_kafka::cluster::Lane;
-use truemirror_kafka::records::fetcher::{FetchOutcome, Fetcher};
+use truemirror_kafka::records::fetcher::FetchOutcome;
 
 use super::entry_bytes;
-use super::request::{Request, may_fetch};
+use super::request::{Link, Request, may_fetch};
 use crate::context::Context;
 use crate::keys::{FetcherKey, PartitionKey};
 use crate::memory::Memory;
 use crate::partition::Partitions;
 use crate::response::Requested;
 
-/// The partitions that have their turn in a request. A broker looks at each of them, even if the
-/// response is full.
+/// The number of partitions in a request. A broker looks at each of them, even if the response is
+/// full.
 const PARTITIONS_PER_REQUEST: usize = 32;
 
 /// A request names all waiting partitions this often, so that their lag stays current.
@@ -32,11 +31,11 @@ pub(super) struct Backlog {
     /// Each member waits, or is in a request.
     members: BTreeSet<PartitionKey>,
     waiting: VecDeque<PartitionKey>,
-    idle: Vec<(Lane, Fetcher)>,
+    idle: Vec<Link>,
     in_flight: usize,
     distance: Distance,
-    /// Of the last response with batches. Without it, tiny batches would take the memory that is
-    /// meant for joining them.
+    /// The overhead of the last response with batches. Without it, tiny batches would take the
+    /// memory that is meant for joining them.
     overhead: Overhead,
     /// The bytes that all requests together could have, at the last request.
     memory_bytes: usize,
@@ -66,17 +65,17 @@ impl Backlog {
         (self.distance).limiting_round_trip(self.len(), self.memory_bytes, self.in_flight)
     }
 
-    pub(super) fn take_idle(&mut self) -> Option<(Lane, Fetcher)> {
+    pub(super) fn take_idle(&mut self) -> Option<Link> {
         self.idle.pop()
     }
 
     /// Takes back the connection of a request that has ended.
-    pub(super) fn release(&mut self, lane: Lane, fetcher: Fetcher) {
+    pub(super) fn release(&mut self, link: Link) {
         self.in_flight = self.in_flight.saturating_sub(1);
-        self.idle.push((lane, fetcher));
+        self.idle.push(link);
     }
 
-    /// Learns the link from any request of the fetcher. A failed request has no `outcome`.
+    /// Learns the distance from any request of the fetcher. A failed request has no `outcome`.
     pub(super) fn measure(
         &mut self,
         outcome: Option<&FetchOutcome>,
@@ -87,8 +86,12 @@ impl Backlog {
             self.distance = Distance::default();
             return;
         };
+
         self.distance.measured(round_trip.unwrap_or(took).min(took));
-        let batches = outcome.partitions.iter().flat_map(|one| &one.batches);
+        let batches = outcome
+            .partitions
+            .iter()
+            .flat_map(|fetched| &fetched.batches);
         if let Some(largest) = batches.map(|batch| batch.bytes.len()).max() {
             self.distance.answered(outcome.record_bytes, largest, took);
             self.overhead = Overhead::of(entry_bytes(outcome), outcome.record_bytes);
@@ -96,12 +99,16 @@ impl Backlog {
     }
 
     /// Takes over the partitions for which a long poll has left records behind. The smallest
-    /// backlog has the next turn.
+    /// backlog is fetched first.
     pub(super) fn enter(&mut self, polled: &[Requested], partitions: &Partitions) {
-        let polled = polled.iter().filter_map(|one| partitions.get(one.key));
-        let behind =
-            polled.filter(|one| one.unfetched() > 0 && !one.queue().reading().lacks_batch());
-        let behind: BTreeSet<_> = behind.map(|one| (one.unfetched(), one.key())).collect();
+        let polled = polled.iter().filter_map(|entry| partitions.get(entry.key));
+        let behind = polled.filter(|partition| {
+            partition.unfetched() > 0 && !partition.queue().reading().lacks_batch()
+        });
+        let behind: BTreeSet<_> = behind
+            .map(|partition| (partition.unfetched(), partition.key()))
+            .collect();
+
         for (_, member) in behind.into_iter().rev() {
             if self.members.insert(member) {
                 self.waiting.push_front(member);
@@ -110,8 +117,8 @@ impl Backlog {
     }
 
     pub(super) fn leave(&mut self, requested: &[Requested]) {
-        for one in requested {
-            self.members.remove(&one.key);
+        for entry in requested {
+            self.members.remove(&entry.key);
         }
     }
 
@@ -139,16 +146,21 @@ impl Backlog {
         {
             return None;
         }
+
         let names_all = self.len() > requests.count.saturating_mul(per_request)
             && self.all_sent_at.is_none_or(|at| at + ENDS_EVERY <= now);
         let mut members = Vec::new();
         for _ in 0..self.waiting.len() {
             let member = self.waiting.pop_front()?;
-            let partition = partitions.get(member).filter(|one| {
-                one.source().fetcher() == Some(key) && one.unfetched() > 0 && may_fetch(one, cx)
+            let partition = partitions.get(member).filter(|partition| {
+                partition.source().fetcher() == Some(key)
+                    && partition.unfetched() > 0
+                    && may_fetch(partition, cx)
             });
             match partition {
-                None => _ = self.members.remove(&member),
+                None => {
+                    self.members.remove(&member);
+                }
                 Some(partition) if partition.queue().bytes() > partition_bytes => {
                     self.waiting.push_back(member)
                 }
@@ -158,9 +170,11 @@ impl Backlog {
                 break;
             }
         }
+
         if members.is_empty() {
             return None;
         }
+
         if names_all {
             self.all_sent_at = Some(now);
         }
@@ -177,8 +191,8 @@ impl Backlog {
         })
     }
 
-    /// Gives the partitions of a response their next turn. Returns the partitions that go back to
-    /// the long poll.
+    /// Lets the partitions of a response wait for their next request. Returns those that go
+    /// back to the long poll.
     pub(super) fn end_fetch(
         &mut self,
         mut requested: Vec<Requested>,
@@ -186,20 +200,22 @@ impl Backlog {
     ) -> Vec<Requested> {
         let mut crowded_out = Vec::new();
         let mut is_filling = false;
-        requested.retain(|one| {
-            let partition = partitions.get(one.key);
-            let has_advanced =
-                partition.is_some_and(|partition| partition.queue().reading().offset > one.offset);
+        requested.retain(|entry| {
+            let partition = partitions.get(entry.key);
+            let has_advanced = partition
+                .is_some_and(|partition| partition.queue().reading().offset > entry.offset);
             // A broker fills its response in the order of the request.
             is_filling |= has_advanced;
+
             let stays = is_filling && partition.is_some_and(|partition| partition.unfetched() > 0);
             if stays && has_advanced {
-                self.waiting.push_back(one.key);
+                self.waiting.push_back(entry.key);
             } else if stays {
-                crowded_out.push(one.key);
+                crowded_out.push(entry.key);
             }
             !stays
         });
+
         for member in crowded_out.into_iter().rev() {
             self.waiting.push_front(member);
         }

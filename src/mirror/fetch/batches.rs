@@ -35,17 +35,18 @@ pub(super) fn queue(
         abort_marker,
     });
     let (actions, failure) = plan(partition.queue().reading().offset, seen, aborted);
+
     let mut batches = batches.into_iter().map(Some).collect::<Vec<_>>();
     let mut take = |index: usize| batches.get_mut(index).and_then(Option::take);
     let needs_worker = actions
         .iter()
         .any(|action| matches!(action, Action::Recode { .. }));
     let mut parts = Vec::new();
-    let mut next = partition.queue().reading().offset;
+    let mut next_offset = partition.queue().reading().offset;
     for action in actions {
         let part = match action {
             Action::Append { index } => take(index).map(Part::Batch),
-            Action::Recode { index } => take(index).map(|batch| Part::Recode(batch, next)),
+            Action::Recode { index } => take(index).map(|batch| Part::Recode(batch, next_offset)),
             Action::Fill { end_offset, epoch } => Some(Part::Hole(end_offset, epoch)),
         };
         match part {
@@ -58,12 +59,13 @@ pub(super) fn queue(
             // The whole response waits, so that the way to fill its first hole is chosen with all
             // of its holes in view.
             Some(part) => {
-                next = part.end().0;
+                next_offset = part.end().0;
                 parts.push(part);
             }
             None => {}
         }
     }
+
     recoder.add(partition, parts, held, broker);
     failure.map_or(Ok(()), |failure| Err(failure.to_string()))
 }
@@ -86,16 +88,23 @@ pub(super) fn damaged(
         partition.metrics().corrupt_batches.inc_by(1);
         "check disk, memory and network of the source broker"
     };
+
     if matches!(error.fault, BatchErrorKind::Crc { .. })
         && partition.queue_mut().reading_mut().is_damaged()
     {
         let name = partition.name();
         warn!(
-            mirror = %cx.name, topic = %name.topic, partition = name.partition, offset, error = %chain(error),
-            "the source sent a damaged batch; truemirror appends nothing of it and fetches it again"
+            mirror = %cx.name,
+            topic = %name.topic,
+            partition = name.partition,
+            offset,
+            error = %chain(error),
+            "the source sent a damaged batch; truemirror appends nothing of it and fetches it \
+             again"
         );
         return delay(partition, effects);
     }
+
     let reason = code.with(format!(
         "at source offset {offset} there is no whole batch: {}; {advice}",
         chain(error)

@@ -16,17 +16,18 @@ use tokio::time::Instant;
 use tracing::debug;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
-use truemirror_domain::types::{BrokerId, TopicPartition};
-use truemirror_kafka::cluster::Lane;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use truemirror_kafka::cluster::{Lane, Leaders};
 use truemirror_kafka::records::fetcher::{FetchOutcome, Fetched, Fetcher};
 use truemirror_wire::error_code::ErrorCode;
 
 use self::backlog::Backlog;
 use self::recoder::Recoder;
+use self::records::Origin;
 pub(super) use self::records::{hole_read, source_log_read};
-use self::request::{Request, may_fetch};
+use self::request::{Link, Request, may_fetch};
 use super::context::Context;
-use super::effects::{Effects, Step, Timer};
+use super::effects::{Effects, PartitionAction, Timer};
 use super::keys::{FetcherKey, PartitionKey};
 use super::memory::Memory;
 use super::partition::{Entry, Partition, Partitions};
@@ -53,7 +54,7 @@ struct FetcherState {
 
 #[derive(Debug)]
 pub(super) struct Fetchers {
-    all: BTreeMap<FetcherKey, FetcherState>,
+    by_key: BTreeMap<FetcherKey, FetcherState>,
     /// Fetchers that may have a request to send.
     due: BTreeSet<FetcherKey>,
     last_lane: u16,
@@ -76,7 +77,10 @@ pub(super) struct Records {
 /// The memory of the queue entries for the batches of a response. An entry is larger than a batch
 /// with one short record.
 fn entry_bytes(outcome: &FetchOutcome) -> usize {
-    let batches = outcome.partitions.iter().map(|one| one.batches.len());
+    let batches = outcome
+        .partitions
+        .iter()
+        .map(|fetched| fetched.batches.len());
     batches.sum::<usize>().saturating_mul(size_of::<Entry>())
 }
 
@@ -85,10 +89,31 @@ fn next_lane(last: &mut u16) -> Lane {
     Lane::Fetch(*last)
 }
 
+/// The fetcher for the two leaders of a partition, and the epoch of the source's leader.
+fn fetcher_of(
+    partition: &Partition,
+    source: &Leaders,
+    destination: BrokerId,
+    cx: &Context,
+) -> Option<(FetcherKey, LeaderEpoch)> {
+    let name = partition.name();
+    let (source, epoch) = source.leader(name)?;
+    let per_broker = cx.parts.config.fetch.fetchers_per_broker.max(1);
+    let index = usize::try_from(name.partition).unwrap_or(0);
+
+    let key = FetcherKey {
+        source,
+        destination,
+        number: u16::try_from(index % per_broker).unwrap_or(0),
+        isolation: transactions::isolation(partition),
+    };
+    Some((key, epoch))
+}
+
 impl Fetchers {
     pub(super) fn new(cx: &Context) -> Self {
         Self {
-            all: BTreeMap::new(),
+            by_key: BTreeMap::new(),
             due: BTreeSet::new(),
             last_lane: 0,
             recoder: Recoder::default(),
@@ -105,43 +130,31 @@ impl Fetchers {
     ) {
         let source = cx.parts.source.leaders();
         let destination = cx.parts.destination.leaders();
-        let per_broker = cx.parts.config.fetch.fetchers_per_broker.max(1);
+
         let mut members: BTreeMap<FetcherKey, BTreeSet<PartitionKey>> = BTreeMap::new();
         let mut brokers = BTreeSet::new();
         for partition in partitions.iter_mut() {
-            let name = partition.name();
-            let index = usize::try_from(name.partition).unwrap_or(0);
-            let destination = destination.leader(name).map(|(broker, _)| broker);
+            let destination = destination
+                .leader(partition.name())
+                .map(|(broker, _)| broker);
             brokers.extend(destination);
-            let leader =
-                source
-                    .leader(name)
-                    .zip(destination)
-                    .map(|((source, epoch), destination)| {
-                        let number = u16::try_from(index % per_broker).unwrap_or(0);
-                        let isolation = transactions::isolation(partition);
-                        (
-                            FetcherKey {
-                                source,
-                                destination,
-                                number,
-                                isolation,
-                            },
-                            epoch,
-                        )
-                    });
+
+            let leader = destination.and_then(|broker| fetcher_of(partition, &source, broker, cx));
             let is_new = partition.source_mut().follow(leader);
             if let Some((key, _)) = leader {
                 self.due.extend(is_new.then_some(key));
                 members.entry(key).or_default().insert(partition.key());
             }
         }
-        self.all.retain(|key, state| {
+
+        // A fetcher without partitions stays until its requests have ended.
+        self.by_key.retain(|key, state| {
             state.members.clear();
             members.contains_key(key) || state.fetcher.is_none() || state.backlog.has_requests()
         });
+
         for (key, members) in members {
-            let state = self.all.entry(key).or_insert_with(|| FetcherState {
+            let state = self.by_key.entry(key).or_insert_with(|| FetcherState {
                 members: BTreeSet::new(),
                 lane: next_lane(&mut self.last_lane),
                 fetcher: Some(Fetcher::default()),
@@ -150,6 +163,7 @@ impl Fetchers {
             });
             state.members = members;
         }
+
         memory.set_brokers(brokers);
     }
 
@@ -158,7 +172,9 @@ impl Fetchers {
     pub(super) fn wake_for(&mut self, partition: &Partition) -> bool {
         let fetcher = partition.source().fetcher();
         let fits = fetcher.is_none_or(|key| key.isolation == transactions::isolation(partition));
-        self.due.extend(fetcher.filter(|_| fits));
+        if fits {
+            self.due.extend(fetcher);
+        }
         fits
     }
 
@@ -167,13 +183,13 @@ impl Fetchers {
     }
 
     pub(super) fn wake_all(&mut self) {
-        self.due.extend(self.all.keys());
+        self.due.extend(self.by_key.keys());
     }
 
     /// A destination broker has freed memory.
     pub(super) fn wake_for_broker(&mut self, broker: BrokerId) {
         self.due
-            .extend(self.all.keys().filter(|key| key.destination == broker));
+            .extend(self.by_key.keys().filter(|key| key.destination == broker));
     }
 
     pub(super) fn end_rate_limit(&mut self) {
@@ -191,17 +207,18 @@ impl Fetchers {
 
     /// The fetchers whose backlog waits mostly for the way to the source, with their round trips.
     pub(super) fn round_trips(&self) -> BTreeMap<FetcherKey, Duration> {
-        let all = self.all.iter();
-        all.filter_map(|(key, state)| Some((*key, state.backlog.limiting_round_trip()?)))
+        let fetchers = self.by_key.iter();
+        fetchers
+            .filter_map(|(key, state)| Some((*key, state.backlog.limiting_round_trip()?)))
             .collect()
     }
 
-    /// True if the source has records of the partition ready, and the partition waits for its turn.
+    /// True if the source has records of the partition ready, and it waits for its fetch.
     pub(super) fn is_in_backlog(&self, partition: &Partition) -> bool {
         let state = partition
             .source()
             .fetcher()
-            .and_then(|key| self.all.get(&key));
+            .and_then(|key| self.by_key.get(&key));
         state.is_some_and(|state| state.backlog.has(partition.key()))
     }
 
@@ -217,18 +234,20 @@ impl Fetchers {
         if cx.is_ending || self.due.is_empty() || self.rate_limit.must_wait(effects) {
             return;
         }
+
         self.send_backlogs(partitions, memory, cx, effects);
+
         // If memory is short, the fetcher that has waited longest gets it.
         let due = std::mem::take(&mut self.due).into_iter();
-        let order = due.filter_map(|key| Some((self.all.get(&key)?.polled_at, key)));
+        let order = due.filter_map(|key| Some((self.by_key.get(&key)?.polled_at, key)));
         for (_, key) in order.collect::<BTreeSet<_>>() {
-            if let Some((request, connection)) = self.next_poll(key, partitions, memory, cx) {
-                request.send(key, connection, partitions, memory, cx, effects);
+            if let Some((request, link)) = self.next_poll(key, partitions, memory, cx) {
+                request.send(key, link, partitions, memory, cx, effects);
             }
         }
     }
 
-    /// Sends as many requests as the memory allows. Source brokers take turns.
+    /// Sends as many requests as the memory allows. The backlog that has waited longest goes first.
     fn send_backlogs(
         &mut self,
         partitions: &Partitions,
@@ -236,24 +255,30 @@ impl Fetchers {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let behind = self.all.iter().filter(|(_, state)| state.backlog.len() > 0);
+        let behind = self
+            .by_key
+            .iter()
+            .filter(|(_, state)| state.backlog.len() > 0);
         let order: BTreeSet<_> = behind
             .map(|(key, state)| (state.backlog.sent_at(), *key))
             .collect();
         for (_, key) in &order {
             let rivals = order
                 .iter()
-                .filter(|(_, one)| one.destination == key.destination);
+                .filter(|(_, other)| other.destination == key.destination);
             let bytes =
                 self.rate_limit.request_bytes(memory.backlog_bytes()) / rivals.count().max(1);
-            let Some(FetcherState { backlog, .. }) = self.all.get_mut(key) else {
+            let Some(FetcherState { backlog, .. }) = self.by_key.get_mut(key) else {
                 continue;
             };
+
             let members = backlog.len();
             while let Some(request) = backlog.next_request(*key, bytes, partitions, memory, cx) {
-                let new = || (next_lane(&mut self.last_lane), Fetcher::without_session());
-                let connection = backlog.take_idle().unwrap_or_else(new);
-                request.send(*key, connection, partitions, memory, cx, effects);
+                let link = backlog.take_idle().unwrap_or_else(|| Link {
+                    lane: next_lane(&mut self.last_lane),
+                    fetcher: Fetcher::without_session(),
+                });
+                request.send(*key, link, partitions, memory, cx, effects);
             }
             // Partitions that have left the backlog return to the long poll.
             self.due.extend((backlog.len() < members).then_some(*key));
@@ -267,21 +292,25 @@ impl Fetchers {
         partitions: &Partitions,
         memory: &Memory,
         cx: &Context,
-    ) -> Option<(Request, (Lane, Fetcher))> {
+    ) -> Option<(Request, Link)> {
         let config = cx.parts.config.fetch;
         let rivals = self
-            .all
+            .by_key
             .keys()
-            .filter(|one| one.destination == key.destination);
+            .filter(|other| other.destination == key.destination);
         let bytes = memory.poll_bytes() / rivals.count().max(1);
         let (max_bytes, partition_bytes) = config.sizes(self.rate_limit.request_bytes(bytes));
+
         // Without room, the next acknowledgement of the destination broker wakes the fetcher, or
         // the next tick.
-        let has_room = memory.has_room_for_poll(key.destination, max_bytes);
+        if !memory.has_room_for_poll(key.destination, max_bytes) {
+            return None;
+        }
         let state = self
-            .all
+            .by_key
             .get_mut(&key)
-            .filter(|state| has_room && state.fetcher.is_some())?;
+            .filter(|state| state.fetcher.is_some())?;
+
         let mut request = Request {
             members: Vec::new(),
             max_bytes,
@@ -291,16 +320,23 @@ impl Fetchers {
             max_wait: config.max_wait,
         };
         let members = state.members.iter().filter_map(|key| partitions.get(*key));
-        for partition in members.filter(|one| may_fetch(one, cx)) {
+        for partition in members.filter(|partition| may_fetch(partition, cx)) {
             if partition.queue().bytes() >= partition_bytes || state.backlog.has(partition.key()) {
                 request.max_wait = request.max_wait.min(CROWDED_WAIT);
             } else {
                 request.members.push(partition.key());
             }
         }
-        let fetcher = state.fetcher.take_if(|_| !request.members.is_empty())?;
+
+        if request.members.is_empty() {
+            return None;
+        }
+        let link = Link {
+            lane: state.lane,
+            fetcher: state.fetcher.take()?,
+        };
         state.polled_at = Instant::now();
-        Some((request, (state.lane, fetcher)))
+        Some((request, link))
     }
 
     /// Takes back the connection of a request. Returns the response for [`Self::queue`], if there
@@ -320,6 +356,7 @@ impl Fetchers {
             took,
             outcome,
         } = end;
+
         let metrics = &cx.parts.metrics;
         let throttled = fetcher.take_throttled();
         if !throttled.is_zero() {
@@ -328,16 +365,20 @@ impl Fetchers {
                 .with_label_values(&[&*cx.name, "source"]);
             seconds.inc_by(throttled.as_secs_f64());
         }
-        let state = self.all.get_mut(&key)?;
+
+        let state = self.by_key.get_mut(&key)?;
         state
             .backlog
             .measure(outcome.as_ref().ok(), fetcher.round_trip(), took);
+
         let is_poll = lane == state.lane;
         let received_bytes = fetcher.received_bytes();
-        match is_poll {
-            true => state.fetcher = Some(fetcher),
-            false => state.backlog.release(lane, fetcher),
+        if is_poll {
+            state.fetcher = Some(fetcher);
+        } else {
+            state.backlog.release(Link { lane, fetcher });
         }
+
         match outcome {
             Ok(outcome) => {
                 metrics.fetch_requests.with_label_values(&[&*cx.name]).inc();
@@ -354,7 +395,12 @@ impl Fetchers {
             }
             Err(error) => {
                 cx.count(&metrics.fetch_errors, error.label());
-                debug!(mirror = %cx.name, broker = %key.source, error = %chain(&error), "fetch failed");
+                debug!(
+                    mirror = %cx.name,
+                    broker = %key.source,
+                    error = %chain(&error),
+                    "fetch failed"
+                );
                 cx.parts.source.request_refresh();
                 effects.wake_in(request::RETRY_PAUSE, Timer::Fetch(key));
                 if !is_poll {
@@ -395,24 +441,28 @@ impl Fetchers {
             outcome,
             frame_bytes,
         } = records;
-        let Some(FetcherState { backlog, .. }) = self.all.get_mut(&key) else {
+        let Some(FetcherState { backlog, .. }) = self.by_key.get_mut(&key) else {
             return;
         };
+
         let bytes = frame_bytes.saturating_add(entry_bytes(&outcome));
         let held = Arc::new(memory.hold(key.destination, bytes).for_backlog(!is_poll));
         let mut by_key = requested.clone();
-        by_key.sort_unstable_by_key(|one| one.key);
+        by_key.sort_unstable_by_key(|entry| entry.key);
         let mut has_advanced = false;
         for fetched in outcome.partitions {
             if let Some(member) = partitions.key_of(&fetched.partition)
-                && let Ok(index) = by_key.binary_search_by_key(&member, |one| one.key)
+                && let Ok(index) = by_key.binary_search_by_key(&member, |entry| entry.key)
                 && let Some((requested, partition)) =
                     by_key.get(index).zip(partitions.get_mut(member))
             {
-                let from = (requested.offset, key);
+                let origin = Origin {
+                    offset: requested.offset,
+                    fetcher: key,
+                };
                 has_advanced |= records::take(
                     partition,
-                    from,
+                    origin,
                     fetched,
                     &held,
                     &mut self.recoder,
@@ -421,18 +471,21 @@ impl Fetchers {
                 );
             }
         }
-        let polled = match is_poll {
-            true => requested,
-            false => backlog.end_fetch(requested, partitions),
+
+        let polled = if is_poll {
+            requested
+        } else {
+            backlog.end_fetch(requested, partitions)
         };
-        for one in &polled {
-            if let Some(partition) = partitions.get_mut(one.key) {
-                records::check_progress(partition, one.offset, cx, effects);
+        for entry in &polled {
+            if let Some(partition) = partitions.get_mut(entry.key) {
+                records::check_progress(partition, entry.offset, cx, effects);
             }
         }
         if is_poll && outcome.record_bytes > 0 {
             backlog.enter(&polled, partitions);
         }
+
         if has_advanced || took >= CROWDED_WAIT.min(cx.parts.config.fetch.max_wait) / 2 {
             self.due.insert(key);
         } else {
@@ -450,31 +503,37 @@ fn note_contact(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let names = |is_meant: fn(&Fetched) -> bool| -> BTreeSet<&TopicPartition> {
-        let meant = outcome.partitions.iter().filter(|one| is_meant(one));
-        meant.map(|one| &one.partition).collect()
+    let names_where = |condition: fn(&Fetched) -> bool| -> BTreeSet<&TopicPartition> {
+        let matching = outcome
+            .partitions
+            .iter()
+            .filter(|fetched| condition(fetched));
+        matching.map(|fetched| &fetched.partition).collect()
     };
+
     // A broker that refuses all partitions may belong to another cluster. Such a response does not
     // show that the source is reachable. OFFSET_OUT_OF_RANGE does: only the leader of the partition
     // knows its offsets.
-    let unknown =
-        names(|one| ![ErrorCode::NONE, ErrorCode::OFFSET_OUT_OF_RANGE].contains(&one.error_code));
+    let unknown = names_where(|fetched| {
+        ![ErrorCode::NONE, ErrorCode::OFFSET_OUT_OF_RANGE].contains(&fetched.error_code)
+    });
     if unknown.len() < requested.len() {
         cx.parts.source_contact.answered();
     }
-    let refused = names(|one| !one.error_code.is_none());
-    let diverged = names(|one| one.diverging.is_some());
+
+    let refused = names_where(|fetched| !fetched.error_code.is_none());
+    let diverged = names_where(|fetched| fetched.diverging.is_some());
     let now = Instant::now();
-    for one in requested {
-        if let Some(partition) = partitions.get_mut(one.key)
+    for entry in requested {
+        if let Some(partition) = partitions.get_mut(entry.key)
             && !refused.contains(partition.name())
         {
             partition.source_mut().responded(now);
             partition.source_mut().set_listed_ends(None);
             // The request had the epoch of our last record. A leader without this record would have
             // responded that the logs diverge.
-            if !diverged.contains(partition.name()) && partition.source_mut().confirm(one.epoch) {
-                effects.step(one.key, Step::Append);
+            if !diverged.contains(partition.name()) && partition.source_mut().confirm(entry.epoch) {
+                effects.schedule(entry.key, PartitionAction::Append);
             }
         }
     }
@@ -484,6 +543,6 @@ fn note_contact(
 impl Fetchers {
     /// The lane of a long poll, and whether the poll is in flight.
     pub(super) fn poll(&self, key: FetcherKey) -> (Lane, bool) {
-        (self.all[&key].lane, self.all[&key].fetcher.is_none())
+        (self.by_key[&key].lane, self.by_key[&key].fetcher.is_none())
     }
 }

@@ -8,16 +8,14 @@ use std::sync::atomic::Ordering;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::types::{BrokerId, LeaderEpoch};
-use truemirror_host::workers::{
-    Pool, {self},
-};
+use truemirror_host::workers::{self, Pool};
 use truemirror_wire::batch::RawBatch;
 use truemirror_wire::recode::{Piece, RecodeError, RecodeLimits, recode};
 use truemirror_wire::records::RecordsError;
 
 use crate::admission::{Admission, admit};
 use crate::context::Context;
-use crate::effects::{Effects, Step};
+use crate::effects::{Effects, PartitionAction};
 use crate::keys::PartitionKey;
 use crate::memory::{Held, Memory};
 use crate::partition::{Entry, Hole, Partition, Partitions, Queued};
@@ -128,41 +126,47 @@ impl Recoder {
         held: &Arc<Held>,
         broker: BrokerId,
     ) {
-        let all_bytes: usize = parts.iter().map(Part::size_bytes).sum();
-        let mut places = Vec::new();
+        let response_bytes: usize = parts.iter().map(Part::size_bytes).sum();
+
+        let mut jobs = Vec::new();
         for parts in split(parts) {
-            let Some(end) = parts.last().map(Part::end) else {
+            let Some((end_offset, epoch)) = parts.last().map(Part::end) else {
                 return;
             };
-            self.last_id = self.last_id.wrapping_add(1);
-            let id = self.last_id;
-            let first_offset = partition.queue().reading().offset;
             let bytes: usize = parts.iter().map(Part::size_bytes).sum();
-            partition.queue_mut().await_job(id, end, bytes);
-            places.push((id, first_offset, bytes, parts));
-        }
-        // Only now does the whole response count as fetched.
-        let (pool, jobs) = match partition.unfetched() > 0 || all_bytes > JOB_BYTES {
-            true => (Pool::Backlog, &mut self.backlog),
-            false => (Pool::Current, &mut self.current),
-        };
-        for (id, first_offset, bytes, parts) in places {
             let largest = parts.iter().map(Part::size_bytes).max().unwrap_or(0);
             let room_bytes = largest.saturating_mul(RATIO).max(SMALLEST_ROOM);
-            jobs.push_back(Recoding {
-                id,
+            let work_bytes = room_bytes
+                .saturating_mul(2)
+                .saturating_add(largest)
+                .saturating_add(bytes);
+
+            self.last_id = self.last_id.wrapping_add(1);
+            jobs.push(Recoding {
+                id: self.last_id,
                 key: partition.key(),
                 broker,
-                first_offset,
+                first_offset: partition.queue().reading().offset,
                 parts,
                 held: Arc::clone(held),
-                pool,
+                pool: Pool::Current,
                 room_bytes: Some(room_bytes),
-                work_bytes: room_bytes
-                    .saturating_mul(2)
-                    .saturating_add(largest)
-                    .saturating_add(bytes),
+                work_bytes,
             });
+            partition
+                .queue_mut()
+                .await_job(self.last_id, end_offset, epoch, bytes);
+        }
+
+        // The pool is chosen last, because the whole response must count as fetched.
+        if partition.unfetched() > 0 || response_bytes > JOB_BYTES {
+            let jobs = jobs.into_iter().map(|job| Recoding {
+                pool: Pool::Backlog,
+                ..job
+            });
+            self.backlog.extend(jobs);
+        } else {
+            self.current.extend(jobs);
         }
     }
 
@@ -175,21 +179,28 @@ impl Recoder {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let mut wanted = None;
+        let mut lacking_memory = None;
         for (pool, jobs) in [
             (Pool::Current, &mut self.current),
             (Pool::Backlog, &mut self.backlog),
         ] {
             while let Some(job) = jobs.pop_front() {
                 let partition = partitions.get(job.key);
-                let Some(partition) = partition.filter(|one| one.queue().awaits(job.id)) else {
+                let Some(partition) =
+                    partition.filter(|partition| partition.queue().awaits(job.id))
+                else {
                     continue;
                 };
-                let others = || self.running.values().filter(|one| one.job.pool == pool);
+
+                let others = || {
+                    self.running
+                        .values()
+                        .filter(|running| running.job.pool == pool)
+                };
                 let (is_first, is_unbounded) = match pool {
                     Pool::Current => (others().next().is_none(), false),
                     Pool::Backlog => {
-                        let is_first = !others().any(|one| one.is_unbounded);
+                        let is_first = !others().any(|running| running.is_unbounded);
                         (is_first, is_first)
                     }
                 };
@@ -199,18 +210,23 @@ impl Recoder {
                 let admission = admit(others().count(), is_first, fits);
                 if admission != Admission::Granted {
                     if admission == Admission::NoMemory && !has_room {
-                        wanted = Some((job.broker, job.work_bytes));
+                        lacking_memory = Some((job.broker, job.work_bytes));
                     }
                     jobs.push_front(job);
                     break;
                 }
-                let all_bytes = cx.parts.memory_bytes.load(Ordering::Relaxed);
-                let room_bytes = job.room_bytes.filter(|_| !is_unbounded);
+
+                let memory_bytes = cx.parts.memory_bytes.load(Ordering::Relaxed);
+                let decompressed_bytes = match job.room_bytes {
+                    Some(room_bytes) if !is_unbounded => room_bytes.min(memory_bytes),
+                    _ => memory_bytes,
+                };
                 let limits = RecodeLimits {
-                    decompressed_bytes: room_bytes.map_or(all_bytes, |bytes| bytes.min(all_bytes)),
+                    decompressed_bytes,
                     batch_bytes: partition.machine().config().max_batch_bytes,
                 };
                 send(&job, limits, effects);
+
                 let running = Running {
                     _work: has_room.then(|| memory.hold(job.broker, job.work_bytes)),
                     job,
@@ -219,17 +235,18 @@ impl Recoder {
                 self.running.insert(running.job.id, running);
             }
         }
-        memory.keep_for_job(wanted);
+        memory.keep_for_job(lacking_memory);
     }
 
     /// Queues the result of a job. Returns the broker whose memory the job has used.
     pub(super) fn ended(
         &mut self,
-        Recoded { id, results }: Recoded,
+        recoded: Recoded,
         partitions: &mut Partitions,
         memory: &mut Memory,
         effects: &mut Effects,
     ) -> Option<BrokerId> {
+        let Recoded { id, results } = recoded;
         let Running {
             mut job,
             is_unbounded,
@@ -241,6 +258,7 @@ impl Recoder {
             results.last(),
             Some(Err(RecodeError::Read(RecordsError::TooLarge { .. })))
         );
+
         if lacks_room && !is_unbounded {
             job.pool = Pool::Backlog;
             job.room_bytes = None;
@@ -251,7 +269,10 @@ impl Recoder {
             partition
                 .queue_mut()
                 .end_job(id, entries, failure, is_filling);
-            effects.steps(key, [Step::FailIfBlocked, Step::Append]);
+            effects.schedule_all(
+                key,
+                [PartitionAction::FailIfBlocked, PartitionAction::Append],
+            );
         }
         Some(broker)
     }
@@ -263,7 +284,10 @@ fn send(job: &Recoding, limits: RecodeLimits, effects: &mut Effects) {
         Part::Recode(batch, from) => Some((batch.clone(), *from)),
         Part::Batch(_) | Part::Hole(..) => None,
     });
-    let (id, pool, batches): (_, _, Vec<_>) = (job.id, job.pool, batches.collect());
+    let batches: Vec<_> = batches.collect();
+    let id = job.id;
+    let pool = job.pool;
+
     let work = move || {
         let mut results = Vec::new();
         for (batch, from) in batches {
@@ -274,6 +298,7 @@ fn send(job: &Recoding, limits: RecodeLimits, effects: &mut Effects) {
         }
         results
     };
+
     effects.send(async move {
         let ended = workers::run(pool, work).await;
         let results = ended.map(|(results, _)| results).unwrap_or_default();
@@ -297,6 +322,7 @@ fn entries(
             begun: None,
         })
     };
+
     for part in job.parts {
         let (end_offset, epoch) = part.end();
         match part {
@@ -314,8 +340,8 @@ fn entries(
                     let entry = match piece {
                         Piece::Hole { end_offset } => hole(&entries, end_offset, epoch),
                         Piece::Batch(batch) => {
-                            let own = memory.hold(job.broker, batch.bytes.len());
-                            Entry::Batch(Queued::new(batch, Arc::new(own.in_place_of(&job.held))))
+                            let held = memory.hold(job.broker, batch.bytes.len());
+                            Entry::Batch(Queued::new(batch, Arc::new(held.in_place_of(&job.held))))
                         }
                     };
                     entries.push(entry);

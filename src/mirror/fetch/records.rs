@@ -18,8 +18,8 @@ use truemirror_wire::fillers::has_fillers;
 use super::recoder::Recoder;
 use super::request::{delay, delay_by};
 use super::{batches, transactions};
-use crate::context::Context;
-use crate::effects::{Effects, Step};
+use crate::context::{Context, TimedCluster};
+use crate::effects::{Effects, PartitionAction};
 use crate::keys::FetcherKey;
 use crate::memory::Held;
 use crate::offsets::{READ_TIMEOUT, read_log};
@@ -30,16 +30,25 @@ use crate::response::PartitionResponse;
 /// batch.
 const FILLERS_PAUSE: Duration = Duration::from_secs(2);
 
-/// Takes the response to a fetch from `offset` on. True if the partition advanced.
+/// The request that a partition's response belongs to.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Origin {
+    /// The first requested offset.
+    pub(super) offset: i64,
+    pub(super) fetcher: FetcherKey,
+}
+
+/// Takes the response to a fetch. True if the partition advanced.
 pub(super) fn take(
     partition: &mut Partition,
-    (offset, fetcher): (i64, FetcherKey),
+    origin: Origin,
     mut fetched: Fetched,
     held: &Arc<Held>,
     recoder: &mut Recoder,
     cx: &Context,
     effects: &mut Effects,
 ) -> bool {
+    let Origin { offset, fetcher } = origin;
     let is_beyond = |end| match fetched.error_code {
         ErrorCode::NONE => fetched.high_watermark > end || fetched.diverging.is_some(),
         code => code == ErrorCode::OFFSET_OUT_OF_RANGE,
@@ -52,12 +61,14 @@ pub(super) fn take(
         refused(partition, offset, fetched.error_code, cx, effects);
         return false;
     }
+
     let ends = SourceEnds {
         last_stable_offset: fetched.last_stable_offset,
         high_watermark: fetched.high_watermark,
     };
     let start = partition.start_for(fetched.log_start_offset);
     partition.logs_mut().fetched(start, ends);
+
     if !reads_at(partition, offset) || transactions::isolation(partition) != fetcher.isolation {
         return false;
     }
@@ -65,12 +76,14 @@ pub(super) fn take(
         diverged(partition, epoch, end, cx, effects);
         return false;
     }
+
     let hole = transactions::limit_to_undecided(partition, &mut fetched);
     let fillers = fetched
         .batches
         .iter()
         .position(|batch| has_fillers(batch, offset));
     fetched.batches.truncate(fillers.unwrap_or(usize::MAX));
+
     // The first batch after a restart tells how far the partition was behind.
     if let Some(first) = fetched.batches.first()
         && partition.queue_mut().take_continues_copy()
@@ -79,14 +92,16 @@ pub(super) fn take(
         let lag = Duration::from_millis(u64::try_from(lag_ms).unwrap_or(0));
         partition.check_missed_deletions(lag, cx, effects);
     }
-    if let Err(reason) = batches::queue(
+
+    let queued = batches::queue(
         partition,
         fetched.batches,
         fetched.aborted,
         held,
         fetcher.destination,
         recoder,
-    ) {
+    );
+    if let Err(reason) = queued {
         partition
             .queue_mut()
             .reading_mut()
@@ -99,9 +114,10 @@ pub(super) fn take(
     } else if let Some((end, epoch)) = hole {
         partition.push_hole(end, epoch);
     }
+
     partition.queue_mut().sample_from(offset);
     partition.fail_if_blocked(cx, effects);
-    effects.step(partition.key(), Step::Append);
+    effects.schedule(partition.key(), PartitionAction::Append);
     partition.queue().reading().offset > offset
 }
 
@@ -127,12 +143,20 @@ fn refused(
         code.name().unwrap_or("unknown"),
     );
     let (tag, name) = partition.target();
-    debug!(mirror = %cx.name, topic = %name.topic, partition = name.partition, offset, %code, "source refuses a fetch");
+    debug!(
+        mirror = %cx.name,
+        topic = %name.topic,
+        partition = name.partition,
+        offset,
+        %code,
+        "source refuses a fetch"
+    );
+
     match (code, partition.source().broker()) {
         (ErrorCode::OFFSET_OUT_OF_RANGE, None) => {}
         (ErrorCode::OFFSET_OUT_OF_RANGE, Some(broker)) => {
             delay(partition, effects);
-            let (cluster, timeout) = cx.source();
+            let TimedCluster { cluster, timeout } = cx.source();
             effects.send_for(tag, async move {
                 let log = read_log(&cluster, broker, name, timeout).await;
                 PartitionResponse::SourceLog { offset, log }
@@ -164,12 +188,14 @@ fn diverged(
     if fetch_queue_again(partition, effects) {
         return;
     }
+
     if end >= offset {
         // The leader has the records but does not know the epoch, so both logs are compared by
         // their records.
         partition.queue_mut().reading_mut().epoch_is_unknown();
         return partition.drive(effects, AppendMachine::leader_moved);
     }
+
     let reason = Code::SourceLogReplaced.with(format!(
         "the source's log was replaced from offset {end} on: epoch {epoch} ends there at the \
          source, but truemirror copied records up to offset {} of epoch {}",
@@ -199,9 +225,13 @@ pub(crate) fn source_log_read(
     let is_current = partition.machine().is_positioned()
         && partition.queue().reading().offset == offset
         && cx.ownership.holds(partition.name());
-    let Some(Range { start, end }) = log.filter(|_| is_current) else {
+    if !is_current {
+        return;
+    }
+    let Some(Range { start, end }) = log else {
         return;
     };
+
     partition.logs_mut().source_start = Some(start);
     if start > offset {
         partition.source_end_listed(end);
@@ -228,7 +258,7 @@ fn fetch_queue_again(partition: &mut Partition, effects: &mut Effects) -> bool {
     let fetched_up_to = partition.queue().reading().offset;
     partition.drop_queue();
     let was_ahead = partition.queue().reading().offset < fetched_up_to;
-    effects.steps(partition.key(), was_ahead.then_some(Step::Fetch));
+    effects.schedule_all(partition.key(), was_ahead.then_some(PartitionAction::Fetch));
     was_ahead
 }
 
@@ -244,6 +274,7 @@ pub(super) fn check_progress(
     let Some(ends) = partition.logs().source_ends else {
         return;
     };
+
     let undecided_end = partition.undecided().map(|undecided| undecided.end_offset);
     let readable = undecided_end.unwrap_or(ends.last_stable_offset);
     let is_owed = readable > offset
@@ -253,6 +284,7 @@ pub(super) fn check_progress(
     if !is_owed || reading.offset != offset {
         return reading.may_be_silent();
     }
+
     // A fetch of decided records leaves out open transactions, but the batch that proves the hole
     // may belong to such a transaction.
     if reading.is_silent(ends.high_watermark > readable && undecided_end.is_none()) {
@@ -276,5 +308,8 @@ pub(crate) fn hole_read(partition: &mut Partition, hole: Range<i64>, effects: &m
     if reads_at(partition, hole.start) {
         partition.push_hole(hole.end, partition.source().epoch());
     }
-    effects.steps(partition.key(), [Step::Fetch, Step::Append]);
+    effects.schedule_all(
+        partition.key(),
+        [PartitionAction::Fetch, PartitionAction::Append],
+    );
 }

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use truemirror_domain::failover::source_liveness;
+use truemirror_domain::partition::Undecided;
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{Cluster, Lane, Topics};
 use truemirror_kafka::records::fetch_session::{FetchLimits, Wanted};
 use truemirror_kafka::records::fetcher::{FetchError, Fetcher};
 
-use crate::context::Context;
+use crate::context::{Context, TimedCluster};
 use crate::effects::{Effects, Timer};
 use crate::keys::{FetcherKey, Isolation, PartitionKey};
 use crate::memory::Memory;
@@ -19,6 +20,13 @@ use crate::response::{FetchEnd, Requested, Response};
 
 /// The pause after a fetch that the source's leader could not serve.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// A connection to a source broker, and its fetch session.
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) lane: Lane,
+    pub(super) fetcher: Fetcher,
+}
 
 /// The partitions and limits of a Fetch.
 #[derive(Debug)]
@@ -35,11 +43,13 @@ pub(super) struct Request {
 pub(super) fn may_fetch(partition: &Partition, cx: &Context) -> bool {
     let queue = partition.queue();
     let source = partition.source();
+    let is_before_end = |undecided: &Undecided| queue.reading().offset < undecided.end_offset;
+
     partition.machine().is_positioned()
         && partition.state().copies()
         && !source.is_delayed()
         && queue.reading().blocked().is_none()
-        && partition.undecided().is_none_or(|undecided| queue.reading().offset < undecided.end_offset)
+&& partition.undecided().is_none_or(is_before_end)
         // Only the response to a fetch ends the wait for a new leader of the source.
         && (!queue.was_dropped() || source.unconfirmed_since().is_some())
         && cx.topics.is_held(&partition.name().topic)
@@ -56,21 +66,22 @@ pub(super) fn delay_by(pause: Duration, partition: &mut Partition, effects: &mut
 }
 
 impl Request {
-    /// Holds the memory for the response.
+    /// Sends the request, and holds the memory for its response.
     pub(super) fn send(
         self,
         key: FetcherKey,
-        (lane, mut fetcher): (Lane, Fetcher),
+        link: Link,
         partitions: &Partitions,
         memory: &mut Memory,
         cx: &Context,
         effects: &mut Effects,
     ) {
+        let Link { lane, mut fetcher } = link;
         let number = |bytes| i32::try_from(bytes).unwrap_or(i32::MAX);
         let describe = |partition: &Partition| {
             let reading = partition.queue().reading();
             let epoch = partition.source().epoch();
-            let wanted = Wanted {
+            let entry = Wanted {
                 partition: partition.name().clone(),
                 topic_id: partition.source_topic_id(),
                 fetch_offset: partition.source_ends_at().unwrap_or(reading.offset),
@@ -78,24 +89,22 @@ impl Request {
                 last_fetched_epoch: reading.epoch,
                 partition_max_bytes: number(self.partition_bytes),
             };
-            (
-                Requested {
-                    key: partition.key(),
-                    offset: reading.offset,
-                    epoch,
-                },
-                wanted,
-            )
+            let requested = Requested {
+                key: partition.key(),
+                offset: reading.offset,
+                epoch,
+            };
+            (requested, entry)
         };
-        let (requested, wanted) = partitions.among(&self.members).map(describe).unzip();
+        let (requested, entries) = partitions.among(&self.members).map(describe).unzip();
+
         // A session leaves out an idle partition, also if this process has forgotten its ends with
         // its membership.
-        if partitions
-            .among(&self.members)
-            .any(|one| one.logs().source_ends.is_none())
-        {
+        let lacks_ends = |partition: &Partition| partition.logs().source_ends.is_none();
+        if partitions.among(&self.members).any(lacks_ends) {
             fetcher.renew_session();
         }
+
         let limits = FetchLimits {
             max_wait_ms: i32::try_from(self.max_wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: self.min_bytes.min(number(self.max_bytes)),
@@ -103,24 +112,22 @@ impl Request {
             read_committed: key.isolation == Isolation::ReadCommitted,
         };
         let reserved = memory.hold(key.destination, self.reserved_bytes);
-        let (cluster, timeout) = cx.source();
+        let TimedCluster { cluster, timeout } = cx.source();
         let timeout = timeout.saturating_add(self.max_wait);
         let contact = Arc::clone(&cx.parts.source_contact);
-        let patience = cx
-            .parts
-            .config
-            .fetch
-            .max_wait
-            .saturating_add(source_liveness::REFUSED);
+        let long_poll = cx.parts.config.fetch.max_wait;
+        let max_silence = long_poll.saturating_add(source_liveness::REFUSED);
+
         effects.send(async move {
             let sent_at = Instant::now();
             let (fetcher, outcome) = fetcher
-                .fetch(cluster.clone(), key.source, lane, wanted, limits, timeout)
+                .fetch(cluster.clone(), key.source, lane, entries, limits, timeout)
                 .await;
             drop(reserved);
             if matches!(outcome, Err(FetchError::Connect { .. })) {
-                check_reachable(&cluster, &contact, patience).await;
+                check_reachable(&cluster, &contact, max_silence).await;
             }
+
             let took = sent_at.elapsed();
             Response::Fetched(Box::new(FetchEnd {
                 key,
@@ -134,11 +141,11 @@ impl Request {
     }
 }
 
-/// Tries all brokers of a cluster that has been silent for longer than `patience`. Operators and a
-/// stop then know of a dead source before the next listing of its topics.
-async fn check_reachable(cluster: &Cluster, contact: &Contact, patience: Duration) {
-    let seen = contact.view();
-    if seen.reachable && seen.since_last_answer > Some(patience) {
+/// Tries all brokers of a cluster that has been silent for longer than `max_silence`. Operators and
+/// a stop then know of a dead source before the next listing of its topics.
+async fn check_reachable(cluster: &Cluster, contact: &Contact, max_silence: Duration) {
+    let health = contact.view();
+    if health.reachable && health.since_last_answer > Some(max_silence) {
         match cluster.refresh(Topics::Named(Vec::new())).await {
             Ok(_) => contact.answered(),
             Err(error) => contact.failed(&error),

@@ -33,10 +33,11 @@ pub(super) fn limit_to_undecided(
 ) -> Option<(i64, LeaderEpoch)> {
     let undecided = partition.undecided()?;
     fetched.aborted = undecided.aborted_from(partition.queue().reading().offset);
-    let is_wanted = |batch: &RawBatch| batch.header.base_offset < undecided.end_offset;
-    let later = fetched.batches.iter().find(|batch| !is_wanted(batch));
+    let is_known = |batch: &RawBatch| batch.header.base_offset < undecided.end_offset;
+
+    let later = fetched.batches.iter().find(|batch| !is_known(batch));
     let proof = later.map(|batch| (undecided.end_offset, batch.header.partition_leader_epoch));
-    fetched.batches.retain(is_wanted);
+    fetched.batches.retain(is_known);
     proof
 }
 
@@ -51,25 +52,31 @@ pub(super) fn aborted(
     mut aborted: Vec<(ProducerId, i64)>,
 ) -> Result<(Aborted, Vec<bool>), String> {
     // Batches are read only if the source reports aborted transactions.
-    let markers = batches.iter().map(|batch| match aborted.is_empty() {
-        true => Ok(false),
-        false => is_abort_marker(batch, MARKER_BYTES),
+    let markers = batches.iter().map(|batch| {
+        if aborted.is_empty() {
+            Ok(false)
+        } else {
+            is_abort_marker(batch, MARKER_BYTES)
+        }
     });
     let markers: Result<Vec<_>, _> = markers.collect();
     let mut markers =
         markers.map_err(|error| format!("{}; is the source log damaged?", chain(&error)))?;
+
     let offset = partition.queue().reading().offset;
     let left_out = partition.queue_mut().left_out_mut().iter_mut();
-    for one in left_out.filter(|one| one.end_offset.is_none_or(|end| end > offset)) {
-        aborted.push((one.producer_id, one.first_offset));
+    for transaction in
+        left_out.filter(|transaction| transaction.end_offset.is_none_or(|end| end > offset))
+    {
+        aborted.push((transaction.producer_id, transaction.first_offset));
         let end = batches.iter().zip(&mut markers).find(|(batch, _)| {
             let header = &batch.header;
             header.has(BatchHeader::CONTROL)
-                && header.producer_id == one.producer_id
+                && header.producer_id == transaction.producer_id
                 && header.end_offset() > offset
         });
         if let Some((batch, marker)) = end {
-            one.end_offset = Some(batch.header.end_offset());
+            transaction.end_offset = Some(batch.header.end_offset());
             *marker = true;
         }
     }

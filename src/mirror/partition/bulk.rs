@@ -12,7 +12,7 @@ use truemirror_domain::topics::desired::{TopicIdentity, sight};
 
 use super::{Entry, Partition};
 use crate::context::Context;
-use crate::effects::{Effects, Step};
+use crate::effects::{Effects, PartitionAction};
 
 impl Partition {
     pub(crate) fn bulk(&self) -> &Bulk<Instant> {
@@ -37,15 +37,18 @@ impl Partition {
         if !self.recorded.is_new() || cx.topics.tombstones_kept(&name.topic).is_none() {
             return false;
         }
+
         // Consumers may read an added partition already, and a stop waits for its additions only
         // briefly.
         let topic = cx.parts.states.model().topic(&cx.name, &name.topic);
         if topic.is_some_and(|topic| topic.has_added(name.partition) || topic.stop_adds.is_some()) {
             return false;
         }
+
         let copied = self.machine.acknowledged_end();
         let first = copied.max(self.logs.source_start.unwrap_or(0));
         let ahead = Stretch::between(Kind::Holes, first, self.listed_source_end);
+        // In the worst case, every other offset is a hole.
         let worst = Stretch {
             holes: ahead.missing.div_ceil(2),
             ..ahead
@@ -77,13 +80,16 @@ impl Partition {
             let offset = self.machine.acknowledged_end();
             self.report(Report::Mirroring { offset }, cx, effects);
         }
+
         let task = self.next_bulk_task(cx);
         // A queue behind a shut gate is dropped, and is not fetched again. But only a fetch can
         // name the goal.
-        if was_shut && self.bulk.gate() != Gate::Shut || self.logs.source_ends.is_none() {
+        let has_opened = was_shut && self.bulk.gate() != Gate::Shut;
+        if has_opened || self.logs.source_ends.is_none() {
             self.queue.end_stall();
-            effects.step(self.key(), Step::Fetch);
+            effects.schedule(self.key(), PartitionAction::Fetch);
         }
+
         match task {
             BulkTask::Write(stage) => {
                 if stage == FillStage::Closing {
@@ -108,7 +114,7 @@ impl Partition {
     fn next_bulk_task(&mut self, cx: &Context) -> BulkTask {
         let leaders = cx.parts.destination.leaders();
         let means = self.means(cx);
-        let found = leaders.topic_id(&self.name.topic);
+        let current_topic_id = leaders.topic_id(&self.name.topic);
         let metadata = leaders.partition(&self.name);
         let holes = self.stretch().filter(|stretch| stretch.kind == Kind::Holes);
         let machine = &self.machine;
@@ -117,9 +123,10 @@ impl Partition {
             Entry::Hole(hole) => Some(hole.end_offset),
             Entry::Batch(_) => None,
         });
-        let passed = hole_ends
+        let passed_end = hole_ends
             .last()
             .unwrap_or_else(|| machine.acknowledged_end());
+
         let inputs = BulkInputs {
             now: Instant::now(),
             now_ms: (cx.parts.wall_clock_ms)(),
@@ -128,7 +135,8 @@ impl Partition {
             may_write: self.recorded.is_settled() && cx.ownership.holds(&self.name),
             is_allowed: means.method == Method::Append,
             is_worthwhile: holes.is_some_and(|holes| choose(holes, means) == Way::Bulk),
-            is_same_topic: sight(self.destination_topic_id, Some(found), 0) == TopicIdentity::Same,
+            is_same_topic: sight(self.destination_topic_id, Some(current_topic_id), 0)
+                == TopicIdentity::Same,
             start: self.logs.destination_start.unwrap_or(0),
             copied: machine.is_positioned().then(|| machine.acknowledged_end()),
             is_drained: self.is_drained(),
@@ -143,11 +151,13 @@ impl Partition {
                 Entry::Batch(queued) => Some(queued.span),
                 Entry::Hole(_) => None,
             }),
-            is_exhausted: source_end.is_some_and(|end| end <= passed)
+            is_exhausted: source_end.is_some_and(|end| end <= passed_end)
                 || self.queue.reading().blocked().is_some(),
-            isr: metadata.map(|one| one.isr.as_slice()).unwrap_or_default(),
+            isr: metadata
+                .map(|partition| partition.isr.as_slice())
+                .unwrap_or_default(),
             replicas: metadata
-                .map(|one| one.replicas.as_slice())
+                .map(|partition| partition.replicas.as_slice())
                 .unwrap_or_default(),
         };
         self.bulk.next(&inputs)
@@ -155,7 +165,10 @@ impl Partition {
 
     /// Why control records fill the holes, while they are slow.
     pub(crate) fn bulk_obstacle(&self, cx: &Context) -> Option<&str> {
-        let obstacle = self.bulk.obstacle().filter(|_| self.state().copies())?;
+        let obstacle = self.bulk.obstacle()?;
+        if !self.state().copies() {
+            return None;
+        }
 
         is_slow(self.stretch()?, self.means(cx)).then_some(obstacle)
     }

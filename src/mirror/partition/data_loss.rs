@@ -12,7 +12,7 @@ use truemirror_domain::types::LeaderEpoch;
 
 use super::Partition;
 use crate::context::Context;
-use crate::effects::{Effects, Step};
+use crate::effects::{Effects, PartitionAction};
 
 /// A lag may be overstated by this much, because both ends are read at different times.
 const LAG_TOLERANCE: Duration = Duration::from_secs(2);
@@ -45,11 +45,12 @@ impl Partition {
             self.fail("gap", reason, Cause::Permanent, cx, effects);
             return false;
         }
+
         self.note_gap(from, start, cx, effects);
         // The epoch of removed records is not known. A leader that gets a wrong epoch responds that
         // the logs diverge.
         self.push_hole(start, LeaderEpoch::NONE);
-        effects.step(self.key(), Step::Append);
+        effects.schedule(self.key(), PartitionAction::Append);
         true
     }
 
@@ -63,9 +64,9 @@ impl Partition {
         effects: &mut Effects,
     ) {
         // A copy that has lost its tail lacks offsets in front of the recorded gap too.
-        let known = self.recorded.data_loss().gap;
-        let known = known.filter(|(first, _)| *first <= cursor);
-        let from = known.map_or(cursor, |(_, end)| end.max(cursor));
+        let recorded_gap = self.recorded.data_loss().gap;
+        let gap_at_cursor = recorded_gap.filter(|(first, _)| *first <= cursor);
+        let from = gap_at_cursor.map_or(cursor, |(_, end)| end.max(cursor));
         if from < start {
             self.note_gap(from, start, cx, effects);
         }
@@ -78,8 +79,14 @@ impl Partition {
         // After a restart, the offsets of a gap that are not filled yet are counted again.
         self.metrics.gap_offsets.inc_by(offsets);
         warn!(
-            mirror = %cx.name, topic = %self.name.topic, partition = self.name.partition, from_offset = from, to_offset = last, offsets,
-            "the source removed these offsets before they were copied; truemirror fills them and raises the log start of the copy"
+            mirror = %cx.name,
+            topic = %self.name.topic,
+            partition = self.name.partition,
+            from_offset = from,
+            to_offset = last,
+            offsets,
+            "the source removed these offsets before they were copied; truemirror fills them and \
+             raises the log start of the copy"
         );
         self.record_loss(self.recorded.data_loss().with_gap(from, start), effects);
     }
@@ -96,6 +103,7 @@ impl Partition {
         let Some(kept) = kept.filter(|kept| lag > kept.saturating_add(LAG_TOLERANCE)) else {
             return;
         };
+
         let behind = whole_seconds(lag);
         let kept = whole_seconds(kept);
         let from = self.machine.acknowledged_end();
@@ -108,26 +116,33 @@ impl Partition {
             ));
             return self.fail("uncertain", reason, Cause::Permanent, cx, effects);
         }
-        let known = self.recorded.data_loss();
-        if known.uncertain_from.is_none() {
+
+        let recorded_loss = self.recorded.data_loss();
+        if recorded_loss.uncertain_from.is_none() {
             warn!(
-                mirror = %cx.name, topic = %self.name.topic, partition = self.name.partition, offset = from, %behind, %kept,
-                "the copy lagged for longer than the source keeps deletions (delete.retention.ms): some may have been missed, and the \
-                 copy may still have records that the source deleted; truemirror recover acknowledges this"
+                mirror = %cx.name,
+                topic = %self.name.topic,
+                partition = self.name.partition,
+                offset = from,
+                %behind,
+                %kept,
+                "the copy lagged for longer than the source keeps deletions \
+                 (delete.retention.ms): some may have been missed, and the copy may still have \
+                 records that the source deleted; truemirror recover acknowledges this"
             );
             self.record_loss(
                 DataLoss {
                     uncertain_from: Some(from),
-                    ..known
+                    ..recorded_loss
                 },
                 effects,
             );
         }
     }
 
-    fn record_loss(&mut self, all: DataLoss, effects: &mut Effects) {
-        if self.recorded.queue_data_loss(all) {
-            effects.step(self.key(), Step::WriteState);
+    fn record_loss(&mut self, loss: DataLoss, effects: &mut Effects) {
+        if self.recorded.queue_data_loss(loss) {
+            effects.schedule(self.key(), PartitionAction::WriteState);
         }
     }
 }

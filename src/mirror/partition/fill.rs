@@ -46,17 +46,19 @@ impl Partition {
             let reached = self.machine.acknowledged_end().max(prefix.first_offset);
             return Some(Stretch::between(Kind::Prefix, reached, prefix.end_offset));
         }
+
         if let (Some(hole), Some(start)) = (self.queue.next_hole(), self.logs.source_start)
             && hole.first_offset < start
         {
             let end = hole.end_offset.min(start);
             return Some(Stretch::between(Kind::Gap, hole.first_offset, end));
         }
+
         let end = self.logs.source_ends.map(|ends| ends.last_stable_offset);
         self.queue.holes_up_to(end.unwrap_or(0))
     }
 
-    /// `may_bulk` is true. A caller that knows of an obstacle overrides it.
+    /// The means for filling. `may_bulk` is true; a caller that knows of an obstacle overrides it.
     pub(crate) fn means(&self, cx: &Context) -> Means {
         let fill = cx.parts.config.fill;
         let topic = cx.topics.topics.get(&self.name.topic);
@@ -66,6 +68,7 @@ impl Partition {
             .source_ends
             .map_or(0, |ends| ends.last_stable_offset);
         let source_end = fetched_end.max(self.listed_source_end);
+
         Means {
             method: fill.method,
             threshold: fill.threshold,
@@ -82,15 +85,14 @@ impl Partition {
 
     /// True while a stop or a switch waits for the last records.
     pub(crate) fn is_awaited(&self, cx: &Context) -> bool {
-        self.state().stop().is_some()
-            || cx
-                .parts
-                .states
-                .model()
-                .switch(&cx.name)
-                .is_some_and(|switch| {
-                    !switch.step.is_over() && switch.topics.contains(&self.name.topic)
-                })
+        if self.state().stop().is_some() {
+            return true;
+        }
+
+        let switch = cx.parts.states.model().switch(&cx.name);
+        switch.is_some_and(|switch| {
+            !switch.step.is_over() && switch.topics.contains(&self.name.topic)
+        })
     }
 
     pub(crate) fn hole_sent(&mut self, cx: &Context) {
@@ -107,17 +109,23 @@ impl Partition {
             && let Some(reason) = self.slow_transactions(cx)
         {
             self.warned_at = Some(Instant::now());
-            warn!(mirror = %cx.name, topic = %self.name.topic, partition = self.name.partition, reason, "partition falls behind");
+            warn!(
+                mirror = %cx.name,
+                topic = %self.name.topic,
+                partition = self.name.partition,
+                reason,
+                "partition falls behind"
+            );
         }
     }
 
     /// The reason of a lag that grows because of transactions.
     pub(crate) fn slow_transactions(&self, cx: &Context) -> Option<String> {
         let end = self.shown_logs().source_ends?.last_stable_offset;
-        let rates = self.hole_pace.behind(
-            self.queue.holes_up_to(end)?,
-            self.lag_records()?.try_into().ok()?,
-        )?;
+        let holes = self.queue.holes_up_to(end)?;
+        let lag_records = self.lag_records()?.try_into().ok()?;
+        let rates = self.hole_pace.behind(holes, lag_records)?;
+
         Some(Code::SlowTransactions.with(format!(
             "{}; {}",
             rates.found(),

@@ -20,7 +20,7 @@ const REFUSED: &str = "the destination refuses DeleteRecords";
 pub(crate) enum Reader {
     Nobody,
     Group(String),
-    /// The groups cannot be read, for this reason. That counts as reading.
+    /// The groups cannot be read, for this reason. A group may then be reading.
     Unknown(String),
 }
 
@@ -97,15 +97,19 @@ impl Partition {
     pub(crate) fn gap_reason(&self, now: Instant) -> Option<String> {
         let is_refused = matches!(self.state().trim(), Trim::Refused { .. });
         if self.stopped_in_gap().is_some() {
-            return Some(match is_refused {
-                true => Code::GapNotRemoved.with(format!(
-                    "cannot remove the empty records of a gap, because {REFUSED}; grant Delete on \
-                     the topic"
-                )),
-                false => "removes the empty records of a gap".to_owned(),
-            });
+            if !is_refused {
+                return Some("removes the empty records of a gap".to_owned());
+            }
+            return Some(Code::GapNotRemoved.with(format!(
+                "cannot remove the empty records of a gap, because {REFUSED}; grant Delete on \
+                 the topic"
+            )));
         }
-        let reader = self.gap.reader().filter(|_| self.is_at_gap())?;
+
+        let reader = self.gap.reader()?;
+        if !self.is_at_gap() {
+            return None;
+        }
         let (cause, remedy) = match reader {
             Reader::Group(group) => (
                 format!("group {group} reads the topic at the destination"),
@@ -121,6 +125,7 @@ impl Partition {
                 return (self.state().trim() == Trim::InFlight).then(|| waits.to_owned());
             }
         };
+
         let hole = self.queue.next_hole()?;
         let (first, since) = hole.begun.unwrap_or((hole.first_offset, now));
         let filling = progress(

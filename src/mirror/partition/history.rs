@@ -7,6 +7,7 @@ use truemirror_domain::failback::history::{OwnRound, behind_stop, stopped_ends};
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::shard::PartitionWrite;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicId;
 use truemirror_verify::PartitionHistory;
@@ -15,7 +16,7 @@ use truemirror_verify::alignment::Agreed;
 use super::Partition;
 use crate::context::Context;
 
-fn earlier(cx: &Context) -> Earlier<'_> {
+fn earlier_turns(cx: &Context) -> Earlier<'_> {
     Earlier {
         mirror: &cx.name,
         here: cx.parts.states.model(),
@@ -24,25 +25,33 @@ fn earlier(cx: &Context) -> Earlier<'_> {
 }
 
 impl Partition {
+    pub(super) fn topic_ids(&self) -> BySide<TopicId> {
+        BySide {
+            source: self.source_topic_id,
+            destination: self.destination_topic_id,
+        }
+    }
+
     pub(super) fn ids(&self) -> (TopicId, TopicId) {
         (self.source_topic_id, self.destination_topic_id)
     }
 
-    /// The newest round. The topic's entry has the rounds of the source's state topic.
-    pub(crate) fn shared(&self, cx: &Context) -> Shared {
+    /// The offsets that both logs share by the newest turn. The topic's entry has the turns of the
+    /// source's state topic.
+    pub(crate) fn newest_turn(&self, cx: &Context) -> Shared {
         let entry = cx.topics.topics.get(&self.name.topic);
-        let known = entry.map(|entry| entry.shared(self.name.partition));
-        let shared = earlier(cx).renewed(&self.name, self.ids(), known.unwrap_or_default());
-        shared.with_state(self.recorded.value())
+        let of_entry = entry.map(|entry| entry.shared(self.name.partition));
+        let turn = earlier_turns(cx).renewed(&self.name, self.ids(), of_entry.unwrap_or_default());
+        turn.with_state(self.recorded.value())
     }
 
-    /// The newest round, and the offsets that a cleaner may have worked on.
+    /// The newest turn, and the offsets that a cleaner may have worked on.
     pub(crate) fn history(&self, cx: &Context) -> PartitionHistory {
         let here = cx.parts.states.model();
         let there = cx.upstream.model();
         let notes = compaction_notes(&cx.name, here, there, &self.name.topic, self.ids().into());
 
-        let shared = self.shared(cx);
+        let shared = self.newest_turn(cx);
         PartitionHistory {
             shared,
             compacted_below: notes.compacted_below(self.name.partition, shared),
@@ -57,10 +66,13 @@ impl Partition {
     ) -> Option<Vec<(i32, i64)>> {
         let topic = &self.name.topic;
         let (source, destination) = self.ids();
-        let entry = cx.topics.topics.get(topic).filter(|_| ends_as_stopped);
-        let partitions = entry.map_or(0, |entry| entry.partitions);
-        let shared = earlier(cx).shared(topic, source, destination, partitions);
-        stopped_ends(&shared, cx.parts.config.policy.on_divergence)
+        let partitions = match cx.topics.topics.get(topic) {
+            Some(entry) if ends_as_stopped => entry.partitions,
+            _ => 0,
+        };
+
+        let turns = earlier_turns(cx).shared(topic, source, destination, partitions);
+        stopped_ends(&turns, cx.parts.config.policy.on_divergence)
     }
 
     /// The offset at which the destination's log is to start, if the source's log starts at
@@ -74,81 +86,102 @@ impl Partition {
     }
 
     /// Takes the result of a comparison that found no difference.
-    pub(crate) fn agreed(&mut self, agreed: Agreed, cx: &Context) {
-        let model = cx.parts.states.model();
-        let (source, destination) = self.ids();
-        self.first_offset = model.first_offset(&self.name, [source, destination]);
-        let noted = model
-            .first_offset(&self.name, [destination, source])
-            .max(cx.upstream.only_original_below(&self.name, self.ids()));
-        self.kept_below = noted.min(agreed.destination_log_end_offset);
-        self.logs.compared(
-            self.start_for(agreed.source_log_start_offset),
-            agreed.destination_log_start_offset,
-        );
-        self.source_end_listed(agreed.source_log_end_offset);
-        let log_end = agreed.destination_log_end_offset;
-        let left_out = agreed.left_out.iter().map(|one| one.first_offset).min();
-        self.queue.agreed(agreed.source_epoch, agreed.left_out);
-        let equal_end = left_out.or(agreed.source_ends_at).unwrap_or(log_end);
-        // The queue may drop this epoch. If the round copies no batch, the way back has no other
+    pub(crate) fn take_alignment(&mut self, aligned: Agreed, cx: &Context) {
+        let log_end = aligned.destination_log_end_offset;
+        self.read_late_start(log_end, cx);
+        let start = self.start_for(aligned.source_log_start_offset);
+        self.logs
+            .compared(start, aligned.destination_log_start_offset);
+        self.source_end_listed(aligned.source_log_end_offset);
+
+        let first_left_out = aligned
+            .left_out
+            .iter()
+            .map(|transaction| transaction.first_offset)
+            .min();
+        let equal_end = first_left_out.or(aligned.source_ends_at).unwrap_or(log_end);
+        let epoch = aligned.source_epoch;
+        self.queue.take_alignment(epoch, aligned.left_out);
+
+        // The queue may drop this epoch. If the turn copies no batch, the way back has no other
         // proof that the records were copied.
         let ids = self.ids();
-        let shared = self.shared(cx);
-        let epoch = agreed.source_epoch;
-        self.own.compared(ids, shared, (equal_end, log_end), epoch);
-        if left_out.is_some() {
-            self.own.finish();
+        let newest_turn = self.newest_turn(cx);
+        self.own_turn
+            .compared(ids, newest_turn, (equal_end, log_end), epoch);
+        if first_left_out.is_some() {
+            self.own_turn.finish();
         }
-        let before = std::mem::replace(&mut self.source_ends_at, agreed.source_ends_at);
-        let begins_to_wait = before.is_none() && self.state().stop().is_none();
-        if let Some(offset) = agreed.source_ends_at.filter(|_| begins_to_wait) {
+
+        let begins_to_wait = self.source_ends_at.is_none() && self.state().stop().is_none();
+        self.source_ends_at = aligned.source_ends_at;
+        if begins_to_wait && let Some(offset) = aligned.source_ends_at {
             warn!(
-                mirror = &*cx.name, topic = %self.name.topic, partition = self.name.partition, offset, reason = behind_stop(offset),
+                mirror = &*cx.name,
+                topic = %self.name.topic,
+                partition = self.name.partition,
+                offset,
+                reason = behind_stop(offset),
                 "the destination has all records of the source, but cannot take the next one"
             );
         }
     }
 
+    /// Reads the first offsets of a late start in this direction and in the opposite one. The
+    /// destination's log ends at `log_end`.
+    fn read_late_start(&mut self, log_end: i64, cx: &Context) {
+        let model = cx.parts.states.model();
+        let (source, destination) = self.ids();
+        self.first_offset = model.first_offset(&self.name, [source, destination]);
+
+        let noted_here = model.first_offset(&self.name, [destination, source]);
+        let noted_at_source = cx.upstream.only_original_below(&self.name, self.ids());
+        self.kept_below = noted_here.max(noted_at_source).min(log_end);
+    }
+
     /// Notes that the destination has the offsets below `end`.
     pub(super) fn note_end(&mut self, end: i64) {
         if self.undecided().is_some() || self.is_fencing() {
-            self.own.finish();
+            self.own_turn.finish();
         }
-        self.own.acknowledged(end, self.queue.cursor_epoch());
+        self.own_turn.acknowledged(end, self.queue.cursor_epoch());
     }
 
-    /// Adds the round of the partition to a write of its state.
+    /// Adds the mirror's turn to a write of the partition's state.
     pub(super) fn add_history(&mut self, write: &mut PartitionWrite, cx: &Context) {
         let ids = self.ids();
         if write.state == Some(PartitionState::LogTruncation) {
-            self.own = OwnRound::default();
+            self.own_turn = OwnRound::default();
             self.source_ends_at = None;
         }
-        if let Some(divergence) = write.divergence.filter(|found| found.offset >= 0) {
-            self.own.differs_at(divergence.offset);
+        if let Some(divergence) = write.divergence
+            && divergence.offset >= 0
+        {
+            self.own_turn.differs_at(divergence.offset);
         }
-        write.history = self.own.round(ids);
+        write.history = self.own_turn.round(ids);
+
         let copies_in_bulk =
             write.fill_stage.is_some_and(FillStage::needs_cleaner) && self.state().copies();
         if write.state == Some(PartitionState::Mirroring) || copies_in_bulk {
-            write.adopted_below = write.history.map(|round| round.written_from);
+            write.adopted_below = write.history.map(|turn| turn.written_from);
         }
+
         if let Some(last) = write.last_mirror {
             let recorded = cx.parts.states.model().history(&self.state_key(cx));
             let was_copying = matches!(
                 self.recorded.value().previous_state,
                 PartitionState::Mirroring | PartitionState::EpochFencing
             );
-            write.history =
-                Some(
-                    self.own
-                        .stopped(ids, recorded, was_copying, last.last_mirror_offset),
-                );
+            let turn = self
+                .own_turn
+                .stopped(ids, recorded, was_copying, last.last_mirror_offset);
+            write.history = Some(turn);
         }
+
         // Without ids, a topic cannot be told from a later topic of the same name.
-        write.history = write
-            .history
-            .filter(|_| !ids.0.is_zero() && !ids.1.is_zero());
+        if self.source_topic_id.is_zero() || self.destination_topic_id.is_zero() {
+            write.history = None;
+        }
     }
 }

@@ -15,16 +15,17 @@ use truemirror_domain::state_topic::values::LastMirrorEpochsValue;
 use truemirror_domain::types::LeaderEpoch;
 use truemirror_kafka::offsets::epoch_ends::EpochQuery;
 
-use super::shortfall::LeftBehind;
+use super::shortfall::{LeftBehind, StoppedCopy};
 use super::{Partition, append_config};
 use crate::context::Context;
-use crate::effects::{Effects, Step, Timer};
+use crate::effects::{Effects, PartitionAction, Timer};
 
 impl Partition {
     pub(crate) fn on(&mut self, event: Event<Instant>, cx: &Context, effects: &mut Effects) {
         if let Some(ends) = self.logs.source_ends {
-            self.late.source_ends_at(ends.high_watermark);
+            self.late_requests.source_ends_at(ends.high_watermark);
         }
+
         let now = Now {
             time: Instant::now(),
             mirror: &cx.name,
@@ -53,15 +54,12 @@ impl Partition {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        self.on(
-            Event::Error {
-                kind,
-                reason,
-                cause,
-            },
-            cx,
-            effects,
-        );
+        let error = Event::Error {
+            kind,
+            reason,
+            cause,
+        };
+        self.on(error, cx, effects);
     }
 
     /// Fails a partition whose next batch cannot be copied, once everything in front of the batch
@@ -78,48 +76,64 @@ impl Partition {
 
     /// The machine is ready at `cursor`. The queue stays if it continues there.
     pub(crate) fn position(&mut self, cursor: i64, cx: &Context, effects: &mut Effects) {
-        self.round = self.round.saturating_add(1);
+        self.position_id = self.position_id.saturating_add(1);
         self.on(Event::Positioned, cx, effects);
         // The last step of a stop does not compare the logs.
         if self.is_fencing() {
-            self.own.found_end(cursor);
+            self.own_turn.found_end(cursor);
         }
+
         let is_first = self.machine.resume_cause() == ResumeCause::Started;
         // The age of the records behind a takeover is no sign of an outage.
         let follows_takeover = self.takeover.take_just_ended();
         let continues_copy =
             is_first && !follows_takeover && self.logs.destination_start < Some(cursor);
-        self.metrics
-            .offsets_filled
-            .inc_by(self.queue.position(cursor, continues_copy));
-        effects.steps(self.key(), [Step::Begin, Step::Advance]);
+        let filled = self.queue.position(cursor, continues_copy);
+        self.metrics.offsets_filled.inc_by(filled);
+
+        effects.schedule_all(
+            self.key(),
+            [PartitionAction::Begin, PartitionAction::Advance],
+        );
     }
 
     /// Counts the batches and fillers below `end_offset`, and frees their memory.
     pub(crate) fn acknowledged(&mut self, end_offset: i64, cx: &Context, effects: &mut Effects) {
         let counted = self.queue.acknowledge(end_offset);
         self.note_end(end_offset);
-        self.late.acknowledged(end_offset);
+        self.late_requests.acknowledged(end_offset);
         self.on(Event::Acknowledged(end_offset), cx, effects);
-        effects.step(self.key(), Step::Advance);
+        effects.schedule(self.key(), PartitionAction::Advance);
+
         self.metrics.offsets_filled.inc_by(counted.filled);
         if let Some(prefix) = self.state().prefix() {
             self.metrics.offsets_filled.inc_by(counted.records);
             // The removal of the prefix waits for the high watermark.
             if self.machine.acknowledged_end() >= prefix.end_offset {
-                effects.steps(self.key(), [Step::ReadWatermark, Step::Trim]);
+                effects.schedule_all(
+                    self.key(),
+                    [PartitionAction::ReadWatermark, PartitionAction::Trim],
+                );
             }
         } else {
             self.metrics.records_mirrored.inc_by(counted.records);
             self.metrics.bytes_mirrored.inc_by(counted.bytes);
             self.metrics.batches_mirrored.inc_by(counted.batches);
         }
-        effects.steps(self.key(), [Step::FailIfBlocked, Step::Fetch, Step::Append]);
+
+        effects.schedule_all(
+            self.key(),
+            [
+                PartitionAction::FailIfBlocked,
+                PartitionAction::Fetch,
+                PartitionAction::Append,
+            ],
+        );
     }
 
     /// The source has named its high watermark during a stop.
     pub(crate) fn count_left_behind(&mut self, source_end: i64) {
-        self.late.source_ends_at(source_end);
+        self.late_requests.source_ends_at(source_end);
         if let Some(left) = &mut self.left_behind {
             left.set_source_end(source_end);
         }
@@ -133,14 +147,16 @@ impl Partition {
             self.recorded.value().previous_state,
             PartitionState::Pausing | PartitionState::Paused
         );
-        let copied = self.queue.cursor_epoch();
-        let (leader, current) = cx.parts.source.leader(&self.name)?;
-        (was_paused && copied != LeaderEpoch::NONE && copied != current).then(|| EpochQuery {
-            partition: self.name.clone(),
-            // The known epoch of the leader can be outdated.
-            leader: (leader, LeaderEpoch::NONE),
-            epoch: copied,
-        })
+        let copied_epoch = self.queue.cursor_epoch();
+        let (leader, current_epoch) = cx.parts.source.leader(&self.name)?;
+        (was_paused && copied_epoch != LeaderEpoch::NONE && copied_epoch != current_epoch).then(
+            || EpochQuery {
+                partition: self.name.clone(),
+                // The known epoch of the leader can be outdated.
+                leader: (leader, LeaderEpoch::NONE),
+                epoch: copied_epoch,
+            },
+        )
     }
 
     /// The source has responded to [`Self::epoch_query`]: its log has `epoch` up to `end`.
@@ -154,14 +170,13 @@ impl Partition {
 
     fn is_failure_outdated(&self, cx: &Context) -> bool {
         let recorded = self.recorded.value();
-        recorded.state == PartitionState::Failed && {
-            let topic = cx.parts.states.model().topic(&cx.name, &self.name.topic);
-            begins_anew(
-                recorded,
-                self.destination_topic_id,
-                topic.unwrap_or_default().destination_topic_id,
-            )
+        if recorded.state != PartitionState::Failed {
+            return false;
         }
+
+        let topic = cx.parts.states.model().topic(&cx.name, &self.name.topic);
+        let recorded_topic_id = topic.unwrap_or_default().destination_topic_id;
+        begins_anew(recorded, self.destination_topic_id, recorded_topic_id)
     }
 
     fn carry_out(&mut self, effect: Effect<Instant>, cx: &Context, effects: &mut Effects) {
@@ -169,45 +184,35 @@ impl Partition {
         match effect {
             Effect::Write(write) => self.write(write, cx, effects),
             Effect::EndWork => self.renew(self.machine.config().clone()),
-            Effect::Restart => {
-                self.renew(append_config(
-                    &self.name,
-                    self.recorded.value().producer_generation,
-                    cx,
-                ));
-                self.destination
-                    .follow(cx.parts.destination.leader(&self.name));
-                // The end of the takeover starts the machine.
-                if !self.takeover.is_led() {
-                    self.drive(effects, AppendMachine::start);
-                }
-            }
+            Effect::Restart => self.restart(cx, effects),
             Effect::StandStill => {
                 self.takeover.withdraw();
                 self.machine.end_fill();
                 self.drop_queue();
             }
             Effect::RetryAt(at) => effects.wake_at(at, Timer::Retry(key)),
-            Effect::Reconcile => effects.step(key, Step::Reconcile),
-            Effect::Copy => effects.step(key, Step::Copy),
-            Effect::Advance => effects.step(key, Step::Advance),
-            Effect::Fetch => effects.step(key, Step::Fetch),
-            Effect::Append => effects.step(key, Step::Append),
-            Effect::HoldConfigs => effects.step(key, Step::HoldConfigs),
-            Effect::Release => effects.step(key, Step::Release),
+            Effect::Reconcile => effects.schedule(key, PartitionAction::Reconcile),
+            Effect::Copy => effects.schedule(key, PartitionAction::Copy),
+            Effect::Advance => effects.schedule(key, PartitionAction::Advance),
+            Effect::Fetch => effects.schedule(key, PartitionAction::Fetch),
+            Effect::Append => effects.schedule(key, PartitionAction::Append),
+            Effect::HoldConfigs => effects.schedule(key, PartitionAction::HoldConfigs),
+            Effect::Release => effects.schedule(key, PartitionAction::Release),
             Effect::CatchUp => {
                 self.left_behind = None;
                 self.source.responded(Instant::now());
                 // The partition may be listed as a backlog, but a failover does not back off.
                 self.destination.void_entries();
-                effects.step(key, Step::AllowHoldAgain);
+                effects.schedule(key, PartitionAction::AllowHoldAgain);
             }
             Effect::LeaveBehind(shortfall) => self.left_behind = Some(LeftBehind::new(shortfall)),
             Effect::CountMissing if !self.has_same_topics(cx) => {}
             Effect::CountMissing | Effect::ReadSourceEnds => {
-                effects.step(key, Step::ReadSourceEnds)
+                effects.schedule(key, PartitionAction::ReadSourceEnds)
             }
-            Effect::ReadUndecided(range) => effects.step(key, Step::ReadUndecided(range)),
+            Effect::ReadUndecided(range) => {
+                effects.schedule(key, PartitionAction::ReadUndecided(range))
+            }
             Effect::DropQueue => self.drop_queue(),
             Effect::Fence => {
                 self.warn_of_missing(self.machine.acknowledged_end(), cx);
@@ -228,6 +233,18 @@ impl Partition {
         }
     }
 
+    fn restart(&mut self, cx: &Context, effects: &mut Effects) {
+        let generation = self.recorded.value().producer_generation;
+        self.renew(append_config(&self.name, generation, cx));
+        self.destination
+            .follow(cx.parts.destination.leader(&self.name));
+
+        // During a takeover, the end of the takeover starts the machine.
+        if !self.takeover.is_led() {
+            self.drive(effects, AppendMachine::start);
+        }
+    }
+
     /// Writes the control record of a stop only if a request can still land. Some clients show a
     /// control record as a message.
     fn fence(&mut self, cx: &Context, effects: &mut Effects) {
@@ -237,32 +254,44 @@ impl Partition {
             is_producer_known: self.machine.is_producer_known((cx.parts.wall_clock_ms)()),
             member_lost_at: cx.members.lost_at(),
         };
+
         // Only an append rolls the last segment with fillers.
         let has_fillers = self.recorded.value().fill_stage.needs_cleaner();
-        let cause = match (has_fillers, self.late.can_land(&log)) {
-            (true, _) => "the cleaner must remove the fillers of a bulk fill",
-            (false, true) => "an earlier request can still arrive",
-            (false, false) => return self.drive(effects, AppendMachine::check_end),
+        let can_land = self.late_requests.can_land(&log);
+        let cause = if has_fillers {
+            "the cleaner must remove the fillers of a bulk fill"
+        } else if can_land {
+            "an earlier request can still arrive"
+        } else {
+            return self.drive(effects, AppendMachine::check_end);
         };
+
         let topic = &self.name.topic;
         let partition = self.name.partition;
-        info!(mirror = %cx.name, %topic, partition, offset = log.end, "{cause}, so the stop writes a control record");
+        info!(
+            mirror = %cx.name,
+            %topic,
+            partition,
+            offset = log.end,
+            "{cause}, so the stop writes a control record"
+        );
         self.drive(effects, AppendMachine::fence);
     }
 
     pub(super) fn write(&mut self, mut write: PartitionWrite, cx: &Context, effects: &mut Effects) {
         self.add_history(&mut write, cx);
         self.recorded.queue(write);
-        effects.step(self.key(), Step::WriteState);
+        effects.schedule(self.key(), PartitionAction::WriteState);
     }
 
-    /// Records the round if it has changed. Does nothing while another write is under way.
-    pub(crate) fn record_round(&mut self, cx: &Context, effects: &mut Effects) {
+    /// Records the mirror's turn if it has changed. Does nothing while another write is under way.
+    pub(crate) fn record_turn(&mut self, cx: &Context, effects: &mut Effects) {
         let recorded = cx.parts.states.model().history(&self.state_key(cx));
-        let rounds = recorded.zip(self.own.round(self.ids()));
-        if self.recorded.is_settled_at(PartitionState::Mirroring)
-            && rounds.is_some_and(|(recorded, own)| recorded != own)
-        {
+        let turns = recorded.zip(self.own_turn.round(self.ids()));
+        let has_changed = turns.is_some_and(|(recorded, own)| recorded != own);
+
+        // Each write of the state carries the turn, so an empty write is enough.
+        if has_changed && self.recorded.is_settled_at(PartitionState::Mirroring) {
             self.write(PartitionWrite::default(), cx, effects);
         }
     }
@@ -271,22 +300,25 @@ impl Partition {
     fn warn_of_missing(&mut self, end: i64, cx: &Context) {
         // The control records of an earlier stop are not part of the copy.
         let end = self.source_ends_at.map_or(end, |offset| offset.min(end));
-        let copy = (end, self.lifecycle.differs_from());
-        let last_known = self
-            .shown_logs()
-            .source_ends
-            .map(|ends| ends.high_watermark);
-        let has_new_epoch = self.epoch_query(cx).is_some();
+        let copy = StoppedCopy {
+            end,
+            differs_from: self.lifecycle.differs_from(),
+            has_new_epoch: self.epoch_query(cx).is_some(),
+        };
+        let source_ends = self.shown_logs().source_ends;
+        let last_source_end = source_ends.map(|ends| ends.high_watermark);
+
         if let Some(left) = &mut self.left_behind {
-            left.warn(&cx.name, &self.name, copy, has_new_epoch, last_known);
+            left.warn(&cx.name, &self.name, copy, last_source_end);
         }
     }
 
     pub(super) fn report(&mut self, report: Report<Instant>, cx: &Context, effects: &mut Effects) {
         if let Report::Stopped { end, .. } = report {
             self.warn_of_missing(end, cx);
-            effects.step(self.key(), Step::Trim);
+            effects.schedule(self.key(), PartitionAction::Trim);
         }
+
         let mirror = &cx.name;
         let topic = &self.name.topic;
         let partition = self.name.partition;
@@ -297,10 +329,22 @@ impl Partition {
             }
             Report::Resting => {
                 let state = self.shown_state();
-                info!(%mirror, %topic, partition, %state, "partition is paused or stopped, truemirror copies nothing into it");
+                info!(
+                    %mirror,
+                    %topic,
+                    partition,
+                    %state,
+                    "partition is paused or stopped, truemirror copies nothing into it"
+                );
             }
             Report::NextProducerId { generation } => {
-                info!(%mirror, %topic, partition, generation, "all epochs of the producer id are used, continuing with the next producer id");
+                info!(
+                    %mirror,
+                    %topic,
+                    partition,
+                    generation,
+                    "all epochs of the producer id are used, continuing with the next producer id"
+                );
             }
             Report::Stopped { end, fenced } => {
                 info!(%mirror, %topic, partition, end_offset = end, fenced, "stopped")
@@ -317,12 +361,21 @@ impl Partition {
         let stored = Reason::read(&report.failure.reason);
         let code = stored.name();
         let reason = stored.text;
+
         let retry_in = match report.failure.way_out {
             _ if report.is_repaired => {
                 return info!(%mirror, %topic, partition, code, %reason, "partition diverged");
             }
             Recovery::Retry(_) if report.is_repeated => {
-                return debug!(%mirror, %topic, partition, attempt = report.attempt, code, %reason, "failed again");
+                return debug!(
+                    %mirror,
+                    %topic,
+                    partition,
+                    attempt = report.attempt,
+                    code,
+                    %reason,
+                    "failed again"
+                );
             }
             Recovery::Retry(at) => format!("{:.1?}", at.saturating_duration_since(Instant::now())),
             Recovery::Topic {

@@ -27,6 +27,7 @@ use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{
     Bulk, Gate, LateRequests, Lifecycle, Logs, Motion, Progress, Recorded, State, Trim, Undecided,
 };
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::throughput::hole_pace::HolePace;
@@ -45,7 +46,7 @@ use self::shortfall::LeftBehind;
 pub(crate) use self::shortfall::UNKNOWN;
 use self::source_leader::SourceLeader;
 pub(crate) use self::table::Partitions;
-pub(crate) use self::takeover::{Leading, Order, RecordsOrder};
+pub(crate) use self::takeover::{BegunOrder, Leading, Order, RecordsOrder};
 use super::context::Context;
 use super::effects::Effects;
 use super::keys::{LaneKey, PartitionKey, Tag};
@@ -66,23 +67,24 @@ pub(crate) struct Partition {
     machine: AppendMachine,
     /// Replaced with the machine.
     permits: Permits,
-    /// Rises each time the machine gets a position. Responses to earlier Produce requests are
-    /// dropped.
-    round: u64,
+    /// Rises each time the machine gets a position. Responses to Produce requests from an earlier
+    /// position are dropped.
+    position_id: u64,
     source: SourceLeader,
     destination: DestinationLeader,
     queue: Queue,
     logs: Logs,
-    own: OwnRound,
-    late: LateRequests<Instant>,
+    /// What this process has copied in the mirror's current turn.
+    own_turn: OwnRound,
+    late_requests: LateRequests<Instant>,
     hole_pace: HolePace,
     /// The last WARN about too many transactions.
     warned_at: Option<Instant>,
     /// The end of the source's log, while the destination is ahead by the control records of a
     /// stop. The source's next batch ends the wait.
     source_ends_at: Option<i64>,
-    /// The end of the source's log at the last comparison or gap. No fetch has named it at these
-    /// moments.
+    /// The end of the source's log at the last comparison or gap. It stands in for the ends of a
+    /// fetch, which are not known yet at these moments.
     listed_source_end: i64,
     /// The first offset of a late start.
     first_offset: i64,
@@ -100,13 +102,15 @@ pub(crate) struct Partition {
 
 /// The producer id depends on the `generation` in the partition's state.
 fn append_config(name: &TopicPartition, generation: i32, cx: &Context) -> AppendConfig {
+    let max_batch_bytes = match cx.gate(&name.topic) {
+        Some(TopicGate::Held(hold)) => hold.max_message_bytes,
+        Some(TopicGate::Unheld | TopicGate::Failed { .. }) | None => usize::MAX,
+    };
+
     AppendConfig {
         max_in_flight: cx.parts.config.append.max_in_flight,
         producer_expiration: cx.producer_expiration.unwrap_or(PRODUCER_EXPIRATION),
-        max_batch_bytes: match cx.topics.topics.get(&name.topic).map(|entry| &entry.gate) {
-            Some(TopicGate::Held(hold)) => hold.max_message_bytes,
-            Some(TopicGate::Unheld | TopicGate::Failed { .. }) | None => usize::MAX,
-        },
+        max_batch_bytes,
         ..AppendConfig::new(producer_id(&cx.name, name, generation))
     }
 }
@@ -115,27 +119,28 @@ impl Partition {
     fn new(
         key: PartitionKey,
         name: TopicPartition,
-        ids: (TopicId, TopicId),
+        topic_ids: BySide<TopicId>,
         config: AppendConfig,
         metrics: PartitionMetrics,
     ) -> Self {
         metrics.set_state(PartitionState::Unknown);
+
         Self {
             tag: Tag { key, generation: 0 },
             name,
-            source_topic_id: ids.0,
-            destination_topic_id: ids.1,
+            source_topic_id: topic_ids.source,
+            destination_topic_id: topic_ids.destination,
             lifecycle: Lifecycle::new(random()),
             recorded: Recorded::default(),
             machine: AppendMachine::new(config),
             permits: Permits::default(),
-            round: 0,
+            position_id: 0,
             source: SourceLeader::new(),
             destination: DestinationLeader::default(),
             queue: Queue::new(LeaderEpoch::NONE),
             logs: Logs::default(),
-            own: OwnRound::default(),
-            late: LateRequests::of_next_owner(Instant::now()),
+            own_turn: OwnRound::default(),
+            late_requests: LateRequests::of_next_owner(Instant::now()),
             hole_pace: HolePace::default(),
             warned_at: None,
             source_ends_at: None,
@@ -211,8 +216,8 @@ impl Partition {
         self.permits.issue(&cx.ownership)
     }
 
-    pub(crate) fn round(&self) -> u64 {
-        self.round
+    pub(crate) fn position_id(&self) -> u64 {
+        self.position_id
     }
 
     pub(crate) fn source(&self) -> &SourceLeader {
@@ -238,6 +243,7 @@ impl Partition {
         {
             return self.destination.broker().map(LaneKey::for_fills);
         }
+
         self.destination
             .lane(cx.parts.config.append.acks, self.name.partition)
     }
@@ -268,8 +274,8 @@ impl Partition {
         &mut self.logs
     }
 
-    pub(crate) fn late_mut(&mut self) -> &mut LateRequests<Instant> {
-        &mut self.late
+    pub(crate) fn late_requests_mut(&mut self) -> &mut LateRequests<Instant> {
+        &mut self.late_requests
     }
 
     pub(crate) fn source_ends_at(&self) -> Option<i64> {
@@ -315,7 +321,7 @@ impl Partition {
         effects.machine(self.tag, event(&mut self.machine));
     }
 
-    /// The same for an effect that the caller handles.
+    /// Passes an event to the append machine, and leaves its effect to the caller.
     pub(crate) fn drive_now(&mut self, event: impl FnOnce(&mut AppendMachine) -> Effect) -> Effect {
         event(&mut self.machine)
     }
@@ -327,19 +333,20 @@ impl Partition {
         replicated: bool,
         now_ms: i64,
     ) -> Result<Send, Effect> {
-        let send = match replicated {
-            true => self.machine.append_replicated(span, now_ms),
-            false => self.machine.append(span, now_ms),
-        }?;
-        self.late.sent(span.end_offset, Instant::now());
+        let send = if replicated {
+            self.machine.append_replicated(span, now_ms)?
+        } else {
+            self.machine.append(span, now_ms)?
+        };
+        self.late_requests.sent(span.end_offset, Instant::now());
         Ok(send)
     }
 
-    /// Takes the start of the destination's log as raised, at most to `wanted`. Returns the offset
+    /// Takes the start of the destination's log as raised, at most to `target`. Returns the offset
     /// for DeleteRecords, if the start may rise.
-    pub(crate) fn raise_start(&mut self, wanted: i64) -> Option<i64> {
+    pub(crate) fn raise_start(&mut self, target: i64) -> Option<i64> {
         let high_watermark = self.logs.destination_high_watermark?;
-        let start = self.machine.raise_start(wanted, high_watermark);
+        let start = self.machine.raise_start(target, high_watermark);
         self.logs.expect_start(start);
         (start > self.logs.destination_start.unwrap_or(0)).then_some(start)
     }
@@ -350,7 +357,8 @@ impl Partition {
         self.tag.generation = self.tag.generation.saturating_add(1);
         self.permits = Permits::default();
         self.takeover.withdraw();
-        self.round = self.round.saturating_add(1);
+
+        self.position_id = self.position_id.saturating_add(1);
         self.destination.take_refusal();
         self.logs.removed_below = None;
         self.source.set_delayed(false);
@@ -381,6 +389,7 @@ impl Partition {
             Gate::Bulk(_) => false,
             Gate::Open | Gate::Closing { .. } => self.queue.next_hole().is_some(),
         };
+
         let comes_first = cursor.is_none() || self.machine.in_flight() > 0 || is_held_back;
         let is_stalled = comes_first || self.source.unconfirmed_since().is_some();
         self.queue.check_stall(is_stalled, comes_first, cursor, now);
@@ -401,13 +410,16 @@ impl Partition {
     pub(crate) fn is_idle(&self) -> bool {
         let state = self.state();
         let recorded = self.recorded.value().state;
-        matches!(
+        let is_copying = matches!(
             state,
             State::Copying {
                 held_back: None,
                 ..
             }
-        ) && recorded == PartitionState::Mirroring
+        );
+
+        is_copying
+            && recorded == PartitionState::Mirroring
             && self.source.unconfirmed_since().is_none()
             && self.queue.is_idle()
             && self.is_replicated()
@@ -469,19 +481,18 @@ impl Partition {
     /// False if a cluster has deleted or replaced the topic. The offsets of both logs then have
     /// nothing to do with each other.
     pub(crate) fn has_same_topics(&self, cx: &Context) -> bool {
-        let gate = cx
-            .topics
-            .topics
-            .get(&self.name.topic)
-            .map(|entry| &entry.gate);
-        let found = cx.parts.source.leaders().topic_id(&self.name.topic);
-        !matches!(
+        let gate = cx.gate(&self.name.topic);
+        let has_failed_for_good = matches!(
             gate,
             Some(TopicGate::Failed {
                 permanent: true,
                 ..
             })
-        ) && sight(self.source_topic_id, Some(found), 0) == TopicIdentity::Same
+        );
+        let current_id = cx.parts.source.leaders().topic_id(&self.name.topic);
+
+        !has_failed_for_good
+            && sight(self.source_topic_id, Some(current_id), 0) == TopicIdentity::Same
     }
 
     /// True if the partition is STOPPED, but an ACL still denies writes to its topic.
@@ -512,10 +523,9 @@ impl Partition {
     /// copies.
     pub(crate) fn lag_records(&self) -> Option<i64> {
         let mut logs = self.shown_logs();
-        if let (Some(end), Some(offset)) = (
-            &mut logs.destination_high_watermark,
-            self.lifecycle.differs_from(),
-        ) {
+        if let Some(end) = &mut logs.destination_high_watermark
+            && let Some(offset) = self.lifecycle.differs_from()
+        {
             *end = offset.min(*end);
         }
         logs.lag()
@@ -529,12 +539,13 @@ impl Partition {
     /// A source that was silent for longer than `long_poll` may have newer records.
     pub(crate) fn update_lag(&mut self, now: Instant, long_poll: Duration) {
         if self.follows_source()
-            && let (Some(source), Some(copied)) =
-                (self.logs.source_ends, self.logs.destination_high_watermark)
+            && let Some(source) = self.logs.source_ends
+            && let Some(copied) = self.logs.destination_high_watermark
         {
-            let known_at = match self.source.is_silent(now, long_poll) {
-                true => self.source.responded_at(),
-                false => now,
+            let known_at = if self.source.is_silent(now, long_poll) {
+                self.source.responded_at()
+            } else {
+                now
             };
             self.up_to_date
                 .look(known_at, source.last_stable_offset, copied);
@@ -545,7 +556,7 @@ impl Partition {
         self.progress.stands_still()
     }
 
-    /// Returns news for the log.
+    /// Returns a change of the partition's motion that is worth a line in the log.
     pub(crate) fn update_progress(&mut self, now: Instant, waits: bool) -> Option<Motion<Instant>> {
         self.progress
             .update(now, self.logs.destination_high_watermark, waits)

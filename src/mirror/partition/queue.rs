@@ -129,8 +129,8 @@ impl Later {
         }
     }
 
-    fn is_job(&self, wanted: u64) -> bool {
-        matches!(self, Self::Job { id, .. } if *id == wanted)
+    fn is_job(&self, job_id: u64) -> bool {
+        matches!(self, Self::Job { id, .. } if *id == job_id)
     }
 }
 
@@ -154,6 +154,21 @@ pub(crate) struct Acknowledged {
     pub(crate) records: u64,
     pub(crate) bytes: u64,
     pub(crate) batches: u64,
+}
+
+impl Acknowledged {
+    fn add(&mut self, sent: &Queued) {
+        let span = sent.span;
+        let offsets = span.end_offset.saturating_sub(span.first_offset);
+        let offsets = u64::try_from(offsets).unwrap_or(0);
+        let records = offsets.saturating_sub(sent.fillers);
+        let bytes = u64::try_from(span.size_bytes).unwrap_or(0);
+
+        self.records = self.records.saturating_add(records);
+        self.filled = self.filled.saturating_add(sent.fillers);
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.batches = self.batches.saturating_add(u64::from(span.batches));
+    }
 }
 
 /// The queue of a partition. The memory of its batches is bounded by `limits.memory`.
@@ -215,7 +230,7 @@ impl Queue {
     /// True if records from `offset` on may belong to a transaction that is left out.
     pub(crate) fn leaves_out_from(&self, offset: i64) -> bool {
         let mut left_out = self.left_out.iter();
-        left_out.any(|one| one.end_offset.is_none_or(|end| end > offset))
+        left_out.any(|transaction| transaction.end_offset.is_none_or(|end| end > offset))
     }
 
     pub(crate) fn left_out_mut(&mut self) -> &mut [Hidden] {
@@ -227,12 +242,13 @@ impl Queue {
         std::mem::take(&mut self.continues_copy)
     }
 
-    /// Both logs have the same records. If the source's leader does not know their epoch, the next
-    /// fetch names no epoch.
-    pub(super) fn agreed(&mut self, source_epoch: LeaderEpoch, left_out: Vec<Hidden>) {
-        self.cursor_epoch = match self.reading.has_unknown_epoch() {
-            true => LeaderEpoch::NONE,
-            false => source_epoch,
+    /// Takes the result of a comparison that found the same records in both logs. If the source's
+    /// leader does not know their epoch, the next fetch names no epoch.
+    pub(super) fn take_alignment(&mut self, source_epoch: LeaderEpoch, left_out: Vec<Hidden>) {
+        self.cursor_epoch = if self.reading.has_unknown_epoch() {
+            LeaderEpoch::NONE
+        } else {
+            source_epoch
         };
         self.left_out = left_out;
     }
@@ -257,7 +273,7 @@ impl Queue {
 
     /// False if the queue was dropped since the job began.
     pub(crate) fn awaits(&self, id: u64) -> bool {
-        self.later.iter().any(|one| one.is_job(id))
+        self.later.iter().any(|later| later.is_job(id))
     }
 
     /// The size of the queued batches, without those in flight.
@@ -265,8 +281,8 @@ impl Queue {
         self.bytes
     }
 
-    /// True from a long queue until its last batch. The ends of thousands of queues would strain a
-    /// broker too.
+    /// True from the moment at which the queue is long until it is empty. The last batches count
+    /// too, because those of thousands of queues together would strain a broker.
     pub(crate) fn is_backlog(&self) -> bool {
         self.peak_bytes > BACKLOG_BYTES
     }
@@ -321,6 +337,7 @@ impl Queue {
         let first = self.first_offset().unwrap_or(fetched);
         let remaining = end_offset.max(fetched).saturating_sub(first);
         let sampled = self.sample.stretch(remaining);
+
         let hole_end = self.next_hole().map_or(first, |hole| hole.end_offset);
         let certain = Stretch::between(Kind::Holes, first, hole_end);
         let stretch = Stretch {
@@ -345,6 +362,7 @@ impl Queue {
                 Entry::Hole(_) => sample.add_hole(offsets),
             }
         }
+
         if sample.offsets > 0 {
             self.sample = sample;
         }
@@ -366,6 +384,7 @@ impl Queue {
         if end_offset <= first_offset {
             return;
         }
+
         let hole = Hole {
             first_offset,
             end_offset,
@@ -378,16 +397,20 @@ impl Queue {
     fn push_entry(&mut self, next: Entry, is_filling: bool) {
         self.reading = Reading::at(next.end_offset(), next.epoch());
         self.bytes = self.bytes.saturating_add(next.size_bytes());
-        match self.later.is_empty() {
-            true => self.place(next, is_filling),
-            false => self.later.push_back(Later::Entry(next)),
+        if self.later.is_empty() {
+            self.place(next, is_filling);
+        } else {
+            self.later.push_back(Later::Entry(next));
         }
     }
 
+    /// Adds an entry to `entries`. A hole extends the hole in front of it, unless that hole is the
+    /// first entry and `is_filling`.
     fn place(&mut self, next: Entry, is_filling: bool) {
-        let open = self.entries.len() > usize::from(is_filling);
-        if let Entry::Hole(hole) = &next
-            && let Some(Entry::Hole(last)) = self.entries.back_mut().filter(|_| open)
+        let last_may_grow = self.entries.len() > usize::from(is_filling);
+        if last_may_grow
+            && let Entry::Hole(hole) = &next
+            && let Some(Entry::Hole(last)) = self.entries.back_mut()
         {
             last.end_offset = hole.end_offset;
             last.epoch = hole.epoch;
@@ -397,15 +420,11 @@ impl Queue {
     }
 
     /// Keeps the place of a worker's job, from the next offset to fetch up to `end_offset`.
-    pub(crate) fn await_job(
-        &mut self,
-        id: u64,
-        (end_offset, epoch): (i64, LeaderEpoch),
-        bytes: usize,
-    ) {
+    pub(crate) fn await_job(&mut self, id: u64, end_offset: i64, epoch: LeaderEpoch, bytes: usize) {
         if self.is_empty() {
             self.peak_bytes = 0;
         }
+
         self.later.push_back(Later::Job {
             id,
             first_offset: self.reading.offset,
@@ -426,7 +445,7 @@ impl Queue {
         failure: Option<String>,
         is_filling: bool,
     ) {
-        let Some(index) = self.later.iter().position(|one| one.is_job(id)) else {
+        let Some(index) = self.later.iter().position(|later| later.is_job(id)) else {
             return;
         };
         let mut behind = self.later.split_off(index);
@@ -439,18 +458,28 @@ impl Queue {
         else {
             return;
         };
+
         if let Some(reason) = failure {
-            bytes = bytes.saturating_add(behind.drain(..).map(|one| one.size_bytes()).sum());
+            bytes = bytes.saturating_add(behind.drain(..).map(|later| later.size_bytes()).sum());
             self.reading = match entries.last() {
                 Some(last) => Reading::at(last.end_offset(), last.epoch()),
                 None => Reading::at(first_offset, epoch),
             };
             self.reading.block("unfaithful", reason);
         }
+
         let new_bytes = entries.iter().map(Entry::size_bytes).sum();
         self.bytes = self.bytes.saturating_sub(bytes).saturating_add(new_bytes);
+
         self.later
             .extend(entries.into_iter().map(Later::Entry).chain(behind));
+        self.place_up_to_next_job(is_filling);
+
+        self.later.shrink_to_fit();
+        self.sample_from(first_offset);
+    }
+
+    fn place_up_to_next_job(&mut self, is_filling: bool) {
         while let Some(next) = self.later.pop_front() {
             match next {
                 Later::Entry(entry) => self.place(entry, is_filling),
@@ -460,8 +489,16 @@ impl Queue {
                 }
             }
         }
-        self.later.shrink_to_fit();
-        self.sample_from(first_offset);
+    }
+
+    /// Drops the entries in front that end at `end_offset` or below.
+    fn pop_below(&mut self, end_offset: i64) {
+        while self
+            .front()
+            .is_some_and(|next| next.end_offset() <= end_offset)
+        {
+            self.pop();
+        }
     }
 
     // ---- output
@@ -484,12 +521,8 @@ impl Queue {
     /// Puts a batch with fillers in the place of its offsets. It can end inside of a hole.
     pub(crate) fn replace_front(&mut self, filled: Queued) {
         let end_offset = filled.span.end_offset;
-        while self
-            .front()
-            .is_some_and(|next| next.end_offset() <= end_offset)
-        {
-            self.pop();
-        }
+        self.pop_below(end_offset);
+
         if let Some(Entry::Hole(hole)) = self.entries.front_mut() {
             hole.first_offset = hole.first_offset.max(end_offset);
         }
@@ -517,29 +550,19 @@ impl Queue {
         if self.flow == Flow::Dropped {
             self.flow = Flow::Free;
         }
+
         let mut counted = Acknowledged {
             filled: self.trim_hole(end_offset),
             ..Acknowledged::default()
         };
-        while self
-            .in_flight
-            .front()
-            .is_some_and(|sent| sent.span.end_offset <= end_offset)
+
+        let is_acknowledged = |sent: &Queued| sent.span.end_offset <= end_offset;
+        while self.in_flight.front().is_some_and(is_acknowledged)
+            && let Some(sent) = self.in_flight.pop_front()
         {
-            let Some(Queued { span, fillers, .. }) = self.in_flight.pop_front() else {
-                break;
-            };
-            let offsets = span.end_offset.saturating_sub(span.first_offset);
-            let offsets = u64::try_from(offsets).unwrap_or(0);
-            let bytes = u64::try_from(span.size_bytes).unwrap_or(0);
-            counted.records = counted
-                .records
-                .saturating_add(offsets.saturating_sub(fillers));
-            counted.filled = counted.filled.saturating_add(fillers);
-            counted.bytes = counted.bytes.saturating_add(bytes);
-            let batches = u64::from(span.batches);
-            counted.batches = counted.batches.saturating_add(batches);
+            counted.add(&sent);
         }
+
         self.shrink();
         counted
     }
@@ -569,6 +592,7 @@ impl Queue {
         if filled <= 0 {
             return 0;
         }
+
         hole.first_offset = end_offset;
         if hole.first_offset == hole.end_offset {
             self.cursor_epoch = hole.epoch;
@@ -588,14 +612,10 @@ impl Queue {
         if self.flow == Flow::Dropped {
             self.flow = Flow::Free;
         }
-        while self
-            .entries
-            .front()
-            .is_some_and(|next| next.end_offset() <= cursor)
-        {
-            self.pop();
-        }
+
+        self.pop_below(cursor);
         let filled = self.trim_hole(cursor);
+
         if self.first_offset() != Some(cursor) {
             self.clear(Some(cursor), false);
         }
@@ -605,15 +625,18 @@ impl Queue {
     /// Drops all entries to free their memory, but keeps a hole that `is_filling`. The batches are
     /// fetched again from the machine's cursor, or from the end of the hole.
     pub(super) fn clear(&mut self, cursor: Option<i64>, is_filling: bool) {
-        self.keep(usize::from(is_filling), cursor);
+        self.keep_first(usize::from(is_filling), cursor);
     }
 
-    fn keep(&mut self, entries: usize, cursor: Option<i64>) {
+    /// Drops all but the first `entries`, which may only be holes. No record is lost: the next
+    /// fetch begins behind the kept hole, or at the `cursor`.
+    fn keep_first(&mut self, entries: usize, cursor: Option<i64>) {
         self.entries.truncate(entries);
         self.later.clear();
         self.shrink();
         self.bytes = 0;
         self.flow = Flow::Free;
+
         if let Some(hole) = self.entries.front() {
             self.reading = Reading::at(hole.end_offset(), hole.epoch());
         } else if let Some(cursor) = cursor {
@@ -645,9 +668,10 @@ impl Queue {
             Flow::Stalled(since) => since,
             Flow::Free | Flow::Dropped => now,
         };
+
         self.flow = Flow::Stalled(since);
         if now.saturating_duration_since(since) > STALL {
-            self.keep(usize::from(self.next_hole().is_some()), cursor);
+            self.keep_first(usize::from(self.next_hole().is_some()), cursor);
             if comes_first {
                 self.flow = Flow::Dropped;
             }

@@ -70,7 +70,7 @@ impl Samples {
         had_differed
     }
 
-    /// Returns the end of the newest sample.
+    /// Notes equal offsets. Returns the end of the newest sample.
     pub(crate) fn found_equal(&mut self, offsets: Range<i64>, bytes: u64) -> Option<i64> {
         self.verified.add(offsets, bytes);
         self.equal_at = Some(Instant::now());

@@ -8,6 +8,16 @@ use truemirror_domain::types::TopicPartition;
 /// The value of a count in the log that truemirror does not know.
 pub(crate) const UNKNOWN: &str = "unknown";
 
+/// The destination's log at a stop.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StoppedCopy {
+    pub(super) end: i64,
+    /// The first offset that differs from the source.
+    pub(super) differs_from: Option<i64>,
+    /// The source had an election which no fetch has checked.
+    pub(super) has_new_epoch: bool,
+}
+
 /// The records that a stop leaves at the source.
 #[derive(Debug)]
 pub(super) struct LeftBehind {
@@ -44,27 +54,32 @@ impl LeftBehind {
         self.epoch_end.is_some_and(|epoch_end| epoch_end >= end)
     }
 
-    /// Warns if the source has or may have records that the copy lacks. The destination's log ends
-    /// at `end`. Call it before each fence: the next owner cannot tell a fence from a copied
-    /// offset. It warns again if an election has shortened the copy since. `has_new_epoch` says
-    /// that the source had an election which no fetch has checked.
+    /// Warns if the source has or may have records that the copy lacks. Call it before each fence:
+    /// the next owner cannot tell a fence from a copied offset. It warns again if an election has
+    /// shortened the copy since.
     pub(super) fn warn(
         &mut self,
         mirror: &str,
         name: &TopicPartition,
-        (end, differs_from): (i64, Option<i64>),
-        has_new_epoch: bool,
-        last_known: Option<i64>,
+        copy: StoppedCopy,
+        last_source_end: Option<i64>,
     ) {
+        let StoppedCopy {
+            end,
+            differs_from,
+            has_new_epoch,
+        } = copy;
         let end = differs_from.map_or(end, |offset| offset.min(end));
         if self.warned_end.is_some_and(|warned| warned <= end) {
             return;
         }
         self.warned_end = Some(end);
+
         let may_differ = differs_from.is_some() || (has_new_epoch && !self.has_survived(end));
         let Some(missing) = missing_offsets(self.source_end, end, may_differ) else {
             return;
         };
+
         let (message, reason) = match &self.cause {
             Shortfall::SourceGone => (
                 "stopping while the source does not answer; the copy may lack the last records",
@@ -83,8 +98,14 @@ impl LeftBehind {
             Shortfall::Other(reason) => ("stopping without the last records", Some(reason)),
         };
         warn!(
-            %mirror, topic = %name.topic, partition = name.partition, mirrored_end_offset = end, missing_offsets = %missing,
-            source_high_watermark = self.source_end.or(last_known), reason, "{message}"
+            %mirror,
+            topic = %name.topic,
+            partition = name.partition,
+            mirrored_end_offset = end,
+            missing_offsets = %missing,
+            source_high_watermark = self.source_end.or(last_source_end),
+            reason,
+            "{message}"
         );
     }
 }

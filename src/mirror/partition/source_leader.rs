@@ -67,12 +67,14 @@ impl SourceLeader {
 
     /// Takes the current leader. True if it is new.
     pub(crate) fn follow(&mut self, leader: Option<(FetcherKey, LeaderEpoch)>) -> bool {
-        let known = std::mem::replace(&mut self.fetcher, leader.map(|(fetcher, _)| fetcher));
-        let Some((_, epoch)) =
-            leader.filter(|(_, epoch)| known != self.fetcher || self.epoch != *epoch)
-        else {
+        let old_fetcher = std::mem::replace(&mut self.fetcher, leader.map(|(fetcher, _)| fetcher));
+        let Some((_, epoch)) = leader else {
             return false;
         };
+        if old_fetcher == self.fetcher && self.epoch == epoch {
+            return false;
+        }
+
         if self.epoch != LeaderEpoch::NONE && self.epoch != epoch {
             self.unconfirmed_since.get_or_insert_with(Instant::now);
         }

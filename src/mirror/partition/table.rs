@@ -8,6 +8,7 @@ use indexmap::IndexMap;
 use rustc_hash::FxBuildHasher;
 use tracing::info;
 use truemirror_domain::partition::Event;
+use truemirror_domain::side::BySide;
 use truemirror_domain::topics::desired::{TopicEntry, TopicGate};
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::membership::Membership;
@@ -90,12 +91,12 @@ impl Partitions {
             if let Some(old) = self.by_key.swap_remove(key) {
                 *key = self.next_key;
                 self.next_key = self.next_key.saturating_add(1);
-                let ids = old.ids();
+                let topic_ids = old.topic_ids();
                 let config = old.machine.config().clone();
                 let partition = Partition {
                     up_to_date: old.up_to_date,
                     progress: old.progress,
-                    ..Partition::new(*key, old.name, ids, config, old.metrics)
+                    ..Partition::new(*key, old.name, topic_ids, config, old.metrics)
                 };
                 self.by_key.insert(*key, partition);
             }
@@ -106,35 +107,42 @@ impl Partitions {
     /// lets the others go.
     pub(crate) fn assign(&mut self, membership: &Membership, cx: &Context, effects: &mut Effects) {
         let topics = &cx.topics.topics;
-        let all = topics.iter().flat_map(|(topic, entry)| {
+        let mirrored = topics.iter().flat_map(|(topic, entry)| {
             (0..entry.partitions).map(|partition| TopicPartition {
                 topic: Arc::clone(topic),
                 partition,
             })
         });
-        let assigned: BTreeSet<_> = all
+        let assigned: BTreeSet<_> = mirrored
             .filter(|name| membership.mirror.contains(name))
             .collect();
-        let gone = self
+
+        let unassigned: Vec<_> = self
             .keys
             .iter()
-            .filter(|(name, _)| !assigned.contains(name));
-        for key in gone.map(|(_, key)| *key).collect::<Vec<_>>() {
+            .filter(|(name, _)| !assigned.contains(name))
+            .map(|(_, key)| *key)
+            .collect();
+        for key in unassigned {
             match self.get_mut(key) {
                 Some(partition) if membership.revoking.contains(&partition.name) => {
                     partition.on(Event::Revoked, cx, effects)
                 }
-                _ => drop(self.remove(key, "this process no longer mirrors the partition", cx)),
+                _ => {
+                    self.remove(key, "this process no longer mirrors the partition", cx);
+                }
             }
         }
+
         // A partition of an excluded topic still belongs to the mirror until it is stopped.
-        let is_ours = |topic: &str| {
+        let is_in_mirror = |topic: &str| {
             cx.parts.config.topics.filter.matches(topic) || topics.contains_key(topic)
         };
         let revoked = membership.revoking.iter();
         let released =
-            revoked.filter(|name| is_ours(&name.topic) && !self.keys.contains_key(*name));
+            revoked.filter(|name| is_in_mirror(&name.topic) && !self.keys.contains_key(*name));
         cx.parts.group.given_up(membership.round, released);
+
         for name in assigned {
             if let Some(entry) = topics.get(&name.topic) {
                 self.take(name, entry, cx, effects);
@@ -149,30 +157,36 @@ impl Partitions {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let ids = (entry.source_topic_id, entry.destination_topic_id);
+        let topic_ids = BySide {
+            source: entry.source_topic_id,
+            destination: entry.destination_topic_id,
+        };
         let key = *self.keys.entry(name.clone()).or_insert(self.next_key);
         let partition = self.by_key.entry(key).or_insert_with(|| {
             self.next_key = self.next_key.saturating_add(1);
             let config = append_config(&name, 0, cx);
             let metrics = cx.parts.metrics.partition(&cx.name, &name);
-            Partition::new(key, name, ids, config, metrics)
+            Partition::new(key, name, topic_ids, config, metrics)
         });
+
         let is_replaced = partition.destination_topic_id != entry.destination_topic_id;
         if !matches!(entry.gate, TopicGate::Failed { .. }) {
-            (partition.source_topic_id, partition.destination_topic_id) = ids;
+            partition.source_topic_id = topic_ids.source;
+            partition.destination_topic_id = topic_ids.destination;
         }
         if let TopicGate::Held(hold) = entry.gate {
             partition.machine.limit_batch_bytes(hold.max_message_bytes);
         }
+
         partition.on(Event::Assigned { is_replaced }, cx, effects);
     }
 
-    /// Gives a revoked partition to its next owner. `round` is that of the current membership.
-    pub(crate) fn release(&mut self, key: PartitionKey, round: u64, cx: &Context) {
-        if let Some(name) =
-            self.remove(key, "partition released, another process takes it over", cx)
-        {
-            cx.parts.group.given_up(round, [&name]);
+    /// Gives a revoked partition to its next owner. `rebalance` is the number of the current
+    /// membership.
+    pub(crate) fn release(&mut self, key: PartitionKey, rebalance: u64, cx: &Context) {
+        let message = "partition released, another process takes it over";
+        if let Some(name) = self.remove(key, message, cx) {
+            cx.parts.group.given_up(rebalance, [&name]);
         }
     }
 

@@ -37,7 +37,9 @@ pub(crate) struct Order {
 #[derive(Clone, Debug)]
 pub(crate) struct RecordsOrder {
     /// The leader of the source that has confirmed the copied records.
-    pub(crate) source: (BrokerId, LeaderEpoch),
+    pub(crate) source_leader: BrokerId,
+    /// The epoch of this leader.
+    pub(crate) source_epoch: LeaderEpoch,
     /// The source's epoch of the last copied batch.
     pub(crate) last_epoch: LeaderEpoch,
     /// The end of the hole behind the copy. A fetch has proved this hole already.
@@ -47,15 +49,26 @@ pub(crate) struct RecordsOrder {
     pub(crate) means: Means,
 }
 
+/// The part that a partition has in a takeover, from the request on.
 #[derive(Debug)]
 struct Led {
-    job: Order,
+    order: Order,
     /// `None` while the partition waits for its takeover.
     begun_at: Option<Instant>,
     /// `None` once the partition has withdrawn from the running takeover.
     permits: Option<Permits>,
     /// The offset that all replicas have reached.
     reached: Arc<AtomicI64>,
+}
+
+/// A partition that enters a running takeover.
+#[derive(Debug)]
+pub(crate) struct BegunOrder {
+    pub(crate) order: Order,
+    /// The right to carry out the order.
+    pub(crate) permit: Permit,
+    /// The counter for the offset that all replicas have reached.
+    pub(crate) reached: Arc<AtomicI64>,
 }
 
 /// The takeovers of one partition.
@@ -79,10 +92,10 @@ impl Leading {
         self.led.is_some()
     }
 
-    /// The job of a partition that waits for its takeover.
+    /// The order of a partition that waits for its takeover.
     pub(crate) fn waiting(&self) -> Option<&Order> {
         let led = self.led.as_ref().filter(|led| led.begun_at.is_none())?;
-        Some(&led.job)
+        Some(&led.order)
     }
 
     pub(crate) fn reason(&self, now: Instant) -> Option<String> {
@@ -94,19 +107,20 @@ impl Leading {
                 "cannot lead the partition as a broker, and tries again in {pause}: {error}"
             )));
         };
+
         let Order {
             broker, end, goal, ..
-        } = led.job;
+        } = led.order;
         Some(match (led.begun_at, &led.permits) {
             (None, _) => format!("waits for a takeover as broker {broker}"),
             (Some(_), None) => {
                 format!("waits until truemirror has given the partition back as broker {broker}")
             }
             (Some(begun_at), Some(_)) => {
-                let what = format!("leads the partition as broker {broker}");
+                let activity = format!("leads the partition as broker {broker}");
                 let spent = now.saturating_duration_since(begun_at);
                 let reached = led.reached.load(Ordering::Relaxed);
-                progress(&what, end, reached, goal.max(reached), spent)
+                progress(&activity, end, reached, goal.max(reached), spent)
             }
         })
     }
@@ -128,36 +142,38 @@ impl Leading {
 
 impl Partition {
     /// Forgets the append machine, the queue and all responses, and waits for a takeover.
-    pub(crate) fn wait_for_takeover(&mut self, job: Order) {
+    pub(crate) fn wait_for_takeover(&mut self, order: Order) {
         self.renew(self.machine.config().clone());
         self.takeover.led = Some(Box::new(Led {
-            reached: Arc::new(AtomicI64::new(job.end)),
-            job,
+            reached: Arc::new(AtomicI64::new(order.end)),
+            order,
             begun_at: None,
             permits: Some(Permits::default()),
         }));
     }
 
-    /// Returns the job of a waiting partition, the right to do it, and the counter for its
-    /// progress.
-    pub(crate) fn begin_takeover(
-        &mut self,
-        cx: &Context,
-    ) -> Option<(Order, Permit, Arc<AtomicI64>)> {
+    /// Returns `None` unless the partition waits for a takeover.
+    pub(crate) fn begin_takeover(&mut self, cx: &Context) -> Option<BegunOrder> {
         let led = self.takeover.led.as_mut();
         let led = led.filter(|led| led.begun_at.is_none())?;
         let permit = led.permits.as_ref()?.issue(&cx.ownership);
+
         led.begun_at = Some(Instant::now());
-        Some((led.job.clone(), permit, Arc::clone(&led.reached)))
+        Some(BegunOrder {
+            order: led.order.clone(),
+            permit,
+            reached: Arc::clone(&led.reached),
+        })
     }
 
-    /// Shows the progress as lag, and withdraws a partition whose job may be outdated.
+    /// Shows the progress as lag, and withdraws a partition whose order may be outdated.
     pub(crate) fn watch_takeover(&mut self, cx: &Context, effects: &mut Effects) {
         let Some(led) = &self.takeover.led else {
             return;
         };
         let reached = led.reached.load(Ordering::Relaxed);
-        self.logs.destination_high_watermark = Some(reached.max(led.job.end));
+        self.logs.destination_high_watermark = Some(reached.max(led.order.end));
+
         // Only a fetch confirms a leader, and a prefix needs no fetch.
         let has_new_source =
             self.source.unconfirmed_since().is_some() && self.lifecycle.state().prefix().is_none();
@@ -178,9 +194,10 @@ impl Partition {
         effects: &mut Effects,
     ) -> Option<String> {
         let led = self.takeover.led.take()?;
-        let served = self.take_served(&led, &outcome, cx);
+        let has_advanced = self.take_served(&led, &outcome, cx);
+
         let (result, error) = match outcome.result {
-            _ if served => (TakeoverResult::Advanced, String::new()),
+            _ if has_advanced => (TakeoverResult::Advanced, String::new()),
             _ if led.permits.is_none() => (TakeoverResult::Void, String::new()),
             Err(error) if error.is_busy() => (TakeoverResult::Void, String::new()),
             Err(TakeoverError::Refused(error)) => (TakeoverResult::Refused, error),
@@ -191,6 +208,7 @@ impl Partition {
                 (TakeoverResult::Retriable, error)
             }
         };
+
         let pauses = self.takeover.failures.ended(result, Instant::now());
         self.takeover.error = pauses.then(|| error.as_str().into());
         self.resume_after_takeover(cx, effects);
@@ -200,30 +218,32 @@ impl Partition {
     /// Notes the offsets that all replicas have got. False if there are none. A stop may end
     /// without another comparison, so the history needs them now.
     fn take_served(&mut self, led: &Led, outcome: &TakeoverOutcome, cx: &Context) -> bool {
-        let job = &led.job;
+        let order = &led.order;
         let reached = led.reached.load(Ordering::Relaxed);
-        let served = match job.records {
+        let served = match order.records {
             Some(_) => {
                 let mut sums = outcome.served.iter();
                 sums.rfind(|sum| sum.end_offset <= reached).copied()
             }
-            None if outcome.result.is_ok() || reached >= job.goal => {
-                self.logs.destination_start = Some(job.goal);
+            None if outcome.result.is_ok() || reached >= order.goal => {
+                self.logs.destination_start = Some(order.goal);
                 // The epoch of removed records is not known.
-                Some(Served::at(job.goal, LeaderEpoch::NONE))
+                Some(Served::at(order.goal, LeaderEpoch::NONE))
             }
             None => None,
         };
         let Some(served) = served else {
             return false;
         };
+
         self.logs.destination_high_watermark = Some(served.end_offset);
         self.queue = Queue::new(served.epoch);
         self.note_end(served.end_offset);
+
         self.metrics.records_mirrored.inc_by(served.records);
         self.metrics.bytes_mirrored.inc_by(served.bytes);
         self.metrics.batches_mirrored.inc_by(served.batches);
-        let offsets = u64::try_from(served.end_offset.saturating_sub(job.end)).unwrap_or(0);
+        let offsets = u64::try_from(served.end_offset.saturating_sub(order.end)).unwrap_or(0);
         let skipped = &cx.parts.metrics.offsets_skipped;
         skipped
             .with_label_values(&[&*cx.name])

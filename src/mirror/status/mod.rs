@@ -61,9 +61,10 @@ fn long_poll(cx: &Context) -> Duration {
 
 /// Thousands of idle partitions are reported less often. A new state is published at once anyway.
 pub(super) fn report_pause(partitions: &Partitions) -> Duration {
-    match partitions.len() > 2_000 && partitions.iter().all(Partition::is_idle) {
-        true => 3 * REPORT_EVERY,
-        false => REPORT_EVERY,
+    if partitions.len() > 2_000 && partitions.iter().all(Partition::is_idle) {
+        3 * REPORT_EVERY
+    } else {
+        REPORT_EVERY
     }
 }
 
@@ -80,6 +81,7 @@ pub(super) fn measure(partitions: &mut Partitions, now: Instant, cx: &Context) {
             metrics.undecided_records.set(records);
         }
     }
+
     let refused = refused_partitions(cx).map(|status| status.state);
     let states = partitions.iter().map(Partition::shown_state).chain(refused);
     cx.parts.metrics.count_partitions(&cx.name, states);
@@ -111,9 +113,11 @@ impl Reporter {
     ) {
         standstill::log(partitions, limits, long_poll(cx), now, cx);
         publish(partitions, limits, now, cx);
+
         if now.saturating_duration_since(self.summary_at) < SUMMARY_EVERY {
             return;
         }
+
         self.summary_at = now;
         let summary = Summary::of(partitions, now, cx);
         let lag = summary.lag_records;
@@ -146,11 +150,11 @@ pub(super) fn has_new_states(partitions: &Partitions, all_are_idle: bool, cx: &C
         .iter()
         .take(owned)
         .map(|partition| partition.state);
-    match all_are_idle {
-        true => {
-            shown.len() != partitions.len() || shown.any(|state| state != PartitionState::Mirroring)
-        }
-        false => partitions.sorted().map(Partition::shown_state).ne(shown),
+
+    if all_are_idle {
+        shown.len() != partitions.len() || shown.any(|state| state != PartitionState::Mirroring)
+    } else {
+        partitions.sorted().map(Partition::shown_state).ne(shown)
     }
 }
 
@@ -178,10 +182,12 @@ pub(super) fn publish(partitions: &Partitions, limits: &Limits, now: Instant, cx
             }),
             TopicGate::Unheld | TopicGate::Held(_) => None,
         });
+
     let owned = partitions.sorted().map(|partition| {
         partition.metrics().set_state(partition.shown_state());
         status(partition, limits, now, cx)
     });
+
     let contact = cx.parts.source_contact.view();
     cx.parts.status.send_replace(Arc::new(MirrorStatus {
         name: cx.name.to_string(),
@@ -216,6 +222,7 @@ impl Summary {
             is_lag_known: source_reachable,
             ..Self::default()
         };
+
         for partition in partitions.iter() {
             let mirrored = partition.metrics().records_mirrored.get();
             sum.records_mirrored = sum.records_mirrored.saturating_add(mirrored);
@@ -223,6 +230,7 @@ impl Summary {
             // A partition with a backlog waits for its next fetch, so its silence is normal.
             let is_silent = lag <= Some(0) && partition.source().is_silent(now, long_poll(cx));
             let waits = is_silent || !source_reachable || partition.stands_still();
+
             match partition.shown_state() {
                 PartitionState::Stopped => continue,
                 PartitionState::Mirroring if waits => sum.waiting += 1,
@@ -278,7 +286,10 @@ mod tests {
                 high_watermark: 500,
             };
             let tag = harness.partition(key).tag();
-            harness.handle(Response::RestingEnds(vec![(tag, ends)], vec![(tag, 12)]));
+            harness.handle(Response::RestingEnds {
+                source_ends: vec![(tag, ends)],
+                destination_high_watermarks: vec![(tag, 12)],
+            });
             let status = harness.status(key);
             assert_eq!(status.lag_records, Some(lag), "{cause:?}");
         }

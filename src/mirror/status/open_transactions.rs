@@ -34,7 +34,7 @@ pub(crate) struct OpenTransactions {
 }
 
 /// A partition whose open transaction is read.
-struct Wanted {
+struct Query {
     tag: Tag,
     partition: TopicPartition,
     topic_id: TopicId,
@@ -51,6 +51,27 @@ fn held_back_at(partition: &Partition, offset: i64) -> Option<HeldBack<Instant>>
     }
 }
 
+/// The wait of a MIRRORING partition with undecided records. It begins anew when the last stable
+/// offset moves.
+fn held_back_now(partition: &Partition, now: Instant) -> Option<HeldBack<Instant>> {
+    let logs = partition.logs();
+    let has_open_transaction = partition.shown_state() == PartitionState::Mirroring
+        && matches!(partition.state(), State::Copying { .. })
+        && logs.undecided() > Some(0);
+    if !has_open_transaction {
+        return None;
+    }
+
+    let last_stable_offset = logs.source_ends?.last_stable_offset;
+    let new_wait = HeldBack {
+        last_stable_offset,
+        since: now,
+        asked_at: None,
+        by: None,
+    };
+    Some(held_back_at(partition, last_stable_offset).unwrap_or(new_wait))
+}
+
 impl OpenTransactions {
     pub(crate) fn check(
         &mut self,
@@ -60,55 +81,45 @@ impl OpenTransactions {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let mut wanted: BTreeMap<BrokerId, Vec<Wanted>> = BTreeMap::new();
+        let mut by_broker: BTreeMap<BrokerId, Vec<Query>> = BTreeMap::new();
         let shown_before = std::mem::take(&mut self.shown);
+
         partitions.each(keys, |partition| {
-            let logs = partition.logs();
-            let name = partition.name();
-            let is_open = partition.shown_state() == PartitionState::Mirroring
-                && matches!(partition.state(), State::Copying { .. })
-                && logs.undecided() > Some(0);
-            let held = logs.source_ends.filter(|_| is_open).map(|ends| {
-                let last_stable_offset = ends.last_stable_offset;
-                let new = HeldBack {
-                    last_stable_offset,
-                    since: now,
-                    asked_at: None,
-                    by: None,
-                };
-                let mut held = held_back_at(partition, last_stable_offset).unwrap_or(new);
-                let still = now.saturating_duration_since(held.since);
-                if held.by.is_some() {
-                    let labels = [&*cx.name, &name.topic, &name.partition.to_string()];
-                    let seconds = cx
-                        .parts
-                        .metrics
-                        .open_transaction_seconds
-                        .with_label_values(&labels);
-                    seconds.set(still.as_secs_f64());
-                    self.shown.insert(name.clone());
-                }
-                let is_due =
-                    still >= STANDS_STILL && held.asked_at.is_none_or(|at| at + READ_EVERY <= now);
-                if let Some(broker) = partition.source().broker().filter(|_| is_due) {
-                    held.asked_at = Some(now);
-                    wanted.entry(broker).or_default().push(Wanted {
-                        tag: partition.tag(),
-                        partition: name.clone(),
-                        topic_id: partition.source_topic_id(),
-                        last_stable_offset,
-                    });
-                }
-                held
-            });
-            partition.on(Event::HeldBack(held), cx, effects);
+            let Some(mut held) = held_back_now(partition, now) else {
+                return partition.on(Event::HeldBack(None), cx, effects);
+            };
+            let waited = now.saturating_duration_since(held.since);
+            if held.by.is_some() {
+                self.show(partition.name(), waited, cx);
+            }
+
+            let is_due =
+                waited >= STANDS_STILL && held.asked_at.is_none_or(|at| at + READ_EVERY <= now);
+            if is_due && let Some(broker) = partition.source().broker() {
+                held.asked_at = Some(now);
+                by_broker.entry(broker).or_default().push(Query {
+                    tag: partition.tag(),
+                    partition: partition.name().clone(),
+                    topic_id: partition.source_topic_id(),
+                    last_stable_offset: held.last_stable_offset,
+                });
+            }
+            partition.on(Event::HeldBack(Some(held)), cx, effects);
         });
+
         for name in shown_before.difference(&self.shown) {
             cx.parts.metrics.no_open_transaction(&cx.name, name);
         }
-        for (broker, wanted) in wanted {
-            effects.send(read(cx.parts.source.clone(), broker, wanted));
+        for (broker, queries) in by_broker {
+            effects.send(read(cx.parts.source.clone(), broker, queries));
         }
+    }
+
+    fn show(&mut self, name: &TopicPartition, waited: Duration, cx: &Context) {
+        let labels = [&*cx.name, &name.topic, &name.partition.to_string()];
+        let gauges = &cx.parts.metrics.open_transaction_seconds;
+        gauges.with_label_values(&labels).set(waited.as_secs_f64());
+        self.shown.insert(name.clone());
     }
 }
 
@@ -119,50 +130,51 @@ pub(crate) fn open_transaction_read(
     effects: &mut Effects,
 ) {
     if let Some(held) = held_back_at(partition, by.start_offset) {
-        partition.on(
-            Event::HeldBack(Some(HeldBack {
-                by: Some(by),
-                ..held
-            })),
-            cx,
-            effects,
-        );
+        let held = HeldBack {
+            by: Some(by),
+            ..held
+        };
+        partition.on(Event::HeldBack(Some(held)), cx, effects);
     }
 }
 
 /// A source that does not name the transaction, or refuses to, gets the request again later.
-async fn read(cluster: Cluster, broker: BrokerId, wanted: Vec<Wanted>) -> Response {
-    let partitions: Vec<_> = wanted.iter().map(|one| one.partition.clone()).collect();
+async fn read(cluster: Cluster, broker: BrokerId, queries: Vec<Query>) -> Response {
+    let partitions: Vec<_> = queries
+        .iter()
+        .map(|query| query.partition.clone())
+        .collect();
     let producers = match cluster.broker(broker, Lane::Control).await {
         Ok(connection) => describe_producers(&connection, &partitions, READ_TIMEOUT)
             .await
             .ok(),
         Err(_) => None,
     };
+
     let mut responses = Vec::new();
-    for (one, (_, producers)) in wanted.into_iter().zip(producers.unwrap_or_default()) {
-        let tag = one.tag;
-        let start_offset = one.last_stable_offset;
+    for (query, (_, producers)) in queries.into_iter().zip(producers.unwrap_or_default()) {
+        let tag = query.tag;
+        let start_offset = query.last_stable_offset;
         let mut producers = producers.unwrap_or_default().into_iter();
         if let Some(holder) =
             producers.find(|producer| producer.current_txn_start_offset == start_offset)
         {
-            let found = OpenTransaction {
+            let transaction = OpenTransaction {
                 producer_id: holder.producer_id,
                 producer_epoch: holder.producer_epoch,
                 start_offset,
-                started_at_ms: first_timestamp(&cluster, one).await.filter(|ms| *ms >= 0),
+                started_at_ms: first_timestamp(&cluster, query).await.filter(|ms| *ms >= 0),
                 last_write_at_ms: Some(holder.last_timestamp).filter(|ms| *ms >= 0),
             };
-            responses.push((tag, PartitionResponse::OpenTransaction(found)));
+            responses.push((tag, PartitionResponse::OpenTransaction(transaction)));
         }
     }
     Response::Partitions(responses)
 }
 
 /// The time of the transaction's first record.
-async fn first_timestamp(cluster: &Cluster, one: Wanted) -> Option<i64> {
-    let log = Log::new(cluster, &one.partition, one.topic_id).with_patience(READ_TIMEOUT);
-    let batch = log.batch_at(one.last_stable_offset).await.ok()??;
+async fn first_timestamp(cluster: &Cluster, query: Query) -> Option<i64> {
+    let log = Log::new(cluster, &query.partition, query.topic_id).with_patience(READ_TIMEOUT);
+    let batch = log.batch_at(query.last_stable_offset).await.ok()??;
     Some(batch.records.first()?.timestamp)
 }

@@ -58,12 +58,14 @@ pub(super) fn status(
     let state = partition.state();
     let retry_at = state.failure().and_then(Failure::retry_at);
     let acknowledged = partition.machine().acknowledged_end();
+    let reason = waits_for(partition, now, cx).or_else(|| {
+        let remark = remark(partition, limits, now, cx);
+        let blocker = partition.stands_still().then(|| blocker(partition, cx));
+        join([blocker, remark])
+    });
+
     PartitionStatus {
-        reason: waits_for(partition, now, cx).or_else(|| {
-            let remark = remark(partition, limits, now, cx);
-            let blocker = partition.stands_still().then(|| blocker(partition, cx));
-            join([blocker, remark])
-        }),
+        reason,
         retry_attempt: partition.lifecycle().attempts(),
         next_retry_seconds: retry_at.map(|at| at.saturating_duration_since(now).as_secs_f64()),
         permanent: match state {
@@ -106,33 +108,33 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         .or_else(|| bulk_fill(partition, now, cx))
         .or_else(|| partition.gap_reason(now))
         .or_else(|| filling(partition, now))
-        .or_else(|| match partition.shown_state() {
-            PartitionState::Unknown => Some(
-                "waits for the state topic at the destination: truemirror is loading it or cannot \
-                 read it"
-                    .to_owned(),
-            ),
-            PartitionState::Stopping if partition.is_only_denied() => Some(LIFTING.to_owned()),
-            PartitionState::EpochFencing => Some(
-                "waits for the new leader at the source to confirm that it has the copied records"
-                    .to_owned(),
-            ),
-            PartitionState::Failed => partition
-                .recorded()
-                .value()
-                .error_message
-                .as_deref()
-                .map(str::to_owned),
-            _ => {
-                let incomparable = partition
-                    .state()
-                    .incomparable()
-                    .map(|why| why.reason.clone());
-                incomparable
-                    .or_else(|| missing_batch(partition))
-                    .or_else(|| open_transaction(partition, cx))
-            }
-        })
+        .or_else(|| reason_of_state(partition, cx))
+}
+
+fn reason_of_state(partition: &Partition, cx: &Context) -> Option<String> {
+    match partition.shown_state() {
+        PartitionState::Unknown => Some(
+            "waits for the state topic at the destination: truemirror is loading it or cannot \
+             read it"
+                .to_owned(),
+        ),
+        PartitionState::Stopping if partition.is_only_denied() => Some(LIFTING.to_owned()),
+        PartitionState::EpochFencing => Some(
+            "waits for the new leader at the source to confirm that it has the copied records"
+                .to_owned(),
+        ),
+        PartitionState::Failed => {
+            let message = partition.recorded().value().error_message.as_deref();
+            message.map(str::to_owned)
+        }
+        _ => {
+            let incomparable = partition.state().incomparable();
+            incomparable
+                .map(|incomparable| incomparable.reason.clone())
+                .or_else(|| missing_batch(partition))
+                .or_else(|| open_transaction(partition, cx))
+        }
+    }
 }
 
 /// The partition waits for its takeover, has this takeover, or needs a takeover and may not have
@@ -142,7 +144,9 @@ fn takeover(partition: &Partition, now: Instant) -> Option<String> {
     if partition.takeover().is_led() {
         return Some(reason);
     }
-    partition.stretch().filter(|_| partition.state().works())?;
+    if partition.stretch().is_none() || !partition.state().works() {
+        return None;
+    }
     join([Some(reason), filling(partition, now)])
 }
 
@@ -151,6 +155,7 @@ fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<String
     if partition.state().incomparable().is_some() {
         return None;
     }
+
     let obstacle = partition.bulk_obstacle(cx);
     let obstacle = obstacle.map(|text| {
         Code::SlowHoles.with(format!(
@@ -161,6 +166,7 @@ fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<String
     if progress.is_none() && obstacle.is_none() {
         return None;
     }
+
     let is_blocked = partition.stands_still()
         && partition.bulk().gate() != Gate::Shut
         && partition.state().copies()
@@ -173,40 +179,43 @@ fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<String
 /// A loss of the copy, or the cause of a lag.
 fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) -> Option<String> {
     let state = partition.state();
-    let back_off = || {
-        let is_behind = partition.is_copied()
-            && !partition.queue().is_empty()
-            && partition.lag(now) > EXPLAINED_LAG;
-        let lane = partition
-            .lane(cx)
-            .filter(|lane| is_behind && limits.backing_off.contains(lane))?;
-        Some(format!(
-            "catches up slowly because destination broker {} answers late; mirror.append.back_off \
-             = false copies at full speed",
-            lane.broker
-        ))
-    };
+    if let Some(loss) = partition.recorded().value().doubts.reason() {
+        return Some(loss);
+    }
+    if state.copies()
+        && let Some(offset) = partition.source_ends_at()
+    {
+        return Some(behind_stop(offset));
+    }
+
     let lags = state.has_work() && partition.lag_records() > Some(0);
-    let loss = partition.recorded().value().doubts.reason();
-    loss.or_else(|| {
-        partition
-            .source_ends_at()
-            .filter(|_| state.copies())
-            .map(behind_stop)
-    })
-    .or_else(|| {
-        let distance = || distant_source(partition, limits, now, cx);
-        lags.then(|| {
-            limits
-                .rate
-                .clone()
-                .or_else(|| partition.slow_transactions(cx))
-                .or_else(back_off)
-                .or_else(distance)
-                .or_else(|| slow_side(partition, now, cx))
-        })
-        .flatten()
-    })
+    if !lags {
+        return None;
+    }
+    limits
+        .rate
+        .clone()
+        .or_else(|| partition.slow_transactions(cx))
+        .or_else(|| back_off(partition, limits, now, cx))
+        .or_else(|| distant_source(partition, limits, now, cx))
+        .or_else(|| slow_side(partition, now, cx))
+}
+
+/// The partition's lane slows its backlog down.
+fn back_off(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) -> Option<String> {
+    let is_behind = partition.is_copied()
+        && !partition.queue().is_empty()
+        && partition.lag(now) > EXPLAINED_LAG;
+    let lane = partition.lane(cx)?;
+    if !is_behind || !limits.backing_off.contains(&lane) {
+        return None;
+    }
+
+    Some(format!(
+        "catches up slowly because destination broker {} answers late; mirror.append.back_off \
+         = false copies at full speed",
+        lane.broker
+    ))
 }
 
 /// The side that limits a copy which no setting holds back: records wait in the queue only for the
@@ -215,22 +224,23 @@ fn slow_side(partition: &Partition, now: Instant, cx: &Context) -> Option<String
     if !partition.is_copied() || partition.stands_still() || partition.lag(now) <= EXPLAINED_LAG {
         return None;
     }
-    let is_silent = partition
-        .source()
-        .is_silent(now, cx.parts.config.fetch.max_wait);
-    Some(
-        match partition.queue().is_empty() && partition.is_drained() {
-            true if is_silent => return None,
-            true => format!(
-                "copies as fast as source broker {} and the link to it deliver",
-                partition.source().broker()?
-            ),
-            false => format!(
-                "copies as fast as destination broker {} appends",
-                partition.destination().broker()?
-            ),
-        },
-    )
+
+    let has_records = !partition.queue().is_empty() || !partition.is_drained();
+    if has_records {
+        let broker = partition.destination().broker()?;
+        return Some(format!(
+            "copies as fast as destination broker {broker} appends"
+        ));
+    }
+
+    let source = partition.source();
+    if source.is_silent(now, cx.parts.config.fetch.max_wait) {
+        return None;
+    }
+    let broker = source.broker()?;
+    Some(format!(
+        "copies as fast as source broker {broker} and the link to it deliver"
+    ))
 }
 
 /// `limits.memory` is too small for the round trip to the source.
@@ -244,6 +254,7 @@ fn distant_source(
     if !partition.is_copied() || partition.lag(now) <= EXPLAINED_LAG {
         return None;
     }
+
     // A mirror has only its share. The gauge has the limit of the process.
     let share_bytes = cx.parts.memory_bytes.load(Ordering::Relaxed).max(1);
     let limit_bytes = usize::try_from(cx.parts.metrics.memory_limit_bytes.get()).unwrap_or(0);
@@ -268,13 +279,16 @@ fn blocker(partition: &Partition, cx: &Context) -> String {
     if partition.state().works() && !cx.topics.is_held(&name.topic) {
         return "waits for the held configs of the destination topic".to_owned();
     }
-    if let (false, ResumeCause::Transient(code)) = (machine.is_positioned(), machine.resume_cause())
+
+    if !machine.is_positioned()
+        && let ResumeCause::Transient(code) = machine.resume_cause()
     {
         let code = ErrorCode(code);
         return format!(
             "waits for destination broker {broker}, which answered an append with {code}"
         );
     }
+
     if !(machine.is_positioned()
         && partition.is_drained()
         && partition.queue().is_empty()
@@ -282,6 +296,7 @@ fn blocker(partition: &Partition, cx: &Context) -> String {
     {
         return format!("waits for destination broker {broker} or its followers");
     }
+
     match cx.parts.source.leader(name) {
         Some((broker, _)) => format!("waits for an answer of source broker {broker}"),
         None => "waits for a leader at the source".to_owned(),
@@ -312,41 +327,47 @@ fn missing_batch(partition: &Partition) -> Option<String> {
 
 /// A transaction holds the partition back. The reason has the command that ends it.
 fn open_transaction(partition: &Partition, cx: &Context) -> Option<String> {
-    let open = partition.state().held_back_by()?;
+    let transaction = partition.state().held_back_by()?;
     let name = partition.name();
-    let since = open.started_at_ms.map_or_else(String::new, |ms| {
+    let since = transaction.started_at_ms.map_or_else(String::new, |ms| {
         let at = UNIX_EPOCH + Duration::from_millis(u64::try_from(ms).unwrap_or(0));
         format!(" since {}", humantime::format_rfc3339_seconds(at))
     });
-    let offset = open.start_offset;
+    let offset = transaction.start_offset;
     let command = cx.parts.source.tools().abort_transaction(name, offset);
     Some(format!(
         "waits for a transaction that producer id {} (epoch {}) has open at the source from \
          offset {offset}{since}; if nobody will end it, abort it: {command}",
-        open.producer_id, open.producer_epoch,
+        transaction.producer_id, transaction.producer_epoch,
     ))
 }
 
 /// The offsets that the partition is filling, how many are left, and how long they may take.
 fn filling(partition: &Partition, now: Instant) -> Option<String> {
-    let (offsets, first, since, end) = match partition.state().prefix() {
-        Some(prefix) => (
-            "the offsets in front of the source's log",
-            prefix.first_offset,
-            prefix.begun_at,
-            prefix.end_offset,
-        ),
-        None => {
-            let hole = partition.queue().next_hole()?;
-            let (first, since) = hole.begun?;
-            ("offsets without records", first, since, hole.end_offset)
-        }
-    };
     let reached = partition.machine().acknowledged_end();
-    (end.saturating_sub(first) >= WIDE).then(|| {
+    let describe = |activity: &str, first: i64, end: i64, since: Instant| {
         let spent = now.saturating_duration_since(since);
-        progress(&format!("filling {offsets}"), first, reached, end, spent)
-    })
+        (end.saturating_sub(first) >= WIDE).then(|| progress(activity, first, reached, end, spent))
+    };
+
+    if let Some(prefix) = partition.state().prefix() {
+        let activity = "filling the offsets in front of the source's log";
+        return describe(
+            activity,
+            prefix.first_offset,
+            prefix.end_offset,
+            prefix.begun_at,
+        );
+    }
+
+    let hole = partition.queue().next_hole()?;
+    let (first, since) = hole.begun?;
+    describe(
+        "filling offsets without records",
+        first,
+        hole.end_offset,
+        since,
+    )
 }
 
 #[cfg(test)]

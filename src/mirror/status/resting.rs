@@ -13,26 +13,32 @@ use crate::context::Context;
 use crate::effects::{Effects, Timer};
 use crate::keys::Tag;
 use crate::offsets::{read_offsets, read_source_ends};
-use crate::partition::Partitions;
+use crate::partition::{Partition, Partitions};
 use crate::response::Response;
 
 /// The pause between two reads, and the time limit of each.
 const READ_EVERY: Duration = Duration::from_secs(2);
 
+fn is_resting(partition: &Partition) -> bool {
+    !partition.state().has_work()
+        && matches!(
+            partition.shown_state(),
+            PartitionState::Failed | PartitionState::Paused
+        )
+}
+
 pub(crate) fn read_resting_ends(partitions: &mut Partitions, cx: &Context, effects: &mut Effects) {
     let mut at_source = BTreeMap::<_, Vec<_>>::new();
     let mut at_destination = BTreeMap::<_, Vec<_>>::new();
-    let resting = partitions.iter_mut().filter(|one| !one.state().has_work());
-    for partition in resting.filter(|one| {
-        matches!(
-            one.shown_state(),
-            PartitionState::Failed | PartitionState::Paused
-        )
-    }) {
+    for partition in partitions.iter_mut() {
+        if !is_resting(partition) {
+            continue;
+        }
         if !partition.has_same_topics(cx) {
             partition.logs_mut().source_ends = None;
             continue;
         }
+
         if let Some((broker, _)) = cx.parts.source.leader(partition.name()) {
             at_source
                 .entry(broker)
@@ -46,31 +52,35 @@ pub(crate) fn read_resting_ends(partitions: &mut Partitions, cx: &Context, effec
                 .push(partition.target());
         }
     }
+
     let source = cx.parts.source.clone();
     let destination = cx.parts.destination.clone();
     effects.send(async move {
         let at_source = at_source
             .into_iter()
-            .map(|(broker, wanted)| read_source_ends(&source, broker, wanted, READ_EVERY));
-        let at_destination = at_destination.into_iter().map(|(broker, wanted)| {
+            .map(|(broker, targets)| read_source_ends(&source, broker, targets, READ_EVERY));
+        let at_destination = at_destination.into_iter().map(|(broker, targets)| {
             let read = read_offsets(
                 &destination,
                 broker,
                 OffsetKind::HighWatermark,
-                wanted,
+                targets,
                 READ_EVERY,
             );
             tokio::time::timeout(READ_EVERY, read)
         });
+
         let (source, destination) = futures::join!(join_all(at_source), join_all(at_destination));
-        let source = source
+
+        let source_ends = source
             .into_iter()
             .flatten()
             .filter_map(|(tag, ends)| Some((tag, ends.ok()?)));
-        Response::RestingEnds(
-            source.collect(),
-            destination.into_iter().flatten().flatten().collect(),
-        )
+        let watermarks = destination.into_iter().flatten().flatten();
+        Response::RestingEnds {
+            source_ends: source_ends.collect(),
+            destination_high_watermarks: watermarks.collect(),
+        }
     });
 }
 
@@ -81,6 +91,7 @@ pub(crate) fn resting_ends_read(
     effects: &mut Effects,
 ) {
     effects.wake_in(READ_EVERY, Timer::ShownEnds);
+
     for (tag, ends) in source {
         if let Some(partition) = partitions.current(*tag) {
             partition.logs_mut().source_ends = Some(*ends);

@@ -38,33 +38,51 @@ pub(super) fn log(
     now: Instant,
     cx: &Context,
 ) {
-    let mut still = 0_usize;
-    let mut going = 0_usize;
+    let mut halted = 0_usize;
+    let mut resumed = 0_usize;
+
     for partition in partitions.iter_mut() {
-        match partition.update_progress(now, waits(partition, now, long_poll)) {
+        let waits = waits(partition, now, long_poll);
+        match partition.update_progress(now, waits) {
             Some(Motion::StandsStill { since }) => {
-                still += 1;
-                if still <= NAMED_AT_ONCE {
+                halted += 1;
+                if halted <= NAMED_AT_ONCE {
                     let status = status(partition, limits, now, cx);
                     warn!(
-                        mirror = %cx.name, topic = %status.topic, partition = status.partition, state = %status.state,
-                        offset = status.destination_high_watermark, lag_records = status.known_lag(),
-                        seconds = now.saturating_duration_since(since).as_secs(), reason = status.reason,
+                        mirror = %cx.name,
+                        topic = %status.topic,
+                        partition = status.partition,
+                        state = %status.state,
+                        offset = status.destination_high_watermark,
+                        lag_records = status.known_lag(),
+                        seconds = now.saturating_duration_since(since).as_secs(),
+                        reason = status.reason,
                         "partition stands still; truemirror keeps trying"
                     );
                 }
             }
-            Some(Motion::GoesOn) if going < NAMED_AT_ONCE => {
-                going += 1;
+            Some(Motion::GoesOn) if resumed < NAMED_AT_ONCE => {
+                resumed += 1;
                 let name = partition.name();
                 let state = partition.shown_state();
-                info!(mirror = %cx.name, topic = %name.topic, partition = name.partition, %state, "partition no longer stands still");
+                info!(
+                    mirror = %cx.name,
+                    topic = %name.topic,
+                    partition = name.partition,
+                    %state,
+                    "partition no longer stands still"
+                );
             }
             Some(Motion::GoesOn) | None => {}
         }
     }
-    if still > NAMED_AT_ONCE {
-        let partitions = still - NAMED_AT_ONCE;
-        warn!(mirror = %cx.name, partitions, "more partitions stand still; truemirror describe shows the reason of each");
+
+    if halted > NAMED_AT_ONCE {
+        let partitions = halted - NAMED_AT_ONCE;
+        warn!(
+            mirror = %cx.name,
+            partitions,
+            "more partitions stand still; truemirror describe shows the reason of each"
+        );
     }
 }

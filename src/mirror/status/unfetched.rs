@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use truemirror_domain::partition::SourceEnds;
 
-use crate::context::Context;
+use crate::context::{Context, TimedCluster};
 use crate::effects::Effects;
 use crate::offsets::read_source_ends;
 use crate::partition::{Partition, Partitions};
@@ -27,6 +27,7 @@ pub(crate) fn read_unfetched_ends(partitions: &Partitions, cx: &Context, effects
     if !cx.parts.source_contact.view().reachable {
         return;
     }
+
     let now = Instant::now();
     let mut by_broker = BTreeMap::<_, Vec<_>>::new();
     for partition in partitions.iter() {
@@ -40,14 +41,18 @@ pub(crate) fn read_unfetched_ends(partitions: &Partitions, cx: &Context, effects
                 .push(partition.target());
         }
     }
-    for (broker, wanted) in by_broker {
-        let (source, timeout) = cx.source();
+
+    for (broker, targets) in by_broker {
+        let TimedCluster {
+            cluster: source,
+            timeout,
+        } = cx.source();
         effects.send(async move {
-            let found = read_source_ends(&source, broker, wanted, timeout).await;
-            let found = found.into_iter().filter_map(|(tag, ends)| {
+            let responses = read_source_ends(&source, broker, targets, timeout).await;
+            let responses = responses.into_iter().filter_map(|(tag, ends)| {
                 Some((tag, PartitionResponse::UnfetchedEnds(ends.ok()?)))
             });
-            Response::Partitions(found.collect())
+            Response::Partitions(responses.collect())
         });
     }
 }

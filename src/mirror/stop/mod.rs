@@ -25,21 +25,19 @@ use super::response::Response;
 /// The requests for the ends of the source's logs that are not sent yet, by leader.
 #[derive(Debug, Default)]
 pub(super) struct Stops {
-    wanted: BTreeMap<Option<BrokerId>, Vec<(Tag, TopicPartition)>>,
+    by_leader: BTreeMap<Option<BrokerId>, Vec<(Tag, TopicPartition)>>,
     epochs: Vec<(Tag, EpochQuery)>,
 }
 
 impl Stops {
     pub(super) fn read_source_ends(&mut self, partition: &Partition, cx: &Context) {
-        let leader = cx
-            .parts
-            .source
-            .leader(partition.name())
-            .map(|(broker, _)| broker);
-        self.wanted
-            .entry(leader)
+        let leader = cx.parts.source.leader(partition.name());
+        let broker = leader.map(|(broker, _)| broker);
+        self.by_leader
+            .entry(broker)
             .or_default()
             .push(partition.target());
+
         if let Some(query) = partition.epoch_query(cx) {
             self.epochs.push((partition.tag(), query));
         }
@@ -52,14 +50,15 @@ impl Stops {
             let source = cx.parts.source.clone();
             effects.send(async move {
                 let ends = epoch_ends(&source, &queries, READ_TIMEOUT).await;
-                let found = tags.into_iter().zip(&queries);
-                let found =
-                    found.filter_map(|(tag, query)| Some((tag, *ends.get(&query.partition)?)));
-                Response::EpochEnds(found.collect())
+                let asked = tags.into_iter().zip(&queries);
+                let responses =
+                    asked.filter_map(|(tag, query)| Some((tag, *ends.get(&query.partition)?)));
+                Response::EpochEnds(responses.collect())
             });
         }
-        for (leader, wanted) in std::mem::take(&mut self.wanted) {
-            effects.send(source_liveness::read_ends(leader, wanted, cx));
+
+        for (leader, targets) in std::mem::take(&mut self.by_leader) {
+            effects.send(source_liveness::read_ends(leader, targets, cx));
         }
     }
 }
@@ -74,11 +73,22 @@ pub(super) fn inputs(
     let now = Instant::now();
     let machine = partition.machine();
     let name = partition.name();
-    let found = cx.parts.destination.leaders().topic_id(&name.topic);
+    let current_topic_id = cx.parts.destination.leaders().topic_id(&name.topic);
     let can_append = machine.cursor().is_some() || partition.state().incomparable().is_some();
+
     // The control record waits until it rolls the segment, and the end of the stop waits for the
     // cleaner.
     let has_fillers = partition.fill_stage().needs_cleaner();
+    let high_watermark = if has_fillers {
+        None
+    } else {
+        partition.logs().destination_high_watermark
+    };
+    let stop_waits = partition
+        .lifecycle()
+        .desired()
+        .is_some_and(|desired| desired.stop_waits);
+
     StopInputs {
         now,
         copied: machine.acknowledged_end(),
@@ -93,19 +103,13 @@ pub(super) fn inputs(
             .source()
             .is_silent(now, cx.parts.config.fetch.max_wait)
             || source_liveness::is_dead(cx),
-        high_watermark: partition
-            .logs()
-            .destination_high_watermark
-            .filter(|_| !has_fillers),
+        high_watermark,
         may_decide: cx.ownership.holds(name) && (!has_fillers || partition.bulk().may_fence()),
-        is_same_topic: sight(partition.destination_topic_id(), Some(found), 0)
+        is_same_topic: sight(partition.destination_topic_id(), Some(current_topic_id), 0)
             == TopicIdentity::Same,
         may_write: partition.recorded().is_settled_at(PartitionState::Stopping)
             && partition.fill_stage() == FillStage::None
-            && !partition
-                .lifecycle()
-                .desired()
-                .is_some_and(|desired| desired.stop_waits),
+            && !stop_waits,
     }
 }
 
@@ -147,6 +151,7 @@ fn take_source_ends(
     if partition.tag() != tag || !partition.state().stop().is_some_and(Stop::copies) {
         return;
     }
+
     let event = match (ends, partition.source_ends_at()) {
         (Ok(ends), Some(offset)) if ends.high_watermark > offset => {
             let reason = "the source has a record where the destination has the control record of \

@@ -44,9 +44,10 @@ pub(super) fn is_gone(partition: &Partition, error: NoEnds, cx: &Context) -> boo
         cluster: Some(silent_for(cx)),
         long_poll: cx.parts.config.fetch.max_wait,
     };
-    match is_dead(cx) {
-        true => silence.is_still_gone(),
-        false => silence.is_gone(),
+    if is_dead(cx) {
+        silence.is_still_gone()
+    } else {
+        silence.is_gone()
     }
 }
 
@@ -54,29 +55,28 @@ pub(super) fn is_gone(partition: &Partition, error: NoEnds, cx: &Context) -> boo
 /// any broker may show that the source lives.
 pub(super) fn read_ends(
     leader: Option<BrokerId>,
-    wanted: Vec<(Tag, TopicPartition)>,
+    targets: Vec<(Tag, TopicPartition)>,
     cx: &Context,
 ) -> impl Future<Output = Response> + use<> {
     let cluster = cx.parts.source.clone();
     let contact = Arc::clone(&cx.parts.source_contact);
     let is_silent = silent_for(cx) > cx.parts.config.fetch.max_wait;
+
     async move {
         let any_broker = async {
-            match is_silent {
-                true => connect_to_any(&cluster, &contact).await,
-                false => NoEnds::Silent,
+            if is_silent {
+                connect_to_any(&cluster, &contact).await
+            } else {
+                NoEnds::Silent
             }
         };
         let Some(leader) = leader else {
             let error = any_broker.await;
-            return Response::StopEnds(
-                wanted
-                    .into_iter()
-                    .map(|(tag, _)| (tag, Err(error)))
-                    .collect(),
-            );
+            let errors = targets.into_iter().map(|(tag, _)| (tag, Err(error)));
+            return Response::StopEnds(errors.collect());
         };
-        let ends = read_source_ends(&cluster, leader, wanted, TIMEOUT);
+
+        let ends = read_source_ends(&cluster, leader, targets, TIMEOUT);
         Response::StopEnds(match select(pin!(ends), pin!(any_broker)).await {
             Either::Left((ends, any_broker)) => {
                 if ends.iter().all(|(_, ends)| ends.is_err()) {

@@ -31,6 +31,7 @@ pub(crate) fn read_undecided(
     let end_offset = range.end;
     let log = Log::new(&cx.parts.source, &name, partition.source_topic_id());
     let mut reader = log.with_patience(READ_TIMEOUT).read(range, false);
+
     let read = async move {
         let mut transactions = Transactions::default();
         while let Some(batch) = reader.next().await.ok()? {
@@ -51,31 +52,38 @@ pub(crate) fn read_undecided(
     effects.send_for(tag, read.map(PartitionResponse::Undecided));
 }
 
-/// `found` is missing if the source did not respond.
+/// `undecided` is missing if the source did not respond.
 pub(crate) fn undecided_read(
     partition: &mut Partition,
-    found: Option<Undecided>,
+    undecided: Option<Undecided>,
     cx: &Context,
     effects: &mut Effects,
 ) {
     let Some(Stop::AskUndecided { since, .. }) = partition.state().stop() else {
         return;
     };
-    let event = match found {
+
+    let event = match undecided {
         None if !is_dead(cx) && since.elapsed() < RECORDS => Event::SourceSilent,
         None => Event::GiveUp(Shortfall::Undecided),
-        Some(found) => {
+        Some(undecided) => {
             let name = partition.name();
-            let open = found.open();
-            if !open.is_empty() {
+            let open_producers = undecided.open();
+            if !open_producers.is_empty() {
                 warn!(
-                    mirror = %cx.name, topic = %name.topic, partition = name.partition, producer_ids = ?open,
-                    from_offset = partition.machine().acknowledged_end(), to_offset = found.end_offset.saturating_sub(1),
-                    mirrored_end_offset = found.end_offset, missing_offsets = %UNKNOWN,
-                    "stopping while transactions are open at the source; truemirror treats them as aborted and does not copy their records"
+                    mirror = %cx.name,
+                    topic = %name.topic,
+                    partition = name.partition,
+                    producer_ids = ?open_producers,
+                    from_offset = partition.machine().acknowledged_end(),
+                    to_offset = undecided.end_offset.saturating_sub(1),
+                    mirrored_end_offset = undecided.end_offset,
+                    missing_offsets = %UNKNOWN,
+                    "stopping while transactions are open at the source; truemirror treats them \
+                     as aborted and does not copy their records"
                 );
             }
-            Event::Undecided(found)
+            Event::Undecided(undecided)
         }
     };
     partition.on(event, cx, effects);

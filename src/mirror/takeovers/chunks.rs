@@ -23,7 +23,8 @@ const CHUNK_OFFSETS: i64 = (1 << 31) - 2;
 /// The chunks of one partition, from the end of its copy on.
 #[derive(Debug)]
 pub(super) struct Chunks {
-    producer: (ProducerId, ProducerEpoch),
+    producer_id: ProducerId,
+    producer_epoch: ProducerEpoch,
     limits: RecodeLimits,
     /// Only a chunk with a single batch is larger.
     chunk_bytes: usize,
@@ -47,12 +48,14 @@ struct OpenChunk {
 impl Chunks {
     pub(super) fn new(
         reading: Reading,
-        producer: (ProducerId, ProducerEpoch),
+        producer_id: ProducerId,
+        producer_epoch: ProducerEpoch,
         limits: RecodeLimits,
         chunk_bytes: usize,
     ) -> Self {
         Self {
-            producer,
+            producer_id,
+            producer_epoch,
             limits,
             chunk_bytes,
             sum: Served::at(reading.offset, reading.epoch),
@@ -104,6 +107,7 @@ impl Chunks {
                 abort_marker,
             });
         }
+
         let (actions, failure) = plan(self.reading.offset, seen, Aborted::new(aborted));
         for action in actions {
             match action {
@@ -127,6 +131,7 @@ impl Chunks {
         if header.base_offset >= self.reading.offset && !header.has(BatchHeader::LOG_APPEND_TIME) {
             return self.add(batch);
         }
+
         let pieces = recode(batch, self.reading.offset, self.limits);
         for piece in pieces.map_err(|error| chain(&error).to_string())? {
             if let Piece::Batch(piece) = piece {
@@ -150,11 +155,12 @@ impl Chunks {
         if self.reading.offset <= self.sum.end_offset {
             return Ok(());
         }
+
         let options = BatchOptions {
             partition_leader_epoch: self.reading.epoch,
             flags: BatchHeader::TRANSACTIONAL | BatchHeader::CONTROL,
-            producer_id: self.producer.0,
-            producer_epoch: self.producer.1,
+            producer_id: self.producer_id,
+            producer_epoch: self.producer_epoch,
             ..BatchOptions::plain(Codec::None)
         };
         let offset = self.reading.offset.saturating_sub(1);
@@ -166,6 +172,7 @@ impl Chunks {
             value: Some(Bytes::from_static(&[0; 6])),
             headers: Vec::new(),
         };
+
         let batch = encode_raw_batch(&[abort], offset, &options);
         self.add(&batch.map_err(|error| chain(&error).to_string())?)?;
         self.close();
@@ -177,6 +184,7 @@ impl Chunks {
         let offset = header.base_offset;
         let end_offset = header.end_offset();
         let size = header.size_bytes;
+
         // A follower checks no size, but fails for a batch that is larger than a segment.
         if size > self.limits.batch_bytes {
             return Err(format!(
@@ -184,30 +192,34 @@ impl Chunks {
                  the destination topic allows"
             ));
         }
-        if self.open.as_ref().is_some_and(|open| {
-            open.bytes.saturating_add(size) > self.chunk_bytes
-                || end_offset.saturating_sub(open.first_offset) > CHUNK_OFFSETS
-        }) {
+
+        let is_full = |chunk: &OpenChunk| {
+            chunk.bytes.saturating_add(size) > self.chunk_bytes
+                || end_offset.saturating_sub(chunk.first_offset) > CHUNK_OFFSETS
+        };
+        if self.open.as_ref().is_some_and(is_full) {
             self.close();
         }
+
         let stamp = ProducerStamp {
-            producer_id: self.producer.0,
-            producer_epoch: self.producer.1,
+            producer_id: self.producer_id,
+            producer_epoch: self.producer_epoch,
             base_sequence: Sequence::of_offset(offset),
         };
-        let open = self.open.get_or_insert_with(|| OpenChunk {
+        let chunk = self.open.get_or_insert_with(|| OpenChunk {
             first_offset: offset,
             bytes: 0,
             slices: Vec::new(),
         });
-        open.bytes = open.bytes.saturating_add(size);
+        chunk.bytes = chunk.bytes.saturating_add(size);
         let records = if header.has(BatchHeader::CONTROL) {
-            open.slices.push(batch.bytes.clone());
+            chunk.slices.push(batch.bytes.clone());
             0
         } else {
-            open.slices.extend(rewrite_for_follower(batch, &stamp));
+            chunk.slices.extend(rewrite_for_follower(batch, &stamp));
             u64::try_from(header.record_count).unwrap_or(0)
         };
+
         let sum = self.sum;
         let epoch = header.partition_leader_epoch;
         self.sum = Served {
@@ -223,9 +235,9 @@ impl Chunks {
     }
 
     fn close(&mut self) {
-        if let Some(open) = self.open.take() {
-            let mut bytes = BytesMut::with_capacity(open.bytes);
-            for slice in &open.slices {
+        if let Some(chunk) = self.open.take() {
+            let mut bytes = BytesMut::with_capacity(chunk.bytes);
+            for slice in &chunk.slices {
                 bytes.extend_from_slice(slice);
             }
             self.ready.push_back((bytes, self.sum));
@@ -250,7 +262,7 @@ mod tests {
             batch_bytes: 1_000,
         };
         let reading = Reading::at(cursor, LeaderEpoch(1));
-        Chunks::new(reading, OURS, limits, chunk_bytes)
+        Chunks::new(reading, OURS.0, OURS.1, limits, chunk_bytes)
     }
 
     /// A batch of the source. The time of each record is its offset, unless the broker has set the

@@ -41,7 +41,7 @@ const FEED_BYTES_AT_MOST: usize = 32 << 20;
 
 /// Clients of the destination wait during a takeover, so a takeover does not wait for the source
 /// for longer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A hole that takes this long to read is ended, so that the end of the takeover does not lose the
 /// work.
@@ -61,7 +61,7 @@ pub(super) struct Feed {
     pub(super) served: Vec<Served>,
     pub(super) error: Option<String>,
     topic_id: TopicId,
-    job: RecordsOrder,
+    order: RecordsOrder,
     chunks: Chunks,
     /// The last stable offset of the first response. A busy source would otherwise make each
     /// takeover as long as possible.
@@ -82,7 +82,8 @@ impl Feed {
     /// for the chunks of this response, and a half for the chunks that the followers fetch.
     pub(super) fn new(
         partition: &Partition,
-        (end, job): (i64, RecordsOrder),
+        end: i64,
+        order: RecordsOrder,
         memory_bytes: usize,
         cx: &Context,
     ) -> (Self, mpsc::Receiver<Chunk>) {
@@ -92,6 +93,7 @@ impl Feed {
             decompressed_bytes: cx.parts.memory_bytes.load(Ordering::Relaxed),
             batch_bytes: machine.config().max_batch_bytes,
         };
+
         let (sender, receiver) = mpsc::channel(QUEUED_CHUNKS);
         let feed = Self {
             partition: partition.name().clone(),
@@ -99,12 +101,13 @@ impl Feed {
             error: None,
             topic_id: partition.source_topic_id(),
             chunks: Chunks::new(
-                Reading::at(end, job.last_epoch),
-                (machine.producer_id(), job.producer_epoch),
+                Reading::at(end, order.last_epoch),
+                machine.producer_id(),
+                order.producer_epoch,
                 limits,
                 quarter.min(CHUNK_BYTES),
             ),
-            job,
+            order,
             until: None,
             has_ended: false,
             sender: Some(sender),
@@ -118,14 +121,14 @@ impl Feed {
 
     /// Another leader refuses this request, because it names the epoch of the leader that has
     /// confirmed the copy.
-    fn wanted(&self, partition_bytes: usize) -> Wanted {
+    fn fetch_entry(&self, partition_bytes: usize) -> Wanted {
         let reading = self.chunks.reading();
         let bytes = partition_bytes.min(self.fetch_bytes);
         Wanted {
             partition: self.partition.clone(),
             topic_id: self.topic_id,
             fetch_offset: reading.offset,
-            current_leader_epoch: self.job.source.1,
+            current_leader_epoch: self.order.source_epoch,
             last_fetched_epoch: reading.epoch,
             partition_max_bytes: i32::try_from(bytes).unwrap_or(i32::MAX),
         }
@@ -149,26 +152,30 @@ impl Feed {
         if let Some((_, end)) = fetched.diverging {
             return Err(format!("the source's log differs from offset {end} on"));
         }
+
         let until = *self.until.get_or_insert(fetched.last_stable_offset);
         self.chunks.take(&fetched.batches, fetched.aborted)?;
         if let Some(fault) = fetched.fault {
             return Err(chain(&fault).to_string());
         }
+
         let reached = self.chunks.reading().offset;
         self.has_ended = reached >= until || is_first && reached == offset;
         if !self.has_ended && self.sent_at.elapsed() < LONG_HOLE {
             return Ok(());
         }
+
         let sum = self.chunks.sum();
         // A takeover that leaves the log as it was would be repeated.
         let is_only_hole = sum.bytes == 0;
         if is_only_hole && self.has_ended {
-            self.chunks.skip_to(&self.job.behind_hole);
+            self.chunks.skip_to(&self.order.behind_hole);
         }
         let hole = Stretch::between(Kind::Holes, sum.end_offset, self.chunks.reading().offset);
-        match is_only_hole || is_slow(hole, self.job.means) {
-            true => self.chunks.end_hole(),
-            false => Ok(()),
+        if is_only_hole || is_slow(hole, self.order.means) {
+            self.chunks.end_hole()
+        } else {
+            Ok(())
         }
     }
 
@@ -197,10 +204,17 @@ impl Feed {
             self.served.push(sum);
             self.sent_at = Instant::now();
         }
+
         self.sender
             .take_if(|sender| self.has_ended || sender.is_closed());
         self
     }
+}
+
+/// One Fetch for several feeds.
+struct Request {
+    entries: Vec<Wanted>,
+    limits: FetchLimits,
 }
 
 /// The source, and the limits for reading it.
@@ -228,9 +242,10 @@ impl Source {
     pub(super) async fn read(&self, feeds: &mut [Feed]) {
         let mut by_broker: BTreeMap<BrokerId, VecDeque<&mut Feed>> = BTreeMap::new();
         for feed in feeds {
-            let broker = feed.job.source.0;
+            let broker = feed.order.source_leader;
             by_broker.entry(broker).or_default().push_back(feed);
         }
+
         let mut readers = Vec::new();
         for (broker, feeds) in by_broker {
             readers.push(self.read_broker(broker, feeds));
@@ -254,6 +269,7 @@ impl Source {
                 }
                 continue;
             }
+
             let mut requested = std::mem::take(&mut ready);
             let request = self.request(requested.make_contiguous(), &mut request_bytes);
             let mut fetching = pin!(self.fetch(broker, request));
@@ -264,10 +280,11 @@ impl Source {
                     ended = &mut fetching => break ended,
                 }
             };
-            // A response must arrive well within the patience, also over a slow link.
-            if took < PATIENCE / 8 {
+
+            // A response must arrive well within the timeout, also over a slow link.
+            if took < FETCH_TIMEOUT / 8 {
                 request_bytes = request_bytes.saturating_mul(2);
-            } else if took > PATIENCE / 2 {
+            } else if took > FETCH_TIMEOUT / 2 {
                 request_bytes /= 2;
             }
             for feed in self.take(response, requested, &mut ready) {
@@ -277,45 +294,48 @@ impl Source {
     }
 
     /// Lowers `request_bytes` to the limits of memory and rate.
-    fn request(
-        &self,
-        feeds: &[&mut Feed],
-        request_bytes: &mut usize,
-    ) -> (Vec<Wanted>, FetchLimits) {
+    fn request(&self, feeds: &[&mut Feed], request_bytes: &mut usize) -> Request {
         let memory_bytes: usize = feeds.iter().map(|feed| feed.fetch_bytes).sum();
         let bytes = self.fetch_pace.request_bytes(*request_bytes);
         *request_bytes = self.append_pace.request_bytes(bytes).clamp(1, memory_bytes);
         let (max_bytes, partition_bytes) = self.config.backlog_sizes(*request_bytes, feeds.len());
+
         let limits = FetchLimits {
             max_wait_ms: 0,
             min_bytes: 1,
             max_bytes: i32::try_from(max_bytes).unwrap_or(i32::MAX),
             read_committed: true,
         };
-        let wanted = feeds.iter().map(|feed| feed.wanted(partition_bytes));
-        (wanted.collect(), limits)
+        let entries = feeds.iter().map(|feed| feed.fetch_entry(partition_bytes));
+        Request {
+            entries: entries.collect(),
+            limits,
+        }
     }
 
     /// Returns the response, and the time that the source took for it.
     async fn fetch(
         &self,
         broker: BrokerId,
-        (wanted, limits): (Vec<Wanted>, FetchLimits),
+        request: Request,
     ) -> (Result<FetchOutcome, String>, Duration) {
+        let Request { entries, limits } = request;
         let pause = self.fetch_pace.wait().max(self.append_pace.wait());
         if !pause.is_zero() {
             sleep(pause).await;
         }
+
         let sent_at = Instant::now();
         let cluster = self.cluster.clone();
         let fetching =
-            Fetcher::without_session().fetch(cluster, broker, LANE, wanted, limits, PATIENCE);
-        let response = match timeout(PATIENCE, Box::pin(fetching)).await {
+            Fetcher::without_session().fetch(cluster, broker, LANE, entries, limits, FETCH_TIMEOUT);
+        let response = match timeout(FETCH_TIMEOUT, Box::pin(fetching)).await {
             Ok((_, outcome)) => outcome.map_err(|error| format!("source: {}", chain(&error))),
             Err(_) => Err(format!(
-                "source broker {broker} has not responded to a Fetch within {PATIENCE:?}"
+                "source broker {broker} has not responded to a Fetch within {FETCH_TIMEOUT:?}"
             )),
         };
+
         let took = sent_at.elapsed();
         if matches!(&response, Ok(outcome) if outcome.partitions.is_empty()) {
             sleep(EMPTY_PAUSE).await;
@@ -331,18 +351,22 @@ impl Source {
         requested: VecDeque<&'f mut Feed>,
         ready: &mut VecDeque<&'f mut Feed>,
     ) -> Vec<&'f mut Feed> {
-        let mut found = response.map(|outcome| {
+        let mut by_name = response.map(|outcome| {
             self.fetch_pace.count(outcome.record_bytes);
             let partitions = outcome.partitions.into_iter();
-            let named = partitions.map(|one| (one.partition.clone(), one));
+            let named = partitions.map(|fetched| (fetched.partition.clone(), fetched));
             named.collect::<BTreeMap<_, _>>()
         });
-        let is_throttled = found.as_ref().is_ok_and(BTreeMap::is_empty);
+        let is_throttled = by_name.as_ref().is_ok_and(BTreeMap::is_empty);
+
         let mut changed = Vec::new();
         for (place, feed) in requested.into_iter().enumerate().rev() {
             let offset = feed.chunks.reading().offset;
             let before = feed.chunks.sum();
-            let taken = match found.as_mut().map(|found| found.remove(&feed.partition)) {
+            let taken = match by_name
+                .as_mut()
+                .map(|by_name| by_name.remove(&feed.partition))
+            {
                 Ok(Some(fetched)) => {
                     if fetched.error_code.is_none() {
                         self.contact.answered();
@@ -357,11 +381,13 @@ impl Source {
                 self.cluster.request_refresh();
                 feed.fail(error);
             }
+
             let bytes = feed.chunks.sum().bytes.saturating_sub(before.bytes);
             self.append_pace.count(usize::try_from(bytes).unwrap_or(0));
-            match feed.has_ended || bytes > 0 || feed.chunks.reading().offset > offset {
-                true => changed.push(feed),
-                false => ready.push_front(feed),
+            if feed.has_ended || bytes > 0 || feed.chunks.reading().offset > offset {
+                changed.push(feed);
+            } else {
+                ready.push_front(feed);
             }
         }
         changed.reverse();

@@ -25,10 +25,10 @@ use truemirror_takeover::{Content, Load, TAKEOVER_PARTITIONS, Takeover, Takeover
 
 use self::feed::{Feed, Source};
 use super::context::Context;
-use super::effects::{Effects, Step, Timer};
+use super::effects::{Effects, PartitionAction, Timer};
 use super::keys::PartitionKey;
 use super::memory::{Held, Memory};
-use super::partition::{Order, Partition, Partitions, RecordsOrder};
+use super::partition::{BegunOrder, Order, Partition, Partitions, RecordsOrder};
 use super::rate_limit::SharedPace;
 use super::response::{Response, TakeoverOutcome};
 
@@ -36,28 +36,33 @@ use super::response::{Response, TakeoverOutcome};
 /// if the first partition waits this long.
 const GATHER: Duration = Duration::from_millis(300);
 
+/// The longest time for which clients get their partitions between two takeovers.
 const LONGEST_REST: Duration = Duration::from_secs(5);
 
 /// The shortest pause after a takeover with an error. The longest is twice this time, so that two
 /// processes do not collide again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The pause between two attempts to give back the partitions of a dead process, and the same after
-/// a refusal.
+/// The pause between two attempts to give back the partitions of a dead process.
 const TIDY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Replaces [`TIDY_PAUSE`] after a refusal.
 const REFUSED_TIDY_PAUSE: Duration = Duration::from_secs(60);
 
 /// True if the partition's next offsets without records are left to a takeover, now or soon. Then
 /// no filler may go out.
-pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
+pub(crate) fn holds_back(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
     let fill = cx.parts.config.fill;
-    let takeover = cx.parts.takeover.as_ref();
-    let Some(takeover) = takeover.filter(|_| fill.method == Method::Takeover) else {
+    let Some(takeover) = &cx.parts.takeover else {
         return false;
     };
+    if fill.method != Method::Takeover {
+        return false;
+    }
     if partition.takeover().is_led() {
         return true;
     }
+
     let reached = partition.machine().acknowledged_end();
     // Such a prefix is never appended. It waits until the partition may lead.
     let is_above_limit = partition.state().prefix().is_some_and(|prefix| {
@@ -67,22 +72,23 @@ pub(crate) fn takes(partition: &mut Partition, cx: &Context, effects: &mut Effec
     if !is_above_limit && partition.way(cx) != Some(Way::Leave) {
         return false;
     }
+
     // An append in flight or a comparison comes first. Its end brings the partition here again.
     let Some(end) = partition.machine().cursor() else {
         return true;
     };
-    let Some(job) = job(partition, takeover.broker_id(), end, cx) else {
+    let Some(order) = order_for(partition, takeover.broker_id(), end, cx) else {
         return false;
     };
     if is_ready(partition, cx) {
-        partition.wait_for_takeover(job);
-        effects.step(partition.key(), Step::Takeover);
+        partition.wait_for_takeover(order);
+        effects.schedule(partition.key(), PartitionAction::Takeover);
     }
     true
 }
 
 /// The work of a takeover behind offset `end`. `None` if only appends can do it.
-fn job(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Option<Order> {
+fn order_for(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Option<Order> {
     let jump = |goal: i64| {
         (goal > end).then_some(Order {
             broker,
@@ -94,6 +100,7 @@ fn job(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Optio
     if let Some(prefix) = partition.state().prefix() {
         return jump(prefix.end_offset);
     }
+
     let queue = partition.queue();
     let logs = partition.logs();
     // A stop reads undecided records with its own list of transactions, and a fill with a stage
@@ -101,16 +108,19 @@ fn job(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Optio
     if partition.undecided().is_some() || partition.fill_stage() != FillStage::None {
         return None;
     }
+
     let hole = queue.next_hole().filter(|hole| hole.first_offset == end)?;
     // Removed records behind the hole are not recorded as a gap yet.
     if let Some(start) = logs.source_start.filter(|start| *start > end) {
         return jump(start.min(hole.end_offset));
     }
+
     // A feed would serve the rest of a transaction whose beginning an interrupted stop has left
     // out.
     if queue.leaves_out_from(end) {
         return None;
     }
+
     let source = partition.source();
     let stable = logs.source_ends.map_or(end, |ends| ends.last_stable_offset);
     Some(Order {
@@ -118,7 +128,8 @@ fn job(partition: &Partition, broker: BrokerId, end: i64, cx: &Context) -> Optio
         end,
         goal: stable.max(hole.end_offset),
         records: Some(RecordsOrder {
-            source: (source.broker()?, source.epoch()),
+            source_leader: source.broker()?,
+            source_epoch: source.epoch(),
             last_epoch: queue.cursor_epoch(),
             behind_hole: Reading::at(hole.end_offset, hole.epoch),
             producer_epoch: ProducerEpoch(partition.machine().producer_epoch().0.checked_add(1)?),
@@ -139,6 +150,7 @@ fn is_ready(partition: &Partition, cx: &Context) -> bool {
             ..
         }))
     );
+
     partition.takeover().may_lead()
         && partition.is_drained()
         && partition.is_replicated()
@@ -158,6 +170,14 @@ enum Running {
         begun_at: Instant,
     },
     Tidy,
+}
+
+/// The partitions of a takeover that is about to begin.
+#[derive(Debug, Default)]
+struct NextMembers {
+    keys: Vec<PartitionKey>,
+    /// The memory for each feed.
+    feed_bytes: usize,
 }
 
 /// The takeovers of one mirror.
@@ -243,11 +263,13 @@ impl Takeovers {
         let Some(takeover) = &cx.parts.takeover else {
             return;
         };
+
         partitions.each(self.waiting.make_contiguous(), |partition| {
             partition.watch_takeover(cx, effects)
         });
         self.waiting
-            .retain(|key| waiting_job(partitions, *key).is_some());
+            .retain(|key| waiting_order(partitions, *key).is_some());
+
         match &self.running {
             Some(Running::Leading { members, .. }) => {
                 partitions.each(members, |partition| partition.watch_takeover(cx, effects))
@@ -261,57 +283,58 @@ impl Takeovers {
                 if self.waiting.is_empty() {
                     self.reserved = None;
                 } else if !awaits_tidy && self.begin_at <= Instant::now() {
-                    let (keys, feed_bytes) = self.next_members(partitions, memory, cx);
-                    self.begin(takeover, (&keys, feed_bytes), partitions, cx, effects);
+                    let members = self.next_members(partitions, memory, cx);
+                    self.begin(takeover, &members, partitions, cx, effects);
                 }
             }
         }
     }
 
-    /// The partitions of the next takeover, and the memory for each feed. Jumps take a moment, so
-    /// they do not wait in a takeover with records.
+    /// Jumps take only a moment, so they do not wait in a takeover with records.
     fn next_members(
         &mut self,
         partitions: &Partitions,
         memory: &mut Memory,
         cx: &Context,
-    ) -> (Vec<PartitionKey>, usize) {
+    ) -> NextMembers {
         let is_jump = |key: &PartitionKey| {
-            waiting_job(partitions, *key).is_some_and(|job| job.records.is_none())
+            waiting_order(partitions, *key).is_some_and(|order| order.records.is_none())
         };
         let jumps = self.waiting.iter().copied().filter(is_jump);
         let jumps: Vec<_> = jumps.take(TAKEOVER_PARTITIONS).collect();
         if !jumps.is_empty() {
-            return (jumps, 0);
+            return NextMembers {
+                keys: jumps,
+                feed_bytes: 0,
+            };
         }
-        if Instant::now() < self.rest_until
-            && !self
-                .waiting
-                .iter()
-                .filter_map(|key| partitions.get(*key))
-                .any(|one| one.is_awaited(cx))
-        {
-            return (Vec::new(), 0);
+
+        let mut waiting = self.waiting.iter().filter_map(|key| partitions.get(*key));
+        if Instant::now() < self.rest_until && !waiting.any(|partition| partition.is_awaited(cx)) {
+            return NextMembers::default();
         }
+
         let (_, bytes) = self.reserved.get_or_insert_with(|| {
             let bytes = takeover_bytes(cx.parts.memory_bytes.load(Ordering::Relaxed));
             (memory.reserve(bytes), bytes)
         });
         let bytes = *bytes;
+
         // The shares of the fetchers have shrunk. Their queues follow within a second or so.
         if !memory.is_within_limit() {
-            return (Vec::new(), 0);
+            return NextMembers::default();
         }
+
         let places = served_partitions(bytes).min(TAKEOVER_PARTITIONS);
         let keys: Vec<_> = self.waiting.iter().copied().take(places).collect();
         let feed_bytes = bytes / keys.len().max(1);
-        (keys, feed_bytes)
+        NextMembers { keys, feed_bytes }
     }
 
     fn begin(
         &mut self,
         takeover: &Takeover,
-        (keys, feed_bytes): (&[PartitionKey], usize),
+        next: &NextMembers,
         partitions: &mut Partitions,
         cx: &Context,
         effects: &mut Effects,
@@ -319,14 +342,20 @@ impl Takeovers {
         let mut members = Vec::new();
         let mut loads = Vec::new();
         let mut feeds = Vec::new();
-        partitions.each(keys, |partition| {
-            let Some((job, permit, reached)) = partition.begin_takeover(cx) else {
+        partitions.each(&next.keys, |partition| {
+            let Some(BegunOrder {
+                order,
+                permit,
+                reached,
+            }) = partition.begin_takeover(cx)
+            else {
                 return;
             };
-            let content = match job.records {
-                None => Content::Jump { start: job.goal },
+            let content = match order.records {
+                None => Content::Jump { start: order.goal },
                 Some(records) => {
-                    let (feed, chunks) = Feed::new(partition, (job.end, records), feed_bytes, cx);
+                    let (feed, chunks) =
+                        Feed::new(partition, order.end, records, next.feed_bytes, cx);
                     feeds.push(feed);
                     Content::Records(chunks)
                 }
@@ -336,7 +365,7 @@ impl Takeovers {
             loads.push(Load {
                 partition: name.clone(),
                 topic_id: partition.destination_topic_id(),
-                end: job.end,
+                end: order.end,
                 content,
                 permit: Arc::new(move || permit.holds(&name)),
                 reached,
@@ -345,16 +374,22 @@ impl Takeovers {
         if members.is_empty() {
             return;
         }
+
         info!(
-            mirror = %cx.name, broker = takeover.broker_id().0, partitions = members.len(), with_records = feeds.len(),
-            "leading partitions as a broker to leave out offsets without records; their clients wait meanwhile"
+            mirror = %cx.name,
+            broker = takeover.broker_id().0,
+            partitions = members.len(),
+            with_records = feeds.len(),
+            "leading partitions as a broker to leave out offsets without records; their clients \
+             wait meanwhile"
         );
         self.running = Some(Running::Leading {
             members,
             begun_at: Instant::now(),
         });
-        // In a task of its own, because the mirror's task must not wait while batches are copied or
-        // encoded again.
+
+        // The takeover has a task of its own, because the mirror's task must not wait while batches
+        // are copied or encoded again.
         let mut task = JoinSet::new();
         task.spawn(lead(takeover.clone(), loads, self.source.clone(), feeds));
         effects.send(async move {
@@ -380,14 +415,16 @@ impl Takeovers {
         self.is_tidied = false;
         self.tidy_at = self.tidy_at.max(Instant::now() + TIDY_PAUSE);
         cx.parts.destination.request_refresh();
+
         let rest = (cx.parts.config.fill.threshold / 2).min(LONGEST_REST);
         if self.waiting.is_empty()
             && begun_at.elapsed() < rest
-            && outcomes.values().any(|one| !one.served.is_empty())
+            && outcomes.values().any(|outcome| !outcome.served.is_empty())
         {
             self.rest_until = Instant::now() + rest;
             effects.wake_at(self.rest_until, Timer::Takeover);
         }
+
         let mut errors = Vec::new();
         let mut paused = Vec::new();
         partitions.each(&members, |partition| {
@@ -399,34 +436,25 @@ impl Takeovers {
             let error = partition.end_takeover(outcome, cx, effects);
             paused.extend(error.map(|error| (partition.name().clone(), error)));
         });
-        let mirror = &cx.name;
-        let took = begun_at.elapsed();
-        match errors.first() {
-            None => {
-                cx.count(&cx.parts.metrics.turns, "done");
-                info!(%mirror, partitions = members.len(), ?took, "takeover ended");
-            }
-            Some(error) if errors.iter().all(TakeoverError::is_busy) => {
-                debug!(%mirror, %error, "another process runs a takeover");
-            }
-            Some(error) => {
-                cx.count(&cx.parts.metrics.turns, "failed");
-                info!(
-                    %mirror, partitions = members.len(), failed = errors.len(), ?took, %error,
-                    "takeover ended early; the partitions continue at the ends of their logs"
-                );
-            }
-        }
+
+        log_end(members.len(), begun_at.elapsed(), &errors, cx);
         if let Some((name, error)) = paused.first() {
             warn!(
-                %mirror, topic = %name.topic, partition = name.partition, partitions = paused.len(), %error,
-                "truemirror cannot lead these partitions as a broker, and tries again in a minute; meanwhile it appends fillers, which \
-                 is slow, and a prefix above mirror.fill.prefix_limit waits"
+                mirror = %cx.name,
+                topic = %name.topic,
+                partition = name.partition,
+                partitions = paused.len(),
+                %error,
+                "truemirror cannot lead these partitions as a broker, and tries again in a \
+                 minute; meanwhile it appends fillers, which is slow, and a prefix above \
+                 mirror.fill.prefix_limit waits"
             );
         }
-        let pause = match errors.is_empty() {
-            true => Duration::ZERO,
-            false => RETRY_PAUSE.mul_f64(1.0 + random::<f64>()),
+
+        let pause = if errors.is_empty() {
+            Duration::ZERO
+        } else {
+            RETRY_PAUSE.mul_f64(1.0 + random::<f64>())
         };
         self.pause(pause, effects);
     }
@@ -442,16 +470,19 @@ impl Takeovers {
     ) {
         if self.may_have_leftovers {
             let leaders = cx.parts.destination.leaders();
-            let us = takeover.broker_id();
-            let mut shown = partitions
+            let broker = takeover.broker_id();
+            let mut metadata = partitions
                 .iter()
-                .filter_map(|one| leaders.partition(one.name()));
-            self.may_have_leftovers = shown.any(|one| one.replicas.contains(&us));
+                .filter_map(|partition| leaders.partition(partition.name()));
+            self.may_have_leftovers =
+                metadata.any(|partition| partition.replicas.contains(&broker));
         }
+
         let is_needed = self.may_have_leftovers || self.may_be_registered;
         if !is_needed || cx.is_ending || Instant::now() < self.tidy_at {
             return;
         }
+
         self.running = Some(Running::Tidy);
         let mut task = JoinSet::new();
         let takeover = takeover.clone();
@@ -467,29 +498,58 @@ impl Takeovers {
         effects: &mut Effects,
     ) {
         self.running = None;
+
         let pause = match outcome {
             None | Some(Err(TakeoverError::Refused(_))) => REFUSED_TIDY_PAUSE,
             Some(Ok(()) | Err(TakeoverError::Passing(_))) => TIDY_PAUSE,
         };
         self.tidy_at = Instant::now() + pause;
         self.is_tidied = !matches!(&outcome, Some(Err(error)) if error.is_busy());
+
         match outcome {
-            Some(Ok(())) => (self.may_be_registered, self.tidy_error) = (false, None),
+            Some(Ok(())) => {
+                self.may_be_registered = false;
+                self.tidy_error = None;
+            }
             Some(Err(error)) if !error.is_busy() && self.tidy_error.as_ref() != Some(&error) => {
                 warn!(
-                    mirror = %cx.name, %error,
-                    "cannot make sure that no partition has a replica on destination.takeover.broker_id; truemirror retries"
+                    mirror = %cx.name,
+                    %error,
+                    "cannot make sure that no partition has a replica on \
+                     destination.takeover.broker_id; truemirror retries"
                 );
                 self.tidy_error = Some(error);
             }
             Some(Err(_)) | None => {}
         }
+
         cx.parts.destination.request_refresh();
         self.pause(Duration::ZERO, effects);
     }
 }
 
-fn waiting_job(partitions: &Partitions, key: PartitionKey) -> Option<&Order> {
+/// Counts and logs the end of a takeover of this many `partitions`.
+fn log_end(partitions: usize, took: Duration, errors: &[TakeoverError], cx: &Context) {
+    let mirror = &cx.name;
+    match errors.first() {
+        None => {
+            cx.count(&cx.parts.metrics.turns, "done");
+            info!(%mirror, partitions, ?took, "takeover ended");
+        }
+        Some(error) if errors.iter().all(TakeoverError::is_busy) => {
+            debug!(%mirror, %error, "another process runs a takeover");
+        }
+        Some(error) => {
+            cx.count(&cx.parts.metrics.turns, "failed");
+            info!(
+            %mirror, partitions, failed = errors.len(), ?took, %error,
+            "takeover ended early; the partitions continue at the ends of their logs"
+            );
+        }
+    }
+}
+
+fn waiting_order(partitions: &Partitions, key: PartitionKey) -> Option<&Order> {
     partitions.get(key)?.takeover().waiting()
 }
 
@@ -511,6 +571,7 @@ async fn lead(
             never = feeding => match never {},
         }
     };
+
     let mut outcomes = BTreeMap::new();
     for (partition, result) in results {
         outcomes.insert(partition, TakeoverOutcome::of(result));

@@ -168,7 +168,7 @@ impl Harness {
     /// A partition that is MIRRORING, at the offset `cursor`.
     pub(super) fn mirroring(&mut self, cursor: i64) -> PartitionKey {
         let key = self.own(PartitionState::LogTruncation, PartitionState::Mirroring);
-        self.step(key, Step::Reconcile);
+        self.step(key, PartitionAction::Reconcile);
         self.align(key, cursor);
         assert_eq!(self.partition(key).shown_state(), PartitionState::Mirroring);
         key
@@ -191,7 +191,7 @@ impl Harness {
             ..
         } = &mut self.mirror;
         let result = call(partitions.get_mut(key).unwrap(), cx, effects);
-        self.mirror.take_steps();
+        self.mirror.run_actions();
         result
     }
 
@@ -201,8 +201,8 @@ impl Harness {
         });
     }
 
-    pub(super) fn step(&mut self, key: PartitionKey, step: Step) {
-        self.with(key, |_, _, effects| effects.step(key, step));
+    pub(super) fn step(&mut self, key: PartitionKey, step: PartitionAction) {
+        self.with(key, |_, _, effects| effects.schedule(key, step));
     }
 
     /// Changes the partition's value in the state topic, without a step.
@@ -220,8 +220,11 @@ impl Harness {
         write: PartitionWrite,
         response: WriteResponse,
     ) {
-        self.mirror
-            .handle(Response::Written(vec![(key, write, response)]));
+        self.mirror.handle(Response::Written(vec![Written {
+            key,
+            write,
+            response,
+        }]));
     }
 
     /// A response about the partition arrives. No request follows yet.
@@ -274,7 +277,11 @@ impl Harness {
             unread: false,
             left_out: Vec::new(),
         };
-        self.handle(Response::Aligned(pair, tag, Alignment::Equal(agreed)));
+        self.handle(Response::Aligned {
+            pair,
+            tag,
+            alignment: Alignment::Equal(agreed),
+        });
         assert_eq!(self.partition(key).machine().cursor(), Some(end));
     }
 

@@ -17,7 +17,7 @@ async fn a_permit_ends_with_the_lease_the_machine_and_the_ownership() {
         |harness, _| harness.membership.send_modify(|now| *now = Arc::default()),
         |harness, _| harness.mirror.cx.parts.group.set_contact(false),
         |harness, key| harness.on(key, Event::ProducerIdExhausted),
-        |harness, key| harness.step(key, Step::Release),
+        |harness, key| harness.step(key, PartitionAction::Release),
     ];
     for end in ends {
         let mut harness = Harness::new();
@@ -54,7 +54,7 @@ async fn a_partition_that_comes_back_before_it_has_left_is_mirrored_on() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     let effect = harness.partition(key).machine_mut().fence();
-    harness.step(key, Step::Machine(effect));
+    harness.step(key, PartitionAction::Machine(effect));
     let name = harness.partition(key).name().clone();
     harness.membership.send_replace(Arc::new(Membership {
         revoking: [name.clone()].into(),
@@ -73,7 +73,7 @@ async fn a_partition_that_comes_back_before_it_has_left_is_mirrored_on() {
         harness.partition(key).lifecycle().desired().is_none(),
         "looked up anew"
     );
-    harness.step(key, Step::Reconcile);
+    harness.step(key, PartitionAction::Reconcile);
     harness.align(key, 10);
     assert!(harness.is_fetching(key));
 }
@@ -90,7 +90,7 @@ async fn only_a_later_failure_of_the_topic_undoes_a_recover() {
         let mut harness = Harness::new();
         let key = harness.own(PartitionState::Mirroring, PartitionState::Failed);
         harness.record(key, |value| value.retry_attempt = -1);
-        harness.step(key, Step::Reconcile);
+        harness.step(key, PartitionAction::Reconcile);
         for entry in Arc::make_mut(&mut harness.mirror.cx.topics)
             .topics
             .values_mut()

@@ -9,14 +9,14 @@ use crate::example::SOURCE_TOPIC_ID;
 async fn a_comparison_that_finds_the_prefix_removed_ends_it() {
     let mut harness = Harness::new();
     let key = harness.own(PartitionState::Unknown, PartitionState::LogTruncation);
-    harness.step(key, Step::Reconcile);
+    harness.step(key, PartitionAction::Reconcile);
     harness.align(key, 4);
     for (destination_start, has_prefix) in [(0, true), (4, false)] {
         harness
             .partition(key)
             .logs_mut()
             .compared(4, destination_start);
-        harness.step(key, Step::Begin);
+        harness.step(key, PartitionAction::Begin);
         assert!(harness.partition(key).state().works());
         assert_eq!(
             harness.partition(key).state().prefix().is_some(),
@@ -45,7 +45,13 @@ async fn records_that_others_removed_from_the_copy_are_missed() {
         let partition = harness.partition(key);
         partition.logs_mut().source_start = Some(source_start);
         partition.logs_mut().removed_below = Some(removed_by_us);
-        harness.respond(key, PartitionResponse::Bounds([start; 2]));
+        harness.respond(
+            key,
+            PartitionResponse::Bounds {
+                start,
+                high_watermark: start,
+            },
+        );
         assert!(harness.partition(key).state().failure().is_none());
         harness.respond(
             key,

@@ -273,7 +273,7 @@ async fn no_fence_is_written_to_a_topic_that_an_operator_has_created_under_the_n
         ..Metadata::default()
     });
     harness.partition(key).set_state(stopping(Stop::Drain));
-    harness.step(key, Step::Advance);
+    harness.step(key, PartitionAction::Advance);
     assert_eq!(*harness.stop(key), Stop::End { end: 10 });
 }
 
@@ -323,7 +323,7 @@ async fn a_stop_that_another_has_begun_copies_the_last_records_as_well() {
     ] {
         let mut harness = Harness::new();
         let key = harness.own(before, S::Stopping);
-        harness.step(key, Step::Reconcile);
+        harness.step(key, PartitionAction::Reconcile);
         assert_eq!(harness.is_fencing(key), !copies, "{before}");
         if copies {
             harness.align(key, 10);

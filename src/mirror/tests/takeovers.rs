@@ -146,13 +146,13 @@ async fn after_a_refusal_control_records_fill_the_hole() {
 async fn a_prefix_above_the_limit_jumps_or_waits() {
     let mut harness = Harness::with_takeover();
     let key = harness.own(PartitionState::Unknown, PartitionState::LogTruncation);
-    harness.step(key, Step::Reconcile);
+    harness.step(key, PartitionAction::Reconcile);
     let find_prefix = |harness: &mut Harness| {
         harness.align(key, 0);
         harness.on(key, Event::Compared { unread: true });
         harness.partition(key).logs_mut().compared(START, 0);
-        harness.step(key, Step::Begin);
-        assert!(harness.with(key, crate::takeovers::takes));
+        harness.step(key, PartitionAction::Begin);
+        assert!(harness.with(key, crate::takeovers::holds_back));
     };
     find_prefix(&mut harness);
     let job = harness.partition(key).takeover().waiting().unwrap();
