@@ -230,19 +230,22 @@ pub fn spoils_times(stretch: Stretch, means: Means) -> bool {
     stretch.kind == Kind::Gap && means.source_offsets >= BACKLOG
 }
 
-/// The one decision for a stretch.
+/// Chooses the way in which the copy passes a stretch.
 pub fn choose(stretch: Stretch, means: Means) -> Way {
-    let limit = if means.is_awaited {
+    // A takeover is also the way for a stretch that has proved slower than its estimate.
+    let time_limit = if means.is_awaited {
         TAKEOVER_TIME
     } else {
         means.threshold
     };
-    if means.method == Method::Takeover && means.may_lead && means.measured > limit {
+    if means.method == Method::Takeover && means.may_lead && means.measured > time_limit {
         return Way::Leave;
     }
+
     if !is_slow(stretch, means) && !spoils_times(stretch, means) {
         return plain_way(stretch.kind);
     }
+
     match (means.method, stretch.kind) {
         (Method::Takeover, _) if means.may_lead => Way::Leave,
         (Method::Append, _) | (Method::Takeover, Kind::Gap) if means.may_bulk => Way::Bulk,
@@ -290,6 +293,7 @@ pub fn cost(stretch: Stretch, way: Way) -> Cost {
         (Way::Bulk, Kind::Holes) => (BULK_FILLERS, 0),
         (Way::Control, _) => (CONTROL_RECORDS, stretch.holes),
     };
+
     let nanos = scaled(stretch.missing, 1_000_000_000, rate.offsets_per_second);
     let pauses = HOLE_TIME.saturating_mul(u32::try_from(holes).unwrap_or(u32::MAX));
     let disk_bytes = scaled(stretch.missing, rate.bytes_per_hundred, 100);
@@ -308,11 +312,13 @@ pub fn progress(what: &str, first: i64, reached: i64, end: i64, spent: Duration)
     let left = count(end.saturating_sub(reached));
     let last = end.saturating_sub(1);
     let text = format!("{what}, {first} to {last}: {left} left");
+
     // The first few offsets tell no speed: a record in front of the first hole passes at once, and
     // the rest would seem to take years.
     if done <= left / 1_000 {
         return text;
     }
+
     let spent_ms = u64::try_from(spent.as_millis()).unwrap_or(u64::MAX);
     let rest = Duration::from_millis(scaled(spent_ms, left, done));
     format!("{text}, about {}", rough_time(rest))
@@ -330,8 +336,9 @@ pub fn rough_time(time: Duration) -> String {
         (seconds / 60 % 60, "m"),
         (seconds % 60, "s"),
     ];
-    let largest = units.iter().skip_while(|(number, _)| *number == 0).take(2);
-    largest
+
+    let two_largest = units.iter().skip_while(|(number, _)| *number == 0).take(2);
+    two_largest
         .filter(|(number, _)| *number > 0)
         .map(|(number, unit)| format!("{number}{unit}"))
         .reduce(|first, second| format!("{first} {second}"))

@@ -24,9 +24,9 @@ const FILLERS_PER_REQUEST: i64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FillStep {
-    /// Checks that the log ends at the cursor, before (`false`) and after (`true`) the silence. The
-    /// second check also waits for the followers.
-    Checking { silent: bool },
+    /// Checks that the log ends at the cursor, once before and once after the silence. The second
+    /// check also waits for the followers.
+    Checking { after_silence: bool },
     /// Waits for the end of the silence, in which late requests may arrive.
     Silence,
     /// Fillers are in flight; `fence` is true for the one with the raised epoch.
@@ -44,15 +44,17 @@ impl AppendMachine {
         if self.phase != Phase::Ready || !self.in_flight.is_empty() || hole_end <= self.cursor {
             return Effect::None;
         }
-        if self.fenced && !must_check && self.replicated_end >= self.cursor {
+
+        if self.has_fenced && !must_check && self.replicated_end >= self.cursor {
             return self.send_fillers(hole_end);
         }
+
         self.phase = Phase::Filling {
             hole_end,
             step: FillStep::Checking {
-                silent: self.fenced,
+                after_silence: self.has_fenced,
             },
-            ends: false,
+            ends_early: false,
         };
         Effect::ReadEnd
     }
@@ -61,7 +63,7 @@ impl AppendMachine {
     /// The broker then refuses everything that was sent before. Returns `None` as
     /// [`AppendMachine::fill`] does.
     pub fn fence(&mut self) -> Effect {
-        self.fenced = false;
+        self.has_fenced = false;
         self.fill(self.cursor.saturating_add(1), true)
     }
 
@@ -73,10 +75,13 @@ impl AppendMachine {
         if self.phase != Phase::Ready || !self.in_flight.is_empty() {
             return Effect::None;
         }
+
         self.phase = Phase::Filling {
             hole_end: self.cursor,
-            step: FillStep::Checking { silent: true },
-            ends: false,
+            step: FillStep::Checking {
+                after_silence: true,
+            },
+            ends_early: false,
         };
         Effect::ReadEnd
     }
@@ -84,8 +89,8 @@ impl AppendMachine {
     /// Ends the filling of a hole early. Fillers in flight are still counted, and reported as
     /// acknowledged, even if there are none.
     pub fn end_fill(&mut self) {
-        if let Phase::Filling { ends, .. } = &mut self.phase {
-            *ends = true;
+        if let Phase::Filling { ends_early, .. } = &mut self.phase {
+            *ends_early = true;
         }
     }
 
@@ -94,11 +99,12 @@ impl AppendMachine {
         let Phase::Filling {
             hole_end,
             step: FillStep::Sent { fence },
-            ends,
+            ends_early,
         } = self.phase
         else {
             return Effect::None;
         };
+
         match response {
             FillResponse::Written => {
                 let sent = if fence {
@@ -106,14 +112,17 @@ impl AppendMachine {
                 } else {
                     self.filler_count(hole_end)
                 };
+                // The success of a single filler behind the fence cannot hide a refusal, so the log
+                // need not be read.
                 if sent == 1 && !fence {
                     self.replicated_end = self.cursor.saturating_add(1);
-                    return self.filled_up_to(self.replicated_end, hole_end, ends);
+                    return self.filled_up_to(self.replicated_end, hole_end, ends_early);
                 }
+
                 self.phase = Phase::Filling {
                     hole_end,
                     step: FillStep::Counting { sent, fence },
-                    ends,
+                    ends_early,
                 };
                 Effect::ReadEnd
             }
@@ -122,7 +131,7 @@ impl AppendMachine {
                 code,
             }),
             FillResponse::Error(_) | FillResponse::Lost => {
-                self.left_behind = true;
+                self.may_have_late_requests = true;
                 self.resume_after_fill()
             }
         }
@@ -145,7 +154,7 @@ impl AppendMachine {
         self.phase = Phase::Filling {
             hole_end,
             step: FillStep::Silence,
-            ends: false,
+            ends_early: false,
         };
         self.wait(pause)
     }
@@ -154,7 +163,7 @@ impl AppendMachine {
         self.phase = Phase::Filling {
             hole_end,
             step: FillStep::Sent { fence: false },
-            ends: false,
+            ends_early: false,
         };
         Effect::SendFillers {
             producer_epoch: self.epoch,
@@ -162,75 +171,94 @@ impl AppendMachine {
         }
     }
 
+    /// Sends one filler with the next producer epoch. The broker then refuses all earlier requests.
+    fn send_fence(&mut self, hole_end: i64, ends_early: bool) -> Effect {
+        if self.epoch.0 >= LAST_PRODUCER_EPOCH {
+            return self.fail(AppendFailure::EpochsUsedUp(self.epoch.0));
+        }
+
+        self.phase = Phase::Filling {
+            hole_end,
+            step: FillStep::Sent { fence: true },
+            ends_early,
+        };
+        let raised_epoch = ProducerEpoch(self.epoch.0.saturating_add(1));
+        Effect::SendFillers {
+            producer_epoch: raised_epoch,
+            count: 1,
+        }
+    }
+
     /// The log has fillers up to `end_offset`: sends the next ones, or ends the filling.
-    pub(super) fn filled_up_to(&mut self, end_offset: i64, hole_end: i64, ends: bool) -> Effect {
+    pub(super) fn filled_up_to(
+        &mut self,
+        end_offset: i64,
+        hole_end: i64,
+        ends_early: bool,
+    ) -> Effect {
         self.cursor = end_offset;
         self.acknowledged_end = end_offset;
         self.attempts = 0;
-        if end_offset < hole_end && !ends {
+
+        if end_offset < hole_end && !ends_early {
             return self.send_fillers(hole_end);
         }
+
         self.phase = Phase::Ready;
         Effect::Acknowledged { end_offset }
     }
 
+    /// The log end was read, to check it in front of fillers or to count the fillers.
     pub(super) fn end_read_while_filling(
         &mut self,
         hole_end: i64,
         step: FillStep,
-        ends: bool,
+        ends_early: bool,
         end: EndRead,
     ) -> Effect {
-        let found = end.log_end_offset;
+        let log_end = end.log_end_offset;
         match step {
-            FillStep::Checking { .. } if found != self.cursor => self.resume_after_fill(),
-            FillStep::Checking { .. } if ends => self.filled_up_to(found, hole_end, ends),
-            FillStep::Checking { silent: false } => self.check_after(self.config.drain, hole_end),
-            FillStep::Checking { .. } if end.high_watermark < found => {
+            FillStep::Checking { .. } if log_end != self.cursor => self.resume_after_fill(),
+            FillStep::Checking { .. } if ends_early => {
+                self.filled_up_to(log_end, hole_end, ends_early)
+            }
+            FillStep::Checking {
+                after_silence: false,
+            } => self.check_after(self.config.drain, hole_end),
+            FillStep::Checking { .. } if end.high_watermark < log_end => {
                 let pause = self.doubled_pause(self.attempts);
                 self.attempts = self.attempts.saturating_add(1);
                 self.check_after(pause, hole_end)
             }
-            FillStep::Checking { .. } if hole_end <= found => {
-                self.filled_up_to(found, hole_end, ends)
+            FillStep::Checking { .. } if hole_end <= log_end => {
+                self.filled_up_to(log_end, hole_end, ends_early)
             }
-            FillStep::Checking { .. } if self.fenced => self.send_fillers(hole_end),
-            FillStep::Checking { silent: true } => {
-                if self.epoch.0 >= LAST_PRODUCER_EPOCH {
-                    return self.fail(AppendFailure::EpochsUsedUp(self.epoch.0));
-                }
-                self.phase = Phase::Filling {
-                    hole_end,
-                    step: FillStep::Sent { fence: true },
-                    ends,
-                };
-                let raised = ProducerEpoch(self.epoch.0.saturating_add(1));
-                Effect::SendFillers {
-                    producer_epoch: raised,
-                    count: 1,
-                }
-            }
+            FillStep::Checking { .. } if self.has_fenced => self.send_fillers(hole_end),
+            FillStep::Checking {
+                after_silence: true,
+            } => self.send_fence(hole_end, ends_early),
+
             // If the log has fewer fillers than sent, the broker refused some. If it reaches beyond
             // the hole, an earlier process may have sent fillers for a larger hole. The comparison
             // tells whether the log still equals the source's.
             FillStep::Counting { sent, .. }
-                if found < self.cursor.saturating_add(sent) || found > hole_end =>
+                if log_end < self.cursor.saturating_add(sent) || log_end > hole_end =>
             {
                 self.resume_after_fill()
             }
             // A success can hide that some fillers are not replicated. No sequence would show their
             // loss.
-            FillStep::Counting { .. } if end.high_watermark < found => self.resume_after_fill(),
+            FillStep::Counting { .. } if end.high_watermark < log_end => self.resume_after_fill(),
             FillStep::Counting { fence, .. } => {
-                self.replicated_end = found;
+                self.replicated_end = log_end;
                 if fence {
                     self.epoch = ProducerEpoch(self.epoch.0.saturating_add(1));
                     self.next_sequence = Sequence(0);
-                    self.known = true;
-                    self.confirmed = true;
-                    self.fenced = true;
+                    self.broker_knows_producer = true;
+                    self.is_sequence_confirmed = true;
+                    self.has_fenced = true;
                 }
-                self.filled_up_to(found, hole_end, ends)
+                self.filled_up_to(log_end, hole_end, ends_early)
             }
             FillStep::Silence | FillStep::Sent { .. } => Effect::None,
         }

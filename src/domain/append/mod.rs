@@ -103,12 +103,12 @@ enum Phase {
     },
     /// The driver may offer batches.
     Ready,
-    /// A hole is being filled up to `hole_end`. If it `ends` early, only the fillers in flight are
-    /// counted.
+    /// A hole is being filled up to `hole_end`. With `ends_early`, no further fillers are sent,
+    /// and only those in flight are counted.
     Filling {
         hole_end: i64,
         step: FillStep,
-        ends: bool,
+        ends_early: bool,
     },
 }
 
@@ -129,21 +129,21 @@ pub struct AppendMachine {
     /// Why the machine last left `Ready`.
     cause: ResumeCause,
     /// Since the last `Ready`, requests may have been left behind that can still reach the broker.
-    left_behind: bool,
+    may_have_late_requests: bool,
     /// Attempts to resume since the last successful append.
     attempts: u32,
     epoch: ProducerEpoch,
     next_sequence: Sequence,
     /// The broker has an entry for our producer id.
-    known: bool,
+    broker_knows_producer: bool,
     /// Since the last resume, a batch or a fence had the expected outcome, so the sequence belongs
     /// to the offset.
-    confirmed: bool,
+    is_sequence_confirmed: bool,
     /// The largest record timestamp of the last batch that was sent, but never in the future. The
     /// broker forgets the producer by this time.
     last_timestamp: i64,
     /// A control batch with the current epoch was written since the last resume.
-    fenced: bool,
+    has_fenced: bool,
     cursor: i64,
     acknowledged_end: i64,
     /// No election can remove the offsets below it.
@@ -166,14 +166,14 @@ impl AppendMachine {
             config,
             phase: Phase::Idle,
             cause: ResumeCause::Started,
-            left_behind: false,
+            may_have_late_requests: false,
             attempts: 0,
             epoch: ProducerEpoch(0),
             next_sequence: Sequence(0),
-            known: false,
-            confirmed: false,
+            broker_knows_producer: false,
+            is_sequence_confirmed: false,
             last_timestamp: 0,
-            fenced: false,
+            has_fenced: false,
             cursor: 0,
             acknowledged_end: 0,
             replicated_end: 0,
@@ -187,7 +187,7 @@ impl AppendMachine {
 
     /// Starts the machine. An earlier process may have left requests behind.
     pub fn start(&mut self) -> Effect {
-        self.left_behind = true;
+        self.may_have_late_requests = true;
         self.resume()
     }
 
@@ -239,8 +239,8 @@ impl AppendMachine {
 
     /// First offsets of the batches whose responses are awaited.
     pub fn unanswered(&self) -> Vec<i64> {
-        let waiting = self.in_flight.iter().filter(|sent| !sent.acknowledged);
-        waiting.map(|sent| sent.span.first_offset).collect()
+        let unanswered = self.in_flight.iter().filter(|sent| !sent.acknowledged);
+        unanswered.map(|sent| sent.span.first_offset).collect()
     }
 
     /// The number of batches in flight.
@@ -266,25 +266,28 @@ impl AppendMachine {
         if self.in_flight.is_empty() {
             return true;
         }
-        let alone = !self.confirmed
+
+        // In each of these cases the broker might accept a second batch at a wrong offset. The
+        // rules at the top of this file say how.
+        let must_go_alone = !self.is_sequence_confirmed
             || !self.has_replicated_batch()
             || self.is_old(batch.max_timestamp, now_ms)
             || self.is_old(self.last_timestamp, now_ms);
-        !alone && self.in_flight.len() < self.config.max_in_flight
+        !must_go_alone && self.in_flight.len() < self.config.max_in_flight
     }
 
     /// True if the broker knows our producer, and does not forget it soon. It then refuses every
     /// batch that does not follow.
     #[doc(hidden)]
     pub fn is_producer_known(&self, now_ms: i64) -> bool {
-        self.known && !self.is_old(self.last_timestamp, now_ms)
+        self.broker_knows_producer && !self.is_old(self.last_timestamp, now_ms)
     }
 
     /// True if the next batch goes alone and follows an append of this machine. The broker refuses
     /// it if another process has appended since.
     #[doc(hidden)]
     pub fn continues_own_append(&self, now_ms: i64) -> bool {
-        self.confirmed && self.in_flight.is_empty() && self.is_producer_known(now_ms)
+        self.is_sequence_confirmed && self.in_flight.is_empty() && self.is_producer_known(now_ms)
     }
 
     /// Takes a batch that [`AppendMachine::admits`] allows, and returns how to send it.
@@ -296,6 +299,7 @@ impl AppendMachine {
         if !self.admits(batch, now_ms) {
             return Err(Effect::None);
         }
+
         if batch.size_bytes > self.config.max_batch_bytes {
             self.refused = Some(AppendFailure::TooLarge {
                 offset: batch.first_offset,
@@ -305,18 +309,21 @@ impl AppendMachine {
             self.phase = Phase::Draining;
             return Err(self.finish_draining());
         }
+
         if self.is_old(self.last_timestamp, now_ms) {
-            self.confirmed = false;
+            self.is_sequence_confirmed = false;
             // The next batch after an old one goes alone in any case. So an old batch need not be
             // replicated before the response.
-            self.known &= self.is_old(batch.max_timestamp, now_ms);
+            self.broker_knows_producer &= self.is_old(batch.max_timestamp, now_ms);
         }
+
         self.last_timestamp = batch.max_timestamp.min(now_ms);
         let send = Send {
             producer_epoch: self.epoch,
             base_sequence: self.next_sequence,
-            acks_all: !self.known || !self.has_replicated_batch(),
+            acks_all: !self.broker_knows_producer || !self.has_replicated_batch(),
         };
+
         self.next_sequence = self.next_sequence.plus(batch.count());
         self.cursor = batch.end_offset;
         self.in_flight.push_back(InFlight {
@@ -335,6 +342,7 @@ impl AppendMachine {
         if let Some(sent) = self.in_flight.back_mut() {
             sent.acks_all = true;
         }
+
         Ok(Send {
             acks_all: true,
             ..send
@@ -342,26 +350,24 @@ impl AppendMachine {
     }
 
     /// Call this before DeleteRecords raises the log start. Returns the offset for the request:
-    /// `wanted`, or less while the batches above the high watermark need a replicated batch in
+    /// `new_start`, or less while the batches above the high watermark need a replicated batch in
     /// front of them.
     #[doc(hidden)]
-    pub fn raise_start(&mut self, wanted: i64, high_watermark: i64) -> i64 {
-        if wanted < self.cursor {
-            return wanted.min(high_watermark.saturating_sub(1));
+    pub fn raise_start(&mut self, new_start: i64, high_watermark: i64) -> i64 {
+        if new_start < self.cursor {
+            return new_start.min(high_watermark.saturating_sub(1));
         }
-        self.own_from = self.own_from.max(wanted);
-        wanted
+        self.own_from = self.own_from.max(new_start);
+        new_start
     }
 
     /// The response to the batch that began at `first_offset`.
     pub fn answered(&mut self, first_offset: i64, response: Response) -> Effect {
-        let Some(at) = self
-            .in_flight
-            .iter()
-            .position(|sent| sent.span.first_offset == first_offset)
-        else {
+        let is_answered_batch = |sent: &InFlight| sent.span.first_offset == first_offset;
+        let Some(index) = self.in_flight.iter().position(is_answered_batch) else {
             return Effect::None;
         };
+
         match response {
             Response::Appended {
                 base_offset,
@@ -373,31 +379,39 @@ impl AppendMachine {
             Response::Appended {
                 repeated: false, ..
             } => {
-                if let Some(sent) = self.in_flight.get_mut(at) {
+                if let Some(sent) = self.in_flight.get_mut(index) {
                     sent.acknowledged = true;
                 }
                 self.acknowledge()
             }
             Response::Appended { repeated: true, .. } => {
-                self.handle_unexpected(at, ResumeCause::Repeated)
+                self.handle_unexpected(index, ResumeCause::Repeated)
             }
-            Response::Transient(code) => self.handle_unexpected(at, ResumeCause::Transient(code)),
+            Response::Transient(code) => {
+                self.handle_unexpected(index, ResumeCause::Transient(code))
+            }
             Response::Refused(code) => {
-                let span = self.in_flight.get(at).map(|sent| sent.span);
-                if let Some(joined) = span.filter(|span| span.batches > 1) {
-                    self.single_below = self.single_below.max(joined.end_offset);
-                } else if self.refused.is_none() {
-                    self.refused = Some(AppendFailure::Refused {
-                        offset: first_offset,
-                        code,
-                    });
-                }
-                self.handle_unexpected(at, ResumeCause::Transient(code))
+                self.remember_refusal(index, first_offset, code);
+                self.handle_unexpected(index, ResumeCause::Transient(code))
             }
             Response::Lost => {
-                self.left_behind = true;
-                self.handle_unexpected(at, ResumeCause::Lost)
+                self.may_have_late_requests = true;
+                self.handle_unexpected(index, ResumeCause::Lost)
             }
+        }
+    }
+
+    /// A refusal of a joined batch does not tell which of its batches is at fault, so they are
+    /// tried again one by one. Of the other refusals, the first one is reported.
+    fn remember_refusal(&mut self, index: usize, first_offset: i64, code: i16) {
+        let span = self.in_flight.get(index).map(|sent| sent.span);
+        if let Some(joined) = span.filter(|span| span.batches > 1) {
+            self.single_below = self.single_below.max(joined.end_offset);
+        } else if self.refused.is_none() {
+            self.refused = Some(AppendFailure::Refused {
+                offset: first_offset,
+                code,
+            });
         }
     }
 
@@ -429,6 +443,7 @@ impl AppendMachine {
         let Phase::ReadingProducer { leader_epoch } = self.phase else {
             return Effect::None;
         };
+
         self.phase = Phase::ReadingEnd {
             leader_epoch,
             entry,
@@ -442,42 +457,16 @@ impl AppendMachine {
             Phase::Settling {
                 last_end,
                 waiting: false,
-            } => {
-                if !self.left_behind || last_end == Some(end.log_end_offset) {
-                    self.left_behind = false;
-                    self.phase = Phase::ReadingProducer {
-                        leader_epoch: end.leader_epoch,
-                    };
-                    return Effect::ReadProducer;
-                }
-                self.phase = Phase::Settling {
-                    last_end: Some(end.log_end_offset),
-                    waiting: true,
-                };
-                self.wait(self.config.drain)
-            }
+            } => self.end_read_while_settling(last_end, end),
             Phase::ReadingEnd {
                 leader_epoch,
                 entry,
-            } => {
-                // After a change of leaders, or above the high watermark, the producer entry and
-                // the log end may belong to different logs.
-                if end.leader_epoch != leader_epoch || end.high_watermark < end.log_end_offset {
-                    return self.pause();
-                }
-                self.phase = Phase::Comparing {
-                    entry,
-                    end: end.log_end_offset,
-                };
-                Effect::Compare {
-                    log_end_offset: end.log_end_offset,
-                }
-            }
+            } => self.end_read_after_producer(leader_epoch, entry, end),
             Phase::Filling {
                 hole_end,
                 step,
-                ends,
-            } => self.end_read_while_filling(hole_end, step, ends, end),
+                ends_early,
+            } => self.end_read_while_filling(hole_end, step, ends_early, end),
             Phase::Idle
             | Phase::Draining
             | Phase::Pausing
@@ -488,6 +477,46 @@ impl AppendMachine {
         }
     }
 
+    /// Reads the producer next, unless a request that was left behind may still move the log end.
+    fn end_read_while_settling(&mut self, last_end: Option<i64>, end: EndRead) -> Effect {
+        let stands_still = last_end == Some(end.log_end_offset);
+        if self.may_have_late_requests && !stands_still {
+            self.phase = Phase::Settling {
+                last_end: Some(end.log_end_offset),
+                waiting: true,
+            };
+            return self.wait(self.config.drain);
+        }
+
+        self.may_have_late_requests = false;
+        self.phase = Phase::ReadingProducer {
+            leader_epoch: end.leader_epoch,
+        };
+        Effect::ReadProducer
+    }
+
+    /// Compares the logs next. `leader_epoch` is the epoch from before the read of `entry`.
+    fn end_read_after_producer(
+        &mut self,
+        leader_epoch: LeaderEpoch,
+        entry: Option<ProducerEntry>,
+        end: EndRead,
+    ) -> Effect {
+        // After a change of leaders, or above the high watermark, the producer entry and the log
+        // end may belong to different logs.
+        if end.leader_epoch != leader_epoch || end.high_watermark < end.log_end_offset {
+            return self.pause();
+        }
+
+        self.phase = Phase::Comparing {
+            entry,
+            end: end.log_end_offset,
+        };
+        Effect::Compare {
+            log_end_offset: end.log_end_offset,
+        }
+    }
+
     /// [`Effect::ReadProducer`] or [`Effect::ReadEnd`] could not be carried out.
     pub fn read_failed(&mut self) -> Effect {
         match self.phase {
@@ -495,7 +524,7 @@ impl AppendMachine {
                 self.pause()
             }
             Phase::Filling { .. } => {
-                self.left_behind = true;
+                self.may_have_late_requests = true;
                 self.resume_after_fill()
             }
             Phase::Idle
@@ -512,6 +541,7 @@ impl AppendMachine {
         if id != self.waits {
             return Effect::None;
         }
+
         match self.phase {
             Phase::Pausing => self.resume(),
             Phase::Settling {
@@ -527,15 +557,18 @@ impl AppendMachine {
             Phase::Filling {
                 hole_end,
                 step: FillStep::Silence,
-                ends,
+                ends_early,
             } => {
-                if ends {
-                    return self.filled_up_to(self.cursor, hole_end, ends);
+                if ends_early {
+                    return self.filled_up_to(self.cursor, hole_end, ends_early);
                 }
+
                 self.phase = Phase::Filling {
                     hole_end,
-                    step: FillStep::Checking { silent: true },
-                    ends,
+                    step: FillStep::Checking {
+                        after_silence: true,
+                    },
+                    ends_early,
                 };
                 Effect::ReadEnd
             }
@@ -555,24 +588,10 @@ impl AppendMachine {
         let Phase::Comparing { entry, end } = self.phase else {
             return Effect::None;
         };
+
         match comparison {
-            Comparison::Equal => {
-                self.known = entry.is_some();
-                self.confirmed = false;
-                self.epoch = entry.map_or(ProducerEpoch(0), |entry| entry.epoch);
-                self.last_timestamp = entry.map_or(0, |entry| entry.last_timestamp);
-                self.next_sequence = match entry {
-                    None => Sequence::of_offset(end),
-                    Some(entry) => entry.last_sequence.map_or(Sequence(0), |last| last.plus(1)),
-                };
-                self.fenced = false;
-                self.cursor = end;
-                self.acknowledged_end = end;
-                self.replicated_end = end;
-                self.own_from = end;
-                self.phase = Phase::Ready;
-                Effect::Ready { cursor: end }
-            }
+            Comparison::Equal => self.become_ready(entry, end),
+
             Comparison::Differs { reason, offset } => {
                 self.fail(AppendFailure::Differs { reason, offset })
             }
@@ -580,21 +599,43 @@ impl AppendMachine {
         }
     }
 
+    /// Continues at the log `end`, from the broker's `entry` for our producer.
+    fn become_ready(&mut self, entry: Option<ProducerEntry>, end: i64) -> Effect {
+        self.broker_knows_producer = entry.is_some();
+        self.epoch = entry.map_or(ProducerEpoch(0), |entry| entry.epoch);
+        self.last_timestamp = entry.map_or(0, |entry| entry.last_timestamp);
+        self.next_sequence = match entry {
+            None => Sequence::of_offset(end),
+            Some(entry) => entry.last_sequence.map_or(Sequence(0), |last| last.plus(1)),
+        };
+        self.is_sequence_confirmed = false;
+        self.has_fenced = false;
+
+        self.cursor = end;
+        self.acknowledged_end = end;
+        self.replicated_end = end;
+        self.own_from = end;
+
+        self.phase = Phase::Ready;
+        Effect::Ready { cursor: end }
+    }
+
     /// True if the broker knows our producer after any truncation.
     fn has_replicated_batch(&self) -> bool {
         self.replicated_end > self.own_from
     }
 
+    /// True if the broker may soon forget a producer whose last batch has this timestamp.
     fn is_old(&self, timestamp: i64, now_ms: i64) -> bool {
-        let half =
+        let half_expiration_ms =
             i64::try_from(self.config.producer_expiration.as_millis() / 2).unwrap_or(i64::MAX);
-        now_ms.saturating_sub(timestamp) > half
+        now_ms.saturating_sub(timestamp) > half_expiration_ms
     }
 
     /// Advances over the batches that are acknowledged in order. After a doubt, resumes once all
     /// responses have arrived.
     fn acknowledge(&mut self) -> Effect {
-        let before = self.acknowledged_end;
+        let previous_end = self.acknowledged_end;
         while let Some(first) = self.in_flight.front().filter(|sent| sent.acknowledged) {
             self.acknowledged_end = first.span.end_offset;
             if first.acks_all {
@@ -602,23 +643,25 @@ impl AppendMachine {
             }
             self.in_flight.pop_front();
         }
+
         if self.phase == Phase::Draining {
             return self.finish_draining();
         }
-        if self.acknowledged_end == before {
+        if self.acknowledged_end == previous_end {
             return Effect::None;
         }
-        self.known = true;
-        self.confirmed = true;
+
+        self.broker_knows_producer = true;
+        self.is_sequence_confirmed = true;
         self.attempts = 0;
         Effect::Acknowledged {
             end_offset: self.acknowledged_end,
         }
     }
 
-    /// The batch at index `at` had an unexpected outcome.
-    fn handle_unexpected(&mut self, at: usize, cause: ResumeCause) -> Effect {
-        let _ = self.in_flight.remove(at);
+    /// The batch at this index of `in_flight` had an unexpected outcome.
+    fn handle_unexpected(&mut self, index: usize, cause: ResumeCause) -> Effect {
+        let _ = self.in_flight.remove(index);
         self.begin_draining(cause);
         self.finish_draining()
     }
@@ -635,11 +678,12 @@ impl AppendMachine {
         if self.phase != Phase::Draining || self.in_flight.iter().any(|sent| !sent.acknowledged) {
             return Effect::None;
         }
+
         self.in_flight.clear();
         match self.refused.take() {
             // The refused batch may have followed a lost one. Then the log is read first; if the
             // batch is at fault, the broker refuses it again.
-            Some(failure) if !self.left_behind => self.fail(failure),
+            Some(failure) if !self.may_have_late_requests => self.fail(failure),
             Some(_) | None => self.pause(),
         }
     }

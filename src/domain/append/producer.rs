@@ -28,6 +28,7 @@ pub fn producer_id(owner: &str, partition: &TopicPartition, generation: i32) -> 
         &number,
         &generation,
     ];
+
     let hash = parts
         .concat()
         .iter()

@@ -13,6 +13,7 @@ impl AppendMachine {
         if attempt == 0 {
             return self.resume();
         }
+
         self.phase = Phase::Pausing;
         self.wait(self.doubled_pause(attempt - 1))
     }

@@ -62,8 +62,8 @@ impl Wait {
     /// Why the stop must go on without the new partitions; `None` while it waits. A single failed
     /// request proves nothing.
     pub fn is_over(self) -> Option<&'static str> {
-        let unheard = self.unheard.unwrap_or(Duration::MAX).min(self.lasted);
-        if unheard > SILENT || (self.failed_listings > 1 && unheard > UNHEARD) {
+        let silent_for = self.unheard.unwrap_or(Duration::MAX).min(self.lasted);
+        if silent_for > SILENT || (self.failed_listings > 1 && silent_for > UNHEARD) {
             Some("the source does not answer")
         } else if self.lasted > RECORDS {
             Some("the partitions did not become MIRRORING within a minute")

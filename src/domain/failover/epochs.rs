@@ -23,10 +23,10 @@ const UNSEEN: i32 = 4;
 /// No epoch rises by more. Each step is a record in the metadata log of the destination.
 const MOST_STEPS: i32 = 10_000;
 
-/// The steps of all partitions in one round of elections.
-const STEPS_OF_A_ROUND: usize = 100_000;
+/// The steps of all partitions whose elections are requested together.
+const STEPS_OF_A_REQUEST: usize = 100_000;
 
-/// The steps of one partition in one round.
+/// The steps of one partition in such a request.
 const STEPS_OF_AN_ELECTION: usize = 1_000;
 
 /// No election raises an epoch after this time.
@@ -96,17 +96,24 @@ impl Leadership {
     /// The next election on the way to the `needed` epoch and back to the first leader. Without
     /// `needed`, only the way back.
     pub fn next(&self, origin: &Origin, needed: Option<LeaderEpoch>) -> Option<Election> {
-        let leader = self.leader.filter(|_| self.has_brokers_of(origin))?;
-        let needed = needed.filter(|needed| self.obstacle(*needed).is_none());
-        let steps = needed.map_or(0, |needed| self.steps_to(needed));
+        let leader = self.leader?;
+        if !self.has_brokers_of(origin) {
+            return None;
+        }
+
+        let reachable = needed.filter(|needed| self.obstacle(*needed).is_none());
+        let steps = reachable.map_or(0, |needed| self.steps_to(needed));
         let may_lead = |id: &BrokerId| *id != leader && self.isr.contains(id);
         let (first, steps) = if may_lead(&origin.leader) {
             (origin.leader, steps)
+        } else if steps > 0 {
+            let follower = origin.replicas.iter().copied().find(may_lead)?;
+            // The election that gives the partition back is the last step.
+            (follower, steps.saturating_sub(1))
         } else {
-            let follower = origin.replicas.iter().copied().find(may_lead);
-            // The way back is the last step.
-            (follower.filter(|_| steps > 0)?, steps.saturating_sub(1))
+            return None;
         };
+
         let others = origin.replicas.iter().copied().filter(|id| *id != first);
         Some(Election {
             order: std::iter::once(first).chain(others).collect(),
@@ -116,11 +123,11 @@ impl Leadership {
 }
 
 impl Election {
-    /// How often a request names the partition, in a round of so many `elections`. A KRaft
+    /// How often a request names the partition, if so many `elections` go together. A KRaft
     /// controller decides all entries of a request from the state before it, so each entry raises
-    /// the epoch. A controller that counts them once needs more rounds.
+    /// the epoch. A controller that counts them once needs more requests.
     pub fn entries(&self, elections: usize) -> usize {
-        let share = STEPS_OF_A_ROUND.checked_div(elections).unwrap_or(1);
+        let share = STEPS_OF_A_REQUEST.checked_div(elections).unwrap_or(1);
         let steps = usize::try_from(self.steps).unwrap_or(1);
         steps.min(share).clamp(1, STEPS_OF_AN_ELECTION)
     }
@@ -132,11 +139,12 @@ pub fn to_record(
     recorded: &[LeaderEpoch],
     seen: impl Iterator<Item = LeaderEpoch>,
 ) -> Vec<LeaderEpoch> {
-    let known = |(index, seen): (usize, LeaderEpoch)| match seen.0 {
+    let seen_or_recorded = |(index, seen): (usize, LeaderEpoch)| match seen.0 {
         0.. => seen,
         _ => recorded.get(index).copied().unwrap_or(LeaderEpoch(0)),
     };
-    let mut epochs: Vec<_> = seen.enumerate().map(known).collect();
+    let mut epochs: Vec<_> = seen.enumerate().map(seen_or_recorded).collect();
+
     // A topic that has had no election needs no write.
     while epochs.last() == Some(&LeaderEpoch(0)) {
         epochs.pop();
@@ -157,12 +165,13 @@ pub fn of_consumer(
 
 /// A rough estimate of the time in which the epochs of partitions rise by these steps.
 pub fn time(steps: impl Iterator<Item = i32>) -> Duration {
-    let each = steps.filter(|steps| *steps > 0).map(|steps| {
+    let partition_times = steps.filter(|steps| *steps > 0).map(|steps| {
         Duration::from_micros(50).saturating_mul(steps.unsigned_abs().saturating_add(40))
     });
-    let all: Duration = each.sum();
-    let fixed = Duration::from_secs(u64::from(!all.is_zero()));
-    all.saturating_add(fixed).min(RAISING_LIMIT)
+    let total: Duration = partition_times.sum();
+
+    let overhead = Duration::from_secs(u64::from(!total.is_zero()));
+    total.saturating_add(overhead).min(RAISING_LIMIT)
 }
 
 #[cfg(test)]

@@ -41,15 +41,16 @@ impl StopTime {
         const WORK_OF_PARTITION: Duration = Duration::from_micros(500);
         // The stop gives up a silent source only at the end of a request.
         const LAST_REQUEST: Duration = Duration::from_secs(2);
+
         let work = WORK_OF_PARTITION.saturating_mul(u32::try_from(partitions).unwrap_or(u32::MAX));
         // The listing and the last round of groups wait for a new connection, also if the source
         // has refused the last one.
-        let always = long_poll
+        let common_time = long_poll
             .saturating_add(LISTING_WAIT + GROUPS_WAIT + WORK)
             .saturating_add(work);
         Self {
-            refused: always.saturating_add(REFUSED),
-            silent: always.saturating_add(SILENT + LAST_REQUEST + VERDICT_WAIT),
+            refused: common_time.saturating_add(REFUSED),
+            silent: common_time.saturating_add(SILENT + LAST_REQUEST + VERDICT_WAIT),
         }
     }
 }
@@ -130,13 +131,13 @@ impl Count {
 }
 
 impl Sum for Count {
-    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(Self::exactly(0), |sum, one| Self {
-            least: sum.least.saturating_add(one.least),
-            most: sum
-                .most
-                .zip(one.most)
-                .map(|(sum, one)| sum.saturating_add(one)),
+    fn sum<I: Iterator<Item = Self>>(counts: I) -> Self {
+        counts.fold(Self::exactly(0), |sum, count| {
+            let upper_bounds = sum.most.zip(count.most);
+            Self {
+                least: sum.least.saturating_add(count.least),
+                most: upper_bounds.map(|(left, right)| left.saturating_add(right)),
+            }
         })
     }
 }
@@ -208,49 +209,55 @@ impl Tail {
     pub fn see(&mut self, batch: &Batch) {
         if let Some(aborts) = batch.aborts {
             let ended = self.undecided.remove(&batch.producer_id);
-            if let Some(ended) = ended.filter(|_| !aborts) {
+            if !aborts && let Some(ended) = ended {
                 self.count(ended.records, ended.start_offset, ended.first_timestamp_ms);
             }
             return;
         }
+
         let Some((offset, timestamp_ms)) = batch.first else {
             return;
         };
         if !batch.transactional {
             return self.count(batch.records, offset, timestamp_ms);
         }
-        let open = self.undecided.entry(batch.producer_id);
-        let open = open.or_insert(Undecided {
-            records: 0,
-            start_offset: offset,
-            first_timestamp_ms: timestamp_ms,
-        });
-        open.records = open.records.saturating_add(batch.records);
+
+        let transaction = self
+            .undecided
+            .entry(batch.producer_id)
+            .or_insert(Undecided {
+                records: 0,
+                start_offset: offset,
+                first_timestamp_ms: timestamp_ms,
+            });
+        transaction.records = transaction.records.saturating_add(batch.records);
     }
 
     fn count(&mut self, records: i64, offset: i64, timestamp_ms: i64) {
         self.records = self.records.saturating_add(records);
         if offset >= self.last_stable_offset && timestamp_ms >= 0 {
-            let known = self.waiting_since_ms.unwrap_or(timestamp_ms);
-            self.waiting_since_ms = Some(known.min(timestamp_ms));
+            let oldest_ms = self.waiting_since_ms.unwrap_or(timestamp_ms);
+            self.waiting_since_ms = Some(oldest_ms.min(timestamp_ms));
         }
     }
 
     /// The result at the high watermark. Transactions without an end are open.
     pub fn end(self) -> Loss {
-        let open = self.undecided.into_iter();
-        let mut open: Vec<Open> = open
-            .map(|(producer_id, open)| Open {
+        let mut transactions: Vec<Open> = self
+            .undecided
+            .into_iter()
+            .map(|(producer_id, undecided)| Open {
                 producer_id,
-                start_offset: open.start_offset,
-                records: Some(open.records),
+                start_offset: undecided.start_offset,
+                records: Some(undecided.records),
             })
             .collect();
-        open.sort_by_key(|one| one.start_offset);
+        transactions.sort_by_key(|transaction| transaction.start_offset);
+
         Loss {
             records: Count::exactly(self.records),
             waiting_since_ms: self.waiting_since_ms,
-            open: Some(open),
+            open: Some(transactions),
         }
     }
 }

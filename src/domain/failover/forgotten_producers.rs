@@ -26,11 +26,12 @@ const CLOCK_SKEW_MS: i64 = 60_000;
 const NAMED_PRODUCERS: usize = 5;
 
 /// The watch at `now_ms`. This process has run it for `watched`, by a clock that nobody can set.
-pub fn aged(known: Option<&SourceWatch>, now_ms: i64, watched: Duration) -> SourceWatch {
-    let mut watch = known.cloned().unwrap_or_default();
-    if known.is_none() || watch.began_ms > now_ms.saturating_add(CLOCK_SKEW_MS) {
+pub fn aged(recorded: Option<&SourceWatch>, now_ms: i64, watched: Duration) -> SourceWatch {
+    let mut watch = recorded.cloned().unwrap_or_default();
+    if recorded.is_none() || watch.began_ms > now_ms.saturating_add(CLOCK_SKEW_MS) {
         watch.began_ms = now_ms.max(0);
     }
+
     let age_ms = u64::try_from(now_ms.saturating_sub(watch.began_ms)).unwrap_or(0);
     if watched.max(Duration::from_millis(age_ms)) >= DAY {
         return watch.ended();
@@ -46,9 +47,11 @@ pub fn listed(watch: &mut SourceWatch, topic_id: TopicId, partitions: usize) {
         watch.partitions.clear();
     }
     watch.topic_id = topic_id;
-    let new = WatchedPartition::at(if is_first { -1 } else { 0 });
+
+    // At the first listing the baseline is still unknown (-1). A later partition begins at 0.
+    let added = WatchedPartition::at(if is_first { -1 } else { 0 });
     let count = partitions.max(watch.partitions.len());
-    watch.partitions.resize(count, new);
+    watch.partitions.resize(count, added);
 }
 
 /// The source topic is deleted, and its records with it. The watch goes on: a producer can create
@@ -82,24 +85,27 @@ pub enum Successor {
 }
 
 impl Successor {
-    /// `newest` is the newest round in both state topics. `state` is the partition in the state
+    /// `newest` is the newest turn in both state topics. `state` is the partition in the state
     /// topic of the source.
     pub fn of(newest: Option<Fact>, state: Option<&PartitionValue>) -> Self {
         let Some(Fact { history, author }) = newest else {
             return Self::Unseen;
         };
+
         match (author, history.log_end, state) {
             (Author::Another, None, _) => Self::HasReturned,
             (Author::Itself | Author::Another, ..) => Self::Unseen,
-            // A partition without a round of its own has this stand-in.
+            // A partition without a turn of its own has this stand-in.
             (Author::Reverse, Some(0), _) if history.round == 1 => Self::Unseen,
             (Author::Reverse, Some(_), _) => Self::HasReturned,
             (Author::Reverse, None, Some(value)) if value.state == PartitionState::Mirroring => {
                 Self::Mirrors
             }
             (Author::Reverse, None, _) => {
-                let differs = state.and_then(|value| value.divergence);
-                let differs_at = differs.map(|found| found.offset).filter(|at| *at >= 0);
+                let divergence = state.and_then(|value| value.divergence);
+                let differs_at = divergence
+                    .map(|divergence| divergence.offset)
+                    .filter(|offset| *offset >= 0);
                 Self::Stands(differs_at.unwrap_or(history.copied_end))
             }
         }
@@ -124,25 +130,28 @@ impl Look {
     /// The look at a log that ends at `end`. `tail_start` is the end of the copy, if the source was
     /// silent at the stop.
     pub fn new(
-        known: WatchedPartition,
+        watched: WatchedPartition,
         end: i64,
         successor: Successor,
         tail_start: Option<i64>,
     ) -> Self {
-        let is_old_tail = known.end < 0;
-        let is_cut = end <= known.first_offset;
+        let is_old_tail = watched.end < 0;
+        // A log that ends at or below the first counted record has lost the counted records.
+        let is_cut = end <= watched.first_offset;
         let kept = if is_cut {
             WatchedPartition::at(end)
         } else {
-            WatchedPartition { end, ..known }
+            WatchedPartition { end, ..watched }
         };
+
         let (next, start) = match successor {
             Successor::Unseen if is_old_tail => (kept, tail_start.unwrap_or(end)),
             _ if is_old_tail => (kept, end),
-            Successor::HasReturned => (WatchedPartition::at(known.end.min(end)), end),
-            Successor::Stands(equal_end) => (kept, known.end.max(equal_end)),
-            Successor::Unseen | Successor::Mirrors => (kept, known.end),
+            Successor::HasReturned => (WatchedPartition::at(watched.end.min(end)), end),
+            Successor::Stands(equal_end) => (kept, watched.end.max(equal_end)),
+            Successor::Unseen | Successor::Mirrors => (kept, watched.end),
         };
+
         Self {
             next,
             range: start.min(end)..end,
@@ -164,11 +173,15 @@ impl Look {
             // another writer below the last copy.
             return WatchedPartition::at(self.range.start);
         }
+
         let mut next = self.next;
         if sample.first_counted.is_some_and(is_of_truemirror) {
             next = WatchedPartition::at(next.end);
         }
-        if let Some(first) = sample.late().next().filter(|_| !self.is_old_tail) {
+
+        if !self.is_old_tail
+            && let Some(first) = sample.late().next()
+        {
             if next.records == 0 {
                 next.first_offset = first.first_offset;
             }
@@ -202,19 +215,20 @@ pub struct Sample {
 impl Sample {
     /// The batches with records of other writers than truemirror.
     pub fn late(&self) -> impl Iterator<Item = &Written> {
-        let all = self.head.iter().chain(&self.tail);
-        all.filter(|batch| batch.records > 0 && !is_of_truemirror(batch.producer_id))
+        let batches = self.head.iter().chain(&self.tail);
+        batches.filter(|batch| batch.records > 0 && !is_of_truemirror(batch.producer_id))
     }
 
     /// The records of other writers. Unread offsets count, unless a copy borders on them.
     pub fn records(&self) -> i64 {
-        let read = self.late().map(|batch| batch.records);
-        let read = read.fold(0, i64::saturating_add);
+        let counts = self.late().map(|batch| batch.records);
+        let read_records = counts.fold(0, i64::saturating_add);
+
         let mut borders = self.head.last().into_iter().chain(self.tail.first());
-        if read == 0 || borders.any(|batch| is_of_truemirror(batch.producer_id)) {
-            return read;
+        if read_records == 0 || borders.any(|batch| is_of_truemirror(batch.producer_id)) {
+            return read_records;
         }
-        read.saturating_add(self.unread)
+        read_records.saturating_add(self.unread)
     }
 }
 
@@ -223,14 +237,16 @@ impl Sample {
 pub fn add_producers(watch: &mut SourceWatch, sample: &Sample) -> Vec<ProducerId> {
     let mut unnamed = Vec::new();
     for batch in sample.late().filter(|batch| batch.producer_id.0 >= 0) {
-        let is_it = |known: &LateProducer| known.producer_id == batch.producer_id;
-        if !watch.producers.iter().any(is_it) && watch.producers.len() < NAMED_PRODUCERS {
+        let wrote_batch = |producer: &LateProducer| producer.producer_id == batch.producer_id;
+        if !watch.producers.iter().any(wrote_batch) && watch.producers.len() < NAMED_PRODUCERS {
             watch.producers.push(LateProducer {
                 producer_id: batch.producer_id,
                 transactional_id: None,
             });
         }
-        let lacks_name = |known: &LateProducer| is_it(known) && known.transactional_id.is_none();
+
+        let lacks_name =
+            |producer: &LateProducer| wrote_batch(producer) && producer.transactional_id.is_none();
         if batch.transactional
             && watch.producers.iter().any(lacks_name)
             && !unnamed.contains(&batch.producer_id)
@@ -238,6 +254,7 @@ pub fn add_producers(watch: &mut SourceWatch, sample: &Sample) -> Vec<ProducerId
             unnamed.push(batch.producer_id);
         }
     }
+
     unnamed
 }
 

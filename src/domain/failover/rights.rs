@@ -27,23 +27,32 @@ fn covers(rule: &AclRule, name: &str) -> bool {
     }
 }
 
+/// True if the ACL is about this operation, or about all operations.
+fn is_about(rule: &AclRule, operation: Operation) -> bool {
+    rule.operation == operation || rule.operation == Operation::All
+}
+
 impl<'r> Rights<'r> {
     pub fn new(rules: impl IntoIterator<Item = &'r AclRule>) -> Self {
-        let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut by_key: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for rule in rules {
-            let name = Some(&*rule.resource_name)
-                .filter(|name| rule.pattern_type == PatternType::Literal && *name != "*");
-            all.entry((&*rule.principal, name.unwrap_or_default()))
+            let is_literal =
+                rule.pattern_type == PatternType::Literal && &*rule.resource_name != "*";
+            let name = if is_literal { &*rule.resource_name } else { "" };
+            by_key
+                .entry((&*rule.principal, name))
                 .or_default()
                 .push(rule);
         }
-        Self(all)
+        Self(by_key)
     }
 
+    /// True if an ACL allows the operation on the resource, and no ACL denies it for all hosts.
     pub fn allows(
         &self,
         principal: &str,
-        (kind, name): (ResourceType, &str),
+        kind: ResourceType,
+        name: &str,
         operation: Operation,
     ) -> bool {
         let keys = [
@@ -52,16 +61,15 @@ impl<'r> Rights<'r> {
             (EVERYBODY, name),
             (EVERYBODY, ""),
         ];
-        let rules = keys.iter().filter_map(|key| self.0.get(key)).flatten();
-        let mut rules = rules.filter(|rule| {
-            rule.resource_type == kind
-                && covers(rule, name)
-                && [operation, Operation::All].contains(&rule.operation)
+        let candidates = keys.iter().filter_map(|key| self.0.get(key)).flatten();
+        let mut rules = candidates.filter(|rule| {
+            rule.resource_type == kind && covers(rule, name) && is_about(rule, operation)
         });
-        rules
+
+        let is_allowed = rules
             .clone()
-            .any(|rule| rule.permission == Permission::Allow)
-            && !rules.any(|rule| rule.permission == Permission::Deny && &*rule.host == "*")
+            .any(|rule| rule.permission == Permission::Allow);
+        is_allowed && !rules.any(|rule| rule.permission == Permission::Deny && &*rule.host == "*")
     }
 
     /// True if any ACL is about the resource. Otherwise `allow.everyone.if.no.acl.found` decides.
@@ -79,53 +87,66 @@ impl<'r> Rights<'r> {
         destination: Option<&Self>,
         topics: &BTreeSet<Arc<str>>,
     ) -> BTreeMap<Arc<str>, Client> {
+        let is_refused_there = |grant: &AclRule, name: &str| {
+            destination.is_some_and(|rights| !rights.honours(grant, name))
+        };
         let mut clients: BTreeMap<Arc<str>, Client> = BTreeMap::new();
-        for (kind, operation) in [
-            (ResourceType::Topic, Operation::Read),
-            (ResourceType::Topic, Operation::Write),
-            (ResourceType::Group, Operation::Read),
-            (ResourceType::TransactionalId, Operation::Write),
-        ] {
-            let fits = |rule: &&&AclRule| {
-                (rule.resource_type, rule.permission) == (kind, Permission::Allow)
-                    && [operation, Operation::All].contains(&rule.operation)
-            };
-            for rule in self.0.values().flatten().filter(fits) {
-                let principal = &rule.principal;
-                let name = &rule.resource_name;
-                let has = |name: &str| self.allows(principal, (kind, name), operation);
-                let lacks = |name: &str| {
-                    destination
-                        .is_some_and(|there| !there.allows(principal, (kind, name), operation))
-                };
-                let missing = AclRule {
-                    operation,
-                    ..AclRule::clone(rule)
-                };
-                if kind == ResourceType::Topic {
-                    // `*` sorts in front of each name of a topic.
-                    for topic in topics
-                        .range(Arc::clone(name)..)
-                        .take_while(|topic| covers(rule, topic))
-                        .filter(|topic| has(topic))
-                    {
-                        let client = clients.entry(Arc::clone(principal)).or_default();
-                        client.topics.insert(Arc::clone(topic));
-                        if lacks(topic) {
-                            client.missing.insert(missing.clone());
-                            client.refused.insert(Arc::clone(topic));
-                        }
-                    }
-                } else if let Some(client) = clients
-                    .get_mut(principal)
-                    .filter(|_| has(name) && lacks(name))
-                {
-                    client.missing.insert(missing);
-                    client.refused.clone_from(&client.topics);
+
+        // A principal is a client if it may read or write one of the topics.
+        let reads = self.grants(ResourceType::Topic, Operation::Read);
+        let writes = self.grants(ResourceType::Topic, Operation::Write);
+        for grant in reads.chain(writes) {
+            // `*` sorts in front of each name of a topic.
+            let granted_topics = topics
+                .range(Arc::clone(&grant.resource_name)..)
+                .take_while(|topic| covers(&grant, topic))
+                .filter(|topic| self.honours(&grant, topic));
+            for topic in granted_topics {
+                let client = clients.entry(Arc::clone(&grant.principal)).or_default();
+                client.topics.insert(Arc::clone(topic));
+                if is_refused_there(&grant, topic) {
+                    client.missing.insert(grant.clone());
+                    client.refused.insert(Arc::clone(topic));
                 }
             }
         }
+
+        // A client that lacks a group or a transactional id counts as refused in all of its topics.
+        let groups = self.grants(ResourceType::Group, Operation::Read);
+        let transactions = self.grants(ResourceType::TransactionalId, Operation::Write);
+        for grant in groups.chain(transactions) {
+            let Some(client) = clients.get_mut(&grant.principal) else {
+                continue;
+            };
+            let name = &grant.resource_name;
+            if self.honours(&grant, name) && is_refused_there(&grant, name) {
+                client.missing.insert(grant);
+                client.refused.clone_from(&client.topics);
+            }
+        }
+
         clients
+    }
+
+    /// The ACLs that allow `operation` on this kind of resource, each narrowed to that operation.
+    fn grants(&self, kind: ResourceType, operation: Operation) -> impl Iterator<Item = AclRule> {
+        self.0
+            .values()
+            .flatten()
+            .filter(move |rule| {
+                rule.resource_type == kind
+                    && rule.permission == Permission::Allow
+                    && is_about(rule, operation)
+            })
+            .map(move |rule| AclRule {
+                operation,
+                ..AclRule::clone(rule)
+            })
+    }
+
+    /// True if these rights allow the principal and operation of `grant` on the resource `name`.
+    fn honours(&self, grant: &AclRule, name: &str) -> bool {
+        self.allows(&grant.principal, grant.resource_type, name, grant.operation)
     }
 }
 

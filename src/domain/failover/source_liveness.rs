@@ -47,20 +47,20 @@ impl Silence {
     /// True if the stop must go on without the source. One dead broker is not enough: its
     /// partitions get another leader.
     pub fn is_gone(&self) -> bool {
-        let cluster = self
+        let is_cluster_gone = self
             .cluster
-            .is_some_and(|since| since.min(self.partition) > self.patience());
-        cluster || self.partition > self.long_poll + RECORDS
+            .is_some_and(|silent_for| silent_for.min(self.partition) > self.silence_limit());
+        is_cluster_gone || self.partition > self.long_poll + RECORDS
     }
 
     /// The same for a source that [is known to be dead](is_known_dead): its silence before the stop
     /// counts too.
     #[doc(hidden)]
     pub fn is_still_gone(&self) -> bool {
-        self.cluster > Some(self.patience()) || self.is_gone()
+        self.cluster > Some(self.silence_limit()) || self.is_gone()
     }
 
-    fn patience(&self) -> Duration {
+    fn silence_limit(&self) -> Duration {
         self.long_poll + if self.refused { REFUSED } else { SILENT }
     }
 }

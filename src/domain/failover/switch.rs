@@ -26,8 +26,9 @@ const QUIET: Duration = Duration::from_secs(3);
 /// appended.
 const SETTLE: Duration = Duration::from_millis(250);
 
-/// The time for the owners to record their rounds. The owner of an earlier version never does.
-const RECORD: Duration = Duration::from_secs(5);
+/// The time for the owners to record the ends of their copies. The owner of an earlier version
+/// never does.
+const RECORDING_TIME: Duration = Duration::from_secs(5);
 
 /// The ends of one partition. All are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,38 +88,55 @@ pub struct Progress {
     fence: bool,
     timeout: Duration,
     is_fenced: bool,
-    /// The ends that the next ones are compared with, and since when they are known.
-    before: Option<(Duration, Logs)>,
+    baseline: Option<Baseline>,
     heard_at: Duration,
-    /// The switch waits for the recorded rounds until this time.
-    awaits_rounds_until: Option<Duration>,
+    /// The switch waits for the recorded ends of the copies until this time.
+    awaits_recorded_ends_until: Option<Duration>,
     reason: Option<String>,
 }
 
-/// The first partition that `fits`, and the number of the others.
-fn first(logs: &Logs, fits: impl Fn(&TopicPartition, &Ends) -> bool) -> Option<(String, &Ends)> {
-    let mut found = logs.iter().filter(|(name, ends)| fits(name, ends));
-    let (name, ends) = found.next()?;
-    let names = match found.count() {
-        0 => name.to_string(),
-        more => format!("{name} (and {more} more)"),
-    };
-    Some((names, ends))
+/// The ends that later ends are compared with.
+#[derive(Debug)]
+struct Baseline {
+    known_since: Duration,
+    logs: Logs,
 }
 
-fn undecided((names, ends): (String, &Ends)) -> String {
-    format!(
-        "{names} has an open transaction or unreplicated records at the source from offset {}; \
-         end the transaction, or wait for its transaction.timeout.ms",
-        ends.stable
-    )
+/// The partitions for which a switch waits.
+struct Laggards<'l> {
+    /// The name of the first partition, and the number of the others.
+    names: String,
+    /// The ends of the first partition.
+    ends: &'l Ends,
 }
 
-fn unequal((names, ends): (String, &Ends)) -> String {
-    format!(
-        "the copy of {names} ends at offset {}, the source at {}",
-        ends.copied, ends.end
-    )
+impl<'l> Laggards<'l> {
+    fn find(logs: &'l Logs, lags: impl Fn(&TopicPartition, &Ends) -> bool) -> Option<Self> {
+        let mut lagging = logs.iter().filter(|(name, ends)| lags(name, ends));
+        let (name, ends) = lagging.next()?;
+        let names = match lagging.count() {
+            0 => name.to_string(),
+            more => format!("{name} (and {more} more)"),
+        };
+        Some(Self { names, ends })
+    }
+
+    fn undecided_reason(&self) -> String {
+        let Self { names, ends } = self;
+        format!(
+            "{names} has an open transaction or unreplicated records at the source from offset {}; \
+             end the transaction, or wait for its transaction.timeout.ms",
+            ends.stable
+        )
+    }
+
+    fn unequal_reason(&self) -> String {
+        let Self { names, ends } = self;
+        format!(
+            "the copy of {names} ends at offset {}, the source at {}",
+            ends.copied, ends.end
+        )
+    }
 }
 
 impl Progress {
@@ -129,9 +147,9 @@ impl Progress {
             fence: options.fence,
             timeout: options.timeout,
             is_fenced: false,
-            before: None,
+            baseline: None,
             heard_at: now,
-            awaits_rounds_until: None,
+            awaits_recorded_ends_until: None,
             reason: None,
         }
     }
@@ -156,10 +174,12 @@ impl Progress {
         ))
     }
 
+    /// Takes the result of the last task, and returns the next task.
     pub fn on(&mut self, event: Event, now: Duration) -> Task {
         if !matches!(event, Event::Silent(_)) {
             self.heard_at = now;
         }
+
         let task = match event {
             Event::Obstacle(reason) => return Task::GiveUp(reason),
             Event::Silent(reason) if now.saturating_sub(self.heard_at) >= SILENT => {
@@ -176,18 +196,18 @@ impl Progress {
             Event::Read { asked_at, logs } => self.compare(asked_at, logs, now),
             Event::Allowed => {
                 self.step = SwitchStep::Quiet;
-                self.before = None;
+                self.baseline = None;
                 if self.fence { Task::Fence } else { Task::Read }
             }
             Event::Fenced => {
                 self.is_fenced = true;
-                self.before = None;
+                self.baseline = None;
                 Task::Read
             }
             Event::Added => {
                 self.step = self.step.min(SwitchStep::Quiet);
                 self.is_fenced = false;
-                self.before = None;
+                self.baseline = None;
                 Task::Read
             }
             Event::Committed => {
@@ -196,6 +216,7 @@ impl Progress {
                 Task::Read
             }
         };
+
         match task {
             Task::GiveUp(_) => task,
             _ if now >= self.timeout => self.timed_out(),
@@ -208,73 +229,115 @@ impl Progress {
         Task::ReadLater
     }
 
+    /// The first ends that were read become the baseline.
+    fn baseline(&mut self, logs: &Logs, now: Duration) -> &Baseline {
+        self.baseline.get_or_insert_with(|| Baseline {
+            known_since: now,
+            logs: logs.clone(),
+        })
+    }
+
     /// A busy source always has young transactions and some lag. So only the records at the start
     /// of the check count.
     fn check(&mut self, asked_at: Duration, logs: &Logs, now: Duration) -> Task {
-        let (since, before) = &*self.before.get_or_insert_with(|| (now, logs.clone()));
-        let is_late = asked_at.saturating_sub(*since) >= CATCH_UP;
-        let goal = |name: &TopicPartition| before.get(name).map_or(0, |ends| ends.end);
-        let open = first(logs, |name, ends| ends.stable < goal(name)).map(undecided);
-        let lags = || {
-            let found = first(logs, |name, ends| ends.copied < goal(name))?;
-            Some(format!("the lag is too large: {}", unequal(found)))
-        };
-        match open.or_else(lags) {
-            Some(reason) if is_late => Task::GiveUp(reason),
-            Some(reason) => self.wait(reason),
-            None => {
-                self.reason = None;
-                Task::CheckRights
+        let baseline = self.baseline(logs, now);
+        let is_late = asked_at.saturating_sub(baseline.known_since) >= CATCH_UP;
+        let goal = |name: &TopicPartition| baseline.logs.get(name).map_or(0, |ends| ends.end);
+
+        let undecided = Laggards::find(logs, |name, ends| ends.stable < goal(name));
+        let uncopied = Laggards::find(logs, |name, ends| ends.copied < goal(name));
+        let reason = match (undecided, uncopied) {
+            (Some(undecided), _) => undecided.undecided_reason(),
+            (None, Some(uncopied)) => {
+                format!("the lag is too large: {}", uncopied.unequal_reason())
             }
+            (None, None) => {
+                self.reason = None;
+                return Task::CheckRights;
+            }
+        };
+
+        if is_late {
+            Task::GiveUp(reason)
+        } else {
+            self.wait(reason)
         }
     }
 
+    /// Goes from `Quiet` towards the stop, as far as these ends allow.
     fn compare(&mut self, asked_at: Duration, logs: Logs, now: Duration) -> Task {
-        let (since, before) = &*self.before.get_or_insert_with(|| (now, logs.clone()));
-        let still_for = asked_at.saturating_sub(*since);
+        let baseline = self.baseline(&logs, now);
+        let still_for = asked_at.saturating_sub(baseline.known_since);
         let has_moved = |name: &TopicPartition, ends: &Ends| {
-            before.get(name).is_none_or(|old| old.end != ends.end)
+            baseline
+                .logs
+                .get(name)
+                .is_none_or(|old| old.end != ends.end)
         };
-        if let Some((names, _)) = first(&logs, has_moved) {
-            self.step = SwitchStep::Quiet;
-            self.before = Some((now, logs));
-            self.awaits_rounds_until = None;
-            let remedy = match self.fence {
-                true => "the write fence does not stop super users",
-                false => "stop its producers, or add --fence",
-            };
-            return self.wait(format!(
-                "the source still gets records in {names}; {remedy}"
-            ));
+        if let Some(Laggards { names, .. }) = Laggards::find(&logs, has_moved) {
+            return self.restart_quiet(&names, logs, now);
         }
-        if let Some(open) = first(&logs, |_, ends| ends.stable < ends.end) {
+
+        if let Some(undecided) = Laggards::find(&logs, |_, ends| ends.stable < ends.end) {
             self.step = SwitchStep::Quiet;
-            return self.wait(undecided(open));
+            return self.wait(undecided.undecided_reason());
         }
-        let needed = if self.fence { SETTLE } else { QUIET };
-        if still_for < needed {
+
+        let quiet_time = if self.fence { SETTLE } else { QUIET };
+        if still_for < quiet_time {
             self.step = SwitchStep::Quiet;
             return Task::ReadLater;
         }
+
         // The copy may end with the control record of an earlier stop.
         let differs = |ends: &Ends| !(ends.end..=ends.end.saturating_add(1)).contains(&ends.copied);
-        if let Some(found) = first(&logs, |_, ends| differs(ends)) {
+        if let Some(unequal) = Laggards::find(&logs, |_, ends| differs(ends)) {
             self.step = SwitchStep::Records;
-            return self.wait(unequal(found));
+            return self.wait(unequal.unequal_reason());
         }
-        let lags = |ends: &Ends| ends.recorded.is_some_and(|recorded| recorded < ends.end);
-        let unrecorded = first(&logs, |_, ends| lags(ends))
-            .map(|(names, _)| format!("the owner of {names} has not recorded the end of the copy"));
-        if unrecorded.is_some() && self.awaits_rounds(now) {
+
+        self.copy_commits_or_stop(&logs, now)
+    }
+
+    /// The partitions with these `names` have got records, so the wait for quiet begins again.
+    fn restart_quiet(&mut self, names: &str, logs: Logs, now: Duration) -> Task {
+        self.step = SwitchStep::Quiet;
+        self.baseline = Some(Baseline {
+            known_since: now,
+            logs,
+        });
+        self.awaits_recorded_ends_until = None;
+
+        let remedy = if self.fence {
+            "the write fence does not stop super users"
+        } else {
+            "stop its producers, or add --fence"
+        };
+        self.wait(format!(
+            "the source still gets records in {names}; {remedy}"
+        ))
+    }
+
+    /// The source is quiet, and the copy has every record. The stop follows only in `Compare`, when
+    /// the commits were copied and no end has moved since.
+    fn copy_commits_or_stop(&mut self, logs: &Logs, now: Duration) -> Task {
+        let is_unrecorded = |ends: &Ends| ends.recorded.is_some_and(|recorded| recorded < ends.end);
+        let unrecorded = Laggards::find(logs, |_, ends| is_unrecorded(ends)).map(|laggards| {
+            let names = laggards.names;
+            format!("the owner of {names} has not recorded the end of the copy")
+        });
+        if unrecorded.is_some() && self.awaits_recorded_ends(now) {
             // Groups can commit during the wait.
             self.step = SwitchStep::Commits;
             self.reason = unrecorded;
             return Task::ReadLater;
         }
+
         if self.step == SwitchStep::Compare {
             self.reason = unrecorded;
             return Task::Stop;
         }
+
         if self.step != SwitchStep::Commits {
             self.reason = None;
         }
@@ -285,13 +348,15 @@ impl Progress {
     /// The way back needs the end of each copy. If an owner and the source die at the stop, only
     /// the state topic has this end. The wait begins after the first copy of the commits: most
     /// owners have recorded their ends by then.
-    fn awaits_rounds(&mut self, now: Duration) -> bool {
+    fn awaits_recorded_ends(&mut self, now: Duration) -> bool {
         if self.step == SwitchStep::Compare {
             // This wait must not make the switch give up.
-            let patience = RECORD.min(self.timeout.saturating_sub(now) / 2);
-            self.awaits_rounds_until.get_or_insert(now + patience);
+            let longest_wait = RECORDING_TIME.min(self.timeout.saturating_sub(now) / 2);
+            self.awaits_recorded_ends_until
+                .get_or_insert(now + longest_wait);
         }
-        self.awaits_rounds_until.is_some_and(|until| now < until)
+        self.awaits_recorded_ends_until
+            .is_some_and(|until| now < until)
     }
 }
 

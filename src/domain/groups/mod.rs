@@ -23,12 +23,14 @@ pub enum GroupKind {
 
 /// The kind by the fields of ListGroups. Brokers before 3.8 leave out `group_type`.
 pub fn group_kind(protocol_type: &str, group_type: &str) -> GroupKind {
-    let is = |name: &str| group_type.eq_ignore_ascii_case(name);
+    let has_type = |name: &str| group_type.eq_ignore_ascii_case(name);
+    let is_classic = group_type.is_empty() || has_type("classic");
     // A group without members, only with committed offsets, has no protocol.
     let consumes = matches!(protocol_type, "consumer" | "");
-    if is("consumer") || is("streams") || ((group_type.is_empty() || is("classic")) && consumes) {
+
+    if has_type("consumer") || has_type("streams") || (is_classic && consumes) {
         GroupKind::Consumer
-    } else if is("share") {
+    } else if has_type("share") {
         GroupKind::Share
     } else {
         GroupKind::Other
@@ -52,24 +54,24 @@ pub enum OffsetVerdict {
     Ahead,
 }
 
-/// Decides about an offset that a group committed at the source. `here` is the group's offset at
-/// the destination, and `ours` is an offset there that truemirror may lower. `log` is the
+/// Decides about the offset that a group committed at the `source`. `destination` is the group's
+/// offset there, and `own_commit` is an offset there that truemirror may lower. `log` is the
 /// destination log from its start to its high watermark. An offset within it, or at its end, causes
 /// neither a reset nor a negative lag.
 pub fn offset_verdict(
     source: i64,
-    here: Option<i64>,
-    ours: Option<i64>,
+    destination: Option<i64>,
+    own_commit: Option<i64>,
     log: &RangeInclusive<i64>,
 ) -> OffsetVerdict {
     let offset = source.min(*log.end()).max(*log.start());
-    match here {
-        Some(here) if here == offset => OffsetVerdict::Equal,
-        // Our own commit follows a reset at the source. No client has read up to an offset behind
-        // the end of the log.
-        Some(here) if here > offset && here <= *log.end() && ours != Some(here) => {
-            OffsetVerdict::Ahead
-        }
+
+    // A higher offset stays only if a client has read up to it. Our own commit follows a reset at
+    // the source, and no client has read up to an offset behind the end of the log.
+    let is_of_client = |committed: i64| committed <= *log.end() && own_commit != Some(committed);
+    match destination {
+        Some(committed) if committed == offset => OffsetVerdict::Equal,
+        Some(committed) if committed > offset && is_of_client(committed) => OffsetVerdict::Ahead,
         _ => OffsetVerdict::Commit {
             offset,
             exact: offset == source,
@@ -77,24 +79,29 @@ pub fn offset_verdict(
     }
 }
 
-/// The changes of a group's configs `here`, at the destination. Of the keys that the source does
-/// not have, only `copied` keys are removed.
-pub fn config_changes(source: &Values, here: &Values, copied: &BTreeSet<Arc<str>>) -> Vec<Wanted> {
-    let set = source
+/// The changes of a group's configs at the destination. Of the keys that the source does not have,
+/// only `copied` keys are removed.
+pub fn config_changes(
+    source: &Values,
+    destination: &Values,
+    copied: &BTreeSet<Arc<str>>,
+) -> Vec<Wanted> {
+    let to_set = source
         .iter()
-        .filter(|(key, value)| here.get(*key) != Some(value));
-    let set = set.map(|(key, value)| (Arc::clone(key), Some(Arc::clone(value))));
-    let removed =
-        (copied.iter()).filter(|key| here.contains_key(*key) && !source.contains_key(*key));
-    set.chain(removed.map(|key| (Arc::clone(key), None)))
-        .collect()
+        .filter(|(key, value)| destination.get(*key) != Some(value))
+        .map(|(key, value)| (Arc::clone(key), Some(Arc::clone(value))));
+    let to_remove = copied
+        .iter()
+        .filter(|key| destination.contains_key(*key) && !source.contains_key(*key))
+        .map(|key| (Arc::clone(key), None));
+    to_set.chain(to_remove).collect()
 }
 
-/// True if a stop moves a copied group to the `start` of a log. With a lower offset `here`, or with
-/// none, its consumers would apply `auto.offset.reset`. If the last commits `are_copied`, a group
-/// without an offset has none at the source either.
-pub fn goes_to_start(here: Option<i64>, start: i64, are_copied: bool) -> bool {
-    here.map_or(!are_copied, |offset| offset < start)
+/// True if a stop moves a copied group to the `start` of a log. With a lower offset at the
+/// `destination`, or with none, its consumers would apply `auto.offset.reset`. If the last commits
+/// `are_copied`, a group without an offset has none at the source either.
+pub fn goes_to_start(destination: Option<i64>, start: i64, are_copied: bool) -> bool {
+    destination.map_or(!are_copied, |offset| offset < start)
 }
 
 #[cfg(test)]

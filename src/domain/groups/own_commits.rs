@@ -27,22 +27,27 @@ pub struct Tracker {
     /// The record in the state topic.
     record: Option<OwnCommits>,
     /// Partition and offset of our last commits, and of the commits in flight.
-    ours: BTreeSet<(i32, i64)>,
+    own_commits: BTreeSet<(i32, i64)>,
+    /// How often the offsets have changed since the last rest.
     changes: u32,
     changed_at: Duration,
 }
 
 impl Tracker {
-    /// Starts from the record, and from the offsets that the destination has `here`.
-    pub fn new(record: Option<&OwnCommits>, here: &TopicOffsets, now: Duration) -> Self {
-        let found = here.iter().map(|(partition, offset)| (*partition, *offset));
-        let is_ours = |(partition, offset): &(i32, i64)| {
-            record.is_some_and(|record| record.has(*partition, *offset))
-        };
+    /// Starts from the record, and from the offsets that the destination has.
+    pub fn new(record: Option<&OwnCommits>, at_destination: &TopicOffsets, now: Duration) -> Self {
+        let own_commits = at_destination
+            .iter()
+            .map(|(partition, offset)| (*partition, *offset))
+            .filter(|(partition, offset)| {
+                record.is_some_and(|record| record.has(*partition, *offset))
+            })
+            .collect();
         let was_busy = record.is_some_and(|record| wildcards(record).next().is_some());
+
         Self {
             record: record.cloned(),
-            ours: found.filter(is_ours).collect(),
+            own_commits,
             changes: if was_busy { u32::MAX } else { 0 },
             changed_at: now,
         }
@@ -55,48 +60,68 @@ impl Tracker {
 
     /// True if truemirror may replace this commit by a lower offset.
     pub fn has(&self, partition: i32, offset: i64) -> bool {
-        self.ours.contains(&(partition, offset))
+        self.own_commits.contains(&(partition, offset))
     }
 
-    /// Takes the offsets that the destination has `here`, and the offsets that truemirror is about
-    /// to commit. Returns the record that must be written before the commit, if the present record
-    /// does not do.
+    /// Takes the offsets that the destination has, and the offsets that truemirror is about to
+    /// commit. Returns the record that must be written before the commit, if the present record
+    /// does not cover it.
     pub fn intend(
         &mut self,
-        here: &TopicOffsets,
+        at_destination: &TopicOffsets,
         commits: &TopicOffsets,
         now: Duration,
     ) -> Option<OwnCommits> {
-        if now.saturating_sub(self.changed_at) >= REST {
-            self.changes = 0;
-        }
-        let commits = commits
-            .iter()
-            .map(|(partition, offset)| (*partition, *offset));
-        if commits.clone().any(|commit| !self.ours.contains(&commit)) {
-            self.changes = self.changes.saturating_add(1);
-            self.changed_at = now;
-        }
-        self.ours
-            .retain(|(partition, offset)| here.get(partition) == Some(offset));
-        self.ours.extend(commits);
+        self.count_change(commits, now);
+
+        // A commit that the destination does not show any more was replaced, or never arrived.
+        self.own_commits
+            .retain(|(partition, offset)| at_destination.get(partition) == Some(offset));
+        self.own_commits.extend(
+            commits
+                .iter()
+                .map(|(partition, offset)| (*partition, *offset)),
+        );
+
         let is_busy = self.changes > EXACT_CHANGES;
+        let recorded_as = |&(partition, offset): &(i32, i64)| {
+            (partition, if is_busy { ANY_OFFSET } else { offset })
+        };
         let old = self.record.clone().unwrap_or_default();
         let new = OwnCommits {
-            offsets: (self.ours.iter())
-                .map(|&(partition, offset)| (partition, if is_busy { ANY_OFFSET } else { offset }))
-                .collect(),
+            offsets: self.own_commits.iter().map(recorded_as).collect(),
             limits: old.limits.clone(),
         };
-        let is_covered = (self.ours.iter()).all(|(partition, offset)| old.has(*partition, *offset));
-        if is_covered && wildcards(&old).all(|wildcard| new.offsets.contains(wildcard)) {
+
+        let is_covered = self
+            .own_commits
+            .iter()
+            .all(|(partition, offset)| old.has(*partition, *offset));
+        let keeps_wildcards = wildcards(&old).all(|wildcard| new.offsets.contains(wildcard));
+        if is_covered && keeps_wildcards {
             return None;
         }
+
         self.record = Some(new.clone());
         Some(new)
     }
+
+    fn count_change(&mut self, commits: &TopicOffsets, now: Duration) {
+        if now.saturating_sub(self.changed_at) >= REST {
+            self.changes = 0;
+        }
+
+        let is_change = commits
+            .iter()
+            .any(|(partition, offset)| !self.has(*partition, *offset));
+        if is_change {
+            self.changes = self.changes.saturating_add(1);
+            self.changed_at = now;
+        }
+    }
 }
 
+/// The entries that claim every offset of their partition.
 fn wildcards(record: &OwnCommits) -> impl Iterator<Item = &(i32, i64)> {
     let offsets = record.offsets.iter();
     offsets.filter(|(_, offset)| *offset == ANY_OFFSET)

@@ -43,26 +43,30 @@ impl<T: TimePoint> State<T> {
     /// source's log may begin above it. A partition that `is_new` was never mirrored in this topic,
     /// so nobody expects its records there yet.
     pub fn beginning(&self, cursor: i64, logs: &Logs, is_new: bool) -> Beginning {
-        let Some(end_offset) = logs.source_start.filter(|_| self.works()) else {
+        if !self.works() {
+            return Beginning::Record;
+        }
+        let Some(end_offset) = logs.source_start else {
             return Beginning::Record;
         };
-        let unread = match self {
-            Self::Aligning { unread, .. } if is_new => Some(*unread),
-            _ => None,
+
+        // The offsets in front of the source's log are a prefix if the copy lacks none of them, or
+        // if no consumer can miss them.
+        let is_prefix = match self {
+            Self::Aligning { unread, .. } => is_new && (*unread || cursor >= end_offset),
+            _ => false,
         };
-        match unread {
-            // Nothing is missing, or nobody can miss it.
-            Some(unread) if unread || cursor >= end_offset => {
-                if logs.destination_start >= Some(end_offset) {
-                    return Beginning::Record;
-                }
-                Beginning::Prefix {
-                    offsets: end_offset.saturating_sub(cursor),
-                    end_offset,
-                }
+        let is_removed = logs.destination_start >= Some(end_offset);
+
+        if is_prefix && !is_removed {
+            Beginning::Prefix {
+                offsets: end_offset.saturating_sub(cursor),
+                end_offset,
             }
-            _ if cursor < end_offset => Beginning::Gap { end_offset },
-            _ => Beginning::Record,
+        } else if !is_prefix && cursor < end_offset {
+            Beginning::Gap { end_offset }
+        } else {
+            Beginning::Record
         }
     }
 
@@ -82,7 +86,8 @@ impl<T: TimePoint> State<T> {
     pub fn wanted_start(&self, logs: &Logs, recorded: PartitionState) -> Option<i64> {
         let start = logs.destination_start?;
         let replicated = logs.destination_high_watermark?;
-        let wanted = match self {
+
+        let new_start = match self {
             Self::Aligning {
                 prefix: Some(prefix),
                 ..
@@ -102,7 +107,8 @@ impl<T: TimePoint> State<T> {
             } => replicated,
             _ => return None,
         };
-        (wanted > start).then_some(wanted)
+
+        (new_start > start).then_some(new_start)
     }
 }
 

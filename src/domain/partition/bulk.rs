@@ -2,8 +2,10 @@
 //! [`FillStage`] and the facts. Must not do the tasks.
 //!
 //! ```text
-//! None ──first response──► Filling ─horizon─► Closing ──an append──► Cleaning ──no replica has a filler──► None
-//!   └──► MIRRORING            a stop: Closing, and its control record is the append                 with MIRRORING
+//! None ─────► Filling    after the first response of the source, if a bulk fill is worthwhile
+//! Filling ──► Closing    at the horizon, or at a stop
+//! Closing ──► Cleaning   after one append; in a stop, its control record is this append
+//! Cleaning ─► None       when no replica has a filler; the same write has MIRRORING
 //! ```
 //!
 //! Only batches up to a time, the *horizon*, go into segments with fillers. The source has a later
@@ -175,6 +177,7 @@ pub struct Bulk<T> {
     run: Option<Box<Run<T>>>,
 }
 
+/// What a partition knows about the current stage of its fill.
 #[derive(Debug)]
 struct Run<T> {
     work: Work,
@@ -272,14 +275,16 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     /// Sets the [gate](Self::gate), and returns the next task.
     pub fn next(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
         let has_fillers = inputs.stage.needs_cleaner();
-        if inputs.work == Work::Other || inputs.work == Work::Stops && !has_fillers {
+        if inputs.work == Work::Other || (inputs.work == Work::Stops && !has_fillers) {
             self.run = None;
             return BulkTask::Wait;
         }
+
         self.is_wanted |= has_fillers;
         let run = self.run.get_or_insert_with(|| Box::new(Run::new(inputs)));
         run.follow(inputs);
         run.gate = Gate::Shut;
+
         let task = match (inputs.work, inputs.copied) {
             (Work::Stops, _) => run.stop(inputs),
             // Somebody has reset the state of a partition that copies.
@@ -290,10 +295,12 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
             (_, Some(copied)) => run.copy(copied, inputs),
             (_, None) => BulkTask::Wait,
         };
+
         if inputs.is_worthwhile && run.work == Work::Copies && run.is_at_horizon(inputs) {
             self.obstacle
                 .get_or_insert_with(|| BEHIND_HORIZON.to_owned());
         }
+
         match task {
             BulkTask::Write(_) | BulkTask::Mirror if !inputs.may_write => BulkTask::Wait,
             task => task,
@@ -301,15 +308,16 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     }
 
     /// Takes the response to [`BulkTask::Check`]. True if it is an obstacle.
-    pub fn checked(&mut self, found: Result<Checked, String>, now: T) -> bool {
+    pub fn checked(&mut self, response: Result<Checked, String>, now: T) -> bool {
         let Some(run) = self.run.as_mut() else {
             return false;
         };
         let Some(goal) = run.goal.as_mut() else {
             return false;
         };
+
         let is_late = run.stage == FillStage::None && goal.since + CHECK_LIMIT <= now;
-        self.obstacle = match found {
+        self.obstacle = match response {
             Ok(Checked::Horizon(horizon)) => {
                 goal.horizon = Some(horizon);
                 run.rolling_time = Some(horizon.saturating_add(ROLL_MS));
@@ -322,6 +330,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                 return false;
             }
         };
+
         run.responded(Ok(false), now);
         run.is_declined = self.obstacle.is_some();
         run.is_declined
@@ -357,11 +366,13 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         if run.stage != FillStage::Filling || !std::mem::take(&mut run.is_confirmed) {
             return false;
         }
+
         run.gate = Gate::Shut;
         run.refusals = run.refusals.saturating_add(1);
         if run.refusals < REFUSALS {
             return false;
         }
+
         run.is_declined = true;
         self.obstacle = Some(format!(
             "the destination refuses the fillers that its cleaner would remove: {message}"
@@ -371,7 +382,11 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
 
     /// The progress of the fill, or its wait.
     pub fn reason(&self, now: T) -> Option<String> {
-        let run = self.run.as_ref().filter(|_| self.is_wanted)?;
+        if !self.is_wanted {
+            return None;
+        }
+
+        let run = self.run.as_ref()?;
         let wait = match (run.stage, run.goal, run.work) {
             (FillStage::Cleaning, _, _) if run.scans.is_some() => {
                 let absent = run.absent.map(|(broker, _)| {
@@ -386,15 +401,19 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                 "checks how the destination can fill the holes"
             }
             (FillStage::Filling, Some(goal), Work::Copies) if run.is_confirmed => {
-                let first = goal.first_offset;
-                let end = goal.end_offset;
-                let spent = now - goal.since;
+                let Goal {
+                    first_offset,
+                    end_offset,
+                    since,
+                    ..
+                } = goal;
+                let what = "filling holes in bulk";
                 return Some(progress(
-                    "filling holes in bulk",
-                    first,
+                    what,
+                    first_offset,
                     run.copied,
-                    end,
-                    spent,
+                    end_offset,
+                    now - since,
                 ));
             }
             (FillStage::Filling, _, Work::Copies) if !run.is_confirmed => {
@@ -406,6 +425,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
             }
             _ => return None,
         };
+
         let error = run.error.as_ref();
         let error = error.map_or_else(String::new, |error| format!(" ({error})"));
         Some(format!("{wait}{error}"))
@@ -436,14 +456,20 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
     /// Forgets the facts of an earlier stage. A fill keeps the goal that was checked.
     fn follow(&mut self, inputs: &BulkInputs<'_, T>) {
         if (self.work, self.stage) != (inputs.work, inputs.stage) {
+            let goal = if inputs.stage == FillStage::Filling {
+                self.goal
+            } else {
+                None
+            };
             *self = Self {
                 is_declined: self.is_declined,
-                goal: self.goal.filter(|_| inputs.stage == FillStage::Filling),
+                goal,
                 absent: self.absent,
                 rolling_time: self.rolling_time,
                 ..Self::new(inputs)
             };
         }
+
         let since = self.absent.map_or(inputs.now, |(_, since)| since);
         let absent = inputs
             .replicas
@@ -482,10 +508,10 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
     /// Every replica rolls by itself. A replica that misses the config needs a batch that is a
     /// minute later.
     fn observe_closing(&mut self, now: T) -> BulkTask {
-        match self.awaits_replica(now) && !self.is_confirmed {
-            true => BulkTask::Wait,
-            false => self.request(BulkTask::Observe(FillStage::Closing), now),
+        if self.awaits_replica(now) && !self.is_confirmed {
+            return BulkTask::Wait;
         }
+        self.request(BulkTask::Observe(FillStage::Closing), now)
     }
 
     fn responded(&mut self, is_confirmed: Result<bool, String>, until: T) {
@@ -508,15 +534,17 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
 
     /// The goal, once the source has responded.
     fn goal(&mut self, copied: i64, inputs: &BulkInputs<'_, T>) -> Option<Goal<T>> {
-        let end = inputs.source_end;
-        let end = end.filter(|end| inputs.has_entries || *end <= copied);
-        let found = end.map(|end_offset| Goal {
-            first_offset: copied,
-            end_offset,
-            horizon: None,
-            since: inputs.now,
-        });
-        self.goal = self.goal.or(found);
+        if self.goal.is_none()
+            && let Some(end_offset) = inputs.source_end
+            && (inputs.has_entries || end_offset <= copied)
+        {
+            self.goal = Some(Goal {
+                first_offset: copied,
+                end_offset,
+                horizon: None,
+                since: inputs.now,
+            });
+        }
         self.goal
     }
 
@@ -540,15 +568,19 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
         }
     }
 
+    /// Decides at the first response of the source whether a bulk fill begins.
     fn decide(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
-        let is_first = self.goal.is_none();
+        let had_goal = self.goal.is_some();
         let goal = self.goal(self.copied, inputs);
-        self.is_declined |= !inputs.is_allowed
-            || is_first && goal.is_some() && !(inputs.is_worthwhile && inputs.next_batch.is_some());
+        let is_first_response = !had_goal && goal.is_some();
+        let pays = inputs.is_worthwhile && inputs.next_batch.is_some();
+        self.is_declined |= !inputs.is_allowed || (is_first_response && !pays);
+
         if self.is_declined {
             self.goal = None;
             return BulkTask::Mirror;
         }
+
         match goal.map(|goal| goal.horizon) {
             None => BulkTask::Wait,
             Some(None) => self.request(BulkTask::Check, inputs.now),
@@ -562,20 +594,25 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
 
     fn fill(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
         let goal = self.goal(self.copied, inputs);
-        let is_last =
-            self.is_at_horizon(inputs) || inputs.next_batch.is_none() && inputs.is_exhausted;
-        if self.is_declined || !inputs.is_allowed || is_last {
-            return match inputs.is_drained {
-                true => BulkTask::Write(FillStage::Closing),
-                false => BulkTask::Wait,
-            };
+        let has_no_more_batches = inputs.next_batch.is_none() && inputs.is_exhausted;
+        let is_over = self.is_declined
+            || !inputs.is_allowed
+            || self.is_at_horizon(inputs)
+            || has_no_more_batches;
+        if is_over && inputs.is_drained {
+            return BulkTask::Write(FillStage::Closing);
         }
+        if is_over {
+            return BulkTask::Wait;
+        }
+
         if goal.is_some_and(|goal| goal.horizon.is_none()) {
             return self.request(BulkTask::Check, inputs.now);
         }
         if !self.is_confirmed {
             return self.request(BulkTask::Observe(FillStage::Filling), inputs.now);
         }
+
         if inputs.may_write {
             // Without a goal, the gate only lets the partition fetch.
             let nothing = Bounds {
@@ -594,43 +631,55 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
         if !(inputs.is_drained && inputs.is_replicated) {
             return BulkTask::Wait;
         }
-        if self.closing_offset.is_some_and(|offset| offset < copied)
-            || inputs.source_end.is_some_and(|end| end <= copied)
-        {
+
+        let has_rolled = self.closing_offset.is_some_and(|offset| offset < copied);
+        let is_at_source_end = inputs.source_end.is_some_and(|end| end <= copied);
+        if has_rolled || is_at_source_end {
             return BulkTask::Write(FillStage::Cleaning);
         }
+
         if self.is_confirmed {
-            // A hole gets a control record, which has the time of the broker.
-            let rolls = inputs
-                .next_batch
-                .filter(|next| next.first_offset == copied)
-                .is_none_or(|next| {
-                    // A new owner knows only that its first batch and the present lie behind the
-                    // horizon.
-                    let later = next.max_timestamp.min(inputs.now_ms).saturating_add(1);
-                    next.max_timestamp >= *self.rolling_time.get_or_insert(later)
-                });
-            self.closing_offset = rolls.then_some(copied);
+            self.closing_offset = self.next_entry_rolls(inputs).then_some(copied);
             self.gate = Gate::Closing { offset: copied };
         }
+
         // The config lasts only for seconds.
         self.observe_closing(inputs.now)
     }
 
-    /// Returns `last` when no replica has a filler. Only a stop gives up a replica that is not in
+    /// True if the append at the end of the copy surely rolls the segment.
+    fn next_entry_rolls(&mut self, inputs: &BulkInputs<'_, T>) -> bool {
+        let Some(batch) = inputs
+            .next_batch
+            .filter(|batch| batch.first_offset == self.copied)
+        else {
+            // A hole gets a control record, which has the time of the broker.
+            return true;
+        };
+
+        // A new owner knows only that its first batch and the present lie behind the horizon.
+        let later = batch.max_timestamp.min(inputs.now_ms).saturating_add(1);
+        batch.max_timestamp >= *self.rolling_time.get_or_insert(later)
+    }
+
+    /// Returns `when_clean` once no replica has a filler. Only a stop gives up a replica that is not in
     /// sync, because clients wait for it.
-    fn clean(&mut self, end: i64, last: BulkTask, inputs: &BulkInputs<'_, T>) -> BulkTask {
-        let waits = match self.work {
+    fn clean(&mut self, end: i64, when_clean: BulkTask, inputs: &BulkInputs<'_, T>) -> BulkTask {
+        let awaits_replica = match self.work {
             Work::Stops => self.awaits_replica(inputs.now),
             Work::Copies | Work::Other => self.absent.is_some(),
         };
-        let new = || Scans::new(inputs.start..end, inputs.now);
-        let scans = self.scans.get_or_insert_with(new);
+
+        let scans = self
+            .scans
+            .get_or_insert_with(|| Scans::new(inputs.start..end, inputs.now));
         let due = scans.due(inputs.isr, inputs.now);
-        match (scans.is_done(inputs.now) && !waits, due.is_empty()) {
-            (true, _) => last,
-            (false, true) => BulkTask::Wait,
-            (false, false) => BulkTask::Scan(due),
+        if scans.is_done(inputs.now) && !awaits_replica {
+            when_clean
+        } else if due.is_empty() {
+            BulkTask::Wait
+        } else {
+            BulkTask::Scan(due)
         }
     }
 

@@ -23,7 +23,7 @@ const LATEST_ARRIVAL: Duration = Duration::from_secs(120);
 /// The requests for a partition that may still be under way. `T` is a point in time.
 #[derive(Clone, Copy, Debug)]
 pub struct LateRequests<T> {
-    /// When this process took the partition over. `None` for the first owner of a round.
+    /// When this process took the partition over. `None` for the first owner of a turn.
     taken_over_at: Option<T>,
     /// The first high watermark that the source has named since.
     source_end: Option<i64>,
@@ -52,7 +52,7 @@ pub struct LogAtStop<T> {
 }
 
 impl<T: TimePoint> LateRequests<T> {
-    /// For the owner that has begun the round.
+    /// For the owner that has begun the turn.
     pub fn of_first_owner() -> Self {
         Self {
             taken_over_at: None,
@@ -100,19 +100,25 @@ impl<T: TimePoint> LateRequests<T> {
     pub fn can_land(&self, log: &LogAtStop<T>) -> bool {
         let is_recent = |at: Option<T>| at.is_some_and(|at| log.now < at + LATEST_ARRIVAL);
         let is_new_owner = is_recent(self.taken_over_at);
+
         let own_batch_fits = self
             .unacknowledged
             .is_some_and(|(sent, at)| log.end < sent && is_recent(Some(at)));
         let earlier_batch_fits = is_new_owner && self.source_end.is_none_or(|end| log.end < end);
+
         // A broker takes any sequence from a producer that it has forgotten, also a batch that this
         // owner has sent again.
-        let repeated_batch_fits = !log.is_producer_known
-            && (is_new_owner && self.has_appended || is_recent(self.batch_lost_at));
+        let may_have_sent_twice =
+            (is_new_owner && self.has_appended) || is_recent(self.batch_lost_at);
+        let repeated_batch_fits = !log.is_producer_known && may_have_sent_twice;
+
         let former_owner_continues = !self.has_appended
             && is_recent(log.member_lost_at)
             && log.member_lost_at <= self.taken_over_at;
+
         // A control record has no sequence. Only a higher producer epoch refuses it.
         let filler_fits = is_recent(self.filler_lost_at);
+
         own_batch_fits
             || earlier_batch_fits
             || repeated_batch_fits

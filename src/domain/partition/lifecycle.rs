@@ -83,12 +83,13 @@ impl<T: TimePoint> Lifecycle<T> {
     pub fn on(&mut self, event: Event<T>, now: &Now<'_, T>) -> Effects<T> {
         let recorded = now.recorded.value();
         match (event, &mut self.state) {
+            // Events about the owner, the state topic and failures.
             (Event::Assigned { is_replaced }, _) => return self.assigned(is_replaced, now),
             (Event::Revoked, state) if !state.leaves() => return self.drain(After::Leave),
             (Event::Desired(desired), _) => self.desired = Some(desired),
             (Event::Read, _) => {
                 self.attempts = u32::try_from(recorded.retry_attempt).unwrap_or(0);
-                let offset = recorded.divergence.map(|found| found.offset);
+                let offset = recorded.divergence.map(|divergence| divergence.offset);
                 self.differs_from = offset.filter(|offset| *offset >= 0).or(self.differs_from);
             }
             (Event::Written, state) => {
@@ -116,6 +117,7 @@ impl<T: TimePoint> Lifecycle<T> {
             }
             (Event::ProducerIdExhausted, _) => return self.take_next_producer_id(now),
 
+            // Events of the comparison and the copy.
             (Event::Compared { unread: is_unread }, state) => {
                 if let State::Aligning { unread, .. } = state {
                     *unread = is_unread;
@@ -127,48 +129,29 @@ impl<T: TimePoint> Lifecycle<T> {
                 if let Some(stop) = state.stop_mut() {
                     stop.resumed();
                 }
-                self.differs_from = self.differs_from.filter(|_| !state.works());
+                if state.works() {
+                    self.differs_from = None;
+                }
             }
             // Only a comparison shows whether both logs still agree.
             (Event::SourceContinued, state) if state.copies() && now.machine.is_positioned() => {
                 return vec![self.renew(Effect::Restart)];
             }
-            (Event::Prefix(found), State::Aligning { prefix, .. }) => *prefix = found,
+            (Event::Prefix(new_prefix), State::Aligning { prefix, .. }) => *prefix = new_prefix,
             (Event::Copy, state) if state.works() => return self.copy(now),
-            (Event::Acknowledged(end), state) => {
-                self.attempts = 0;
-                if let Some(stop) = state.stop_mut() {
-                    stop.acknowledged(end);
-                    // The report about the last records can come late, while the machine checks the
-                    // log or writes the fence.
-                    if now.machine.cursor() == Some(end) {
-                        stop.checked(end);
-                    }
-                }
-                if recorded.retry_attempt != 0
-                    && now.recorded.is_settled_at(PartitionState::Mirroring)
-                {
-                    return vec![write_without_attempts(PartitionState::Mirroring)];
-                }
-            }
+            (Event::Acknowledged(end), _) => return self.acknowledged(end, now),
             (Event::SourceLeader { unconfirmed_since }, state) if now.recorded.is_settled() => {
                 let next = state.fencing(recorded.state, unconfirmed_since, now.time);
                 return next.map(write).into_iter().collect();
             }
-            (Event::HeldBack(found), State::Copying { held_back, .. }) => *held_back = found,
+            (Event::HeldBack(transactions), State::Copying { held_back, .. }) => {
+                *held_back = transactions
+            }
             (Event::TakeoverEnded, _) => return self.end_takeover(now),
             (Event::Trim(trim), state) => state.set_trim(trim),
-            (Event::Trimmed(start), state) => {
-                state.set_trim(Trim::Idle);
-                if let State::Aligning { prefix, .. } = state
-                    && prefix
-                        .take_if(|prefix| start >= prefix.end_offset)
-                        .is_some()
-                {
-                    return vec![Effect::Copy];
-                }
-            }
+            (Event::Trimmed(start), _) => return self.trimmed(start),
 
+            // Events of a pause, a change of owners and a stop.
             (Event::Drained, State::Draining { after, .. }) => match after {
                 After::Pause if now.recorded.is_settled_at(PartitionState::Pausing) => {
                     return vec![write(PartitionState::Paused)];
@@ -182,8 +165,8 @@ impl<T: TimePoint> Lifecycle<T> {
                 stop.source_answered(ends, now.machine.is_positioned(), now.time);
                 return vec![Effect::Advance];
             }
-            (Event::Undecided(found), State::Stopping { stop, .. }) => {
-                *stop = Stop::catch_up(Goal::Undecided(found), now.time);
+            (Event::Undecided(undecided), State::Stopping { stop, .. }) => {
+                *stop = Stop::catch_up(Goal::Undecided(undecided), now.time);
                 return vec![Effect::DropQueue, Effect::Fetch, Effect::Advance];
             }
             (Event::SourceSilent, State::Stopping { stop, .. }) => stop.source_was_silent(now.time),
@@ -194,6 +177,7 @@ impl<T: TimePoint> Lifecycle<T> {
             }
             _ => {}
         }
+
         Vec::new()
     }
 
@@ -215,9 +199,11 @@ impl<T: TimePoint> Lifecycle<T> {
             self.state = State::Unknown;
             self.desired = None;
         }
+
         if let Some(TopicGate::Failed { reason, permanent }) = now.topic.map(|topic| &topic.gate) {
             return self.fail_with_topic(reason, *permanent, now);
         }
+
         if self.state.failure().is_some_and(Failure::is_of_topic) {
             self.state = State::Resting;
         } else if !is_replaced {
@@ -226,11 +212,44 @@ impl<T: TimePoint> Lifecycle<T> {
         vec![Effect::Reconcile]
     }
 
+    fn acknowledged(&mut self, end: i64, now: &Now<'_, T>) -> Effects<T> {
+        self.attempts = 0;
+        if let Some(stop) = self.state.stop_mut() {
+            stop.acknowledged(end);
+            // The report about the last records can come late, while the machine checks the log or
+            // writes the fence.
+            if now.machine.cursor() == Some(end) {
+                stop.checked(end);
+            }
+        }
+
+        let has_recorded_attempts = now.recorded.value().retry_attempt != 0;
+        if has_recorded_attempts && now.recorded.is_settled_at(PartitionState::Mirroring) {
+            return vec![write_without_attempts(PartitionState::Mirroring)];
+        }
+        Vec::new()
+    }
+
+    /// The copy of records begins when a trim has removed the whole prefix.
+    fn trimmed(&mut self, start: i64) -> Effects<T> {
+        self.state.set_trim(Trim::Idle);
+
+        if let State::Aligning { prefix, .. } = &mut self.state
+            && prefix.is_some_and(|prefix| start >= prefix.end_offset)
+        {
+            *prefix = None;
+            return vec![Effect::Copy];
+        }
+        Vec::new()
+    }
+
+    /// Takes the next step from the recorded state to the desired state.
     fn reconcile(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let desired = self.desired.unwrap_or_default();
         if desired.recreating.is_some() {
             return self.drain(After::StandAside);
         }
+
         let is_settled = now.recorded.is_settled();
         let next = self.state.next(&Inputs {
             desired: desired.state,
@@ -238,6 +257,7 @@ impl<T: TimePoint> Lifecycle<T> {
             is_settled,
             topic_is_another: now.is_failure_outdated,
         });
+
         match (next, &self.state) {
             (Next::Rest, State::Resting) => vec![Effect::EndWork],
             (Next::Rest, _) => {
@@ -263,7 +283,11 @@ impl<T: TimePoint> Lifecycle<T> {
     }
 
     fn start(&mut self, now: &Now<'_, T>) -> Effects<T> {
-        match now.topic.filter(|_| now.may_start).map(|topic| &topic.gate) {
+        if !now.may_start {
+            return Vec::new();
+        }
+
+        match now.topic.map(|topic| &topic.gate) {
             None => Vec::new(),
             // The topic may have failed while the partition was stopped, so the failure is new for
             // the partition.
@@ -277,10 +301,13 @@ impl<T: TimePoint> Lifecycle<T> {
         }
     }
 
+    /// Goes on after a comparison: has the configs held, has MIRRORING written, and then copies.
     fn copy(&mut self, now: &Now<'_, T>) -> Effects<T> {
-        let (Some(offset), recorded) = (now.machine.cursor(), now.recorded.value()) else {
+        let recorded = now.recorded.value();
+        let Some(offset) = now.machine.cursor() else {
             return Vec::new();
         };
+
         if !now.is_held() {
             // This write tells the mirror's coordinator that the topic is a copy of the source's,
             // so that it holds the topic's configs.
@@ -292,6 +319,7 @@ impl<T: TimePoint> Lifecycle<T> {
             });
             return adopt.into_iter().chain([Effect::HoldConfigs]).collect();
         }
+
         match self.state {
             State::Aligning {
                 prefix: Some(_), ..
@@ -352,9 +380,11 @@ impl<T: TimePoint> Lifecycle<T> {
         if let Some(stop) = self.state.stop_mut() {
             stop.source_was_silent(now.time);
         }
-        match self.state.works() {
-            true => vec![self.renew(Effect::Restart)],
-            false => vec![self.renew(Effect::EndWork), Effect::Advance],
+
+        if self.state.works() {
+            vec![self.renew(Effect::Restart)]
+        } else {
+            vec![self.renew(Effect::EndWork), Effect::Advance]
         }
     }
 
@@ -383,23 +413,26 @@ impl<T: TimePoint> Lifecycle<T> {
         is_permanent: bool,
         now: &Now<'_, T>,
     ) -> Effects<T> {
-        let is_new = self
+        let is_desired = self
             .desired
-            .is_some_and(|desired| desired.state != DesiredState::Stopped)
-            && self
-                .state
-                .failure()
-                .is_none_or(|known| known.reason != reason)
-            && !(is_permanent && self.is_recovered(now));
-        match is_new {
-            true => self.fail(
-                "topic",
-                reason.to_owned(),
-                Cause::Topic { is_permanent },
-                now,
-            ),
-            false => Vec::new(),
+            .is_some_and(|desired| desired.state != DesiredState::Stopped);
+        let is_recovered = is_permanent && self.is_recovered(now);
+        if !is_desired || self.has_failed_for(reason) || is_recovered {
+            return Vec::new();
         }
+
+        self.fail(
+            "topic",
+            reason.to_owned(),
+            Cause::Topic { is_permanent },
+            now,
+        )
+    }
+
+    fn has_failed_for(&self, reason: &str) -> bool {
+        self.state
+            .failure()
+            .is_some_and(|failure| failure.reason == reason)
     }
 
     fn fail(
@@ -418,6 +451,7 @@ impl<T: TimePoint> Lifecycle<T> {
                 offset,
             });
         }
+
         match &self.state {
             State::Stopping { stop, .. } if stop.is_last() => return Vec::new(),
             State::Stopping { .. } => return self.stop_after_error(reason),
@@ -427,42 +461,47 @@ impl<T: TimePoint> Lifecycle<T> {
             }
             _ => {}
         }
+
         // Without ids, truemirror cannot tell a deleted topic from a new topic of the same name.
-        let on_divergence = match destination_topic_id.is_zero() {
-            true => OnDivergence::Fail,
-            false => now.on_divergence,
+        let on_divergence = if destination_topic_id.is_zero() {
+            OnDivergence::Fail
+        } else {
+            now.on_divergence
         };
         if divergence.is_some() {
             reason = on_divergence.reason(&reason);
         }
         let reason = with_command(&reason, now.mirror, &now.name.topic);
+
         let attempt = self.attempts;
         if !matches!(cause, Cause::Topic { .. }) {
             self.attempts = attempt.saturating_add(1);
         }
+
         let mut effects = vec![Effect::EndWork];
-        // `sync` retries a topic in its next round.
-        if cause
-            != (Cause::Topic {
-                is_permanent: false,
-            })
-        {
+        // A temporary failure of the topic is not written, because `sync` retries the topic in its
+        // next round.
+        let is_retried_by_sync = matches!(
+            cause,
+            Cause::Topic {
+                is_permanent: false
+            }
+        );
+        if !is_retried_by_sync {
             let attempts = (!cause.is_permanent()).then_some(self.attempts);
             effects.push(Effect::Write(PartitionWrite {
                 divergence,
                 ..write_failed(&reason, attempts)
             }));
         }
-        let is_repeated = attempt > 0
-            || self
-                .state
-                .failure()
-                .is_some_and(|known| known.reason == reason);
+
+        let is_repeated = attempt > 0 || self.has_failed_for(&reason);
         let failure = Failure {
             reason,
             way_out: Recovery::of_new(cause, attempt, now.retry, now.time, self.jitter),
             written: false,
         };
+
         effects.extend(failure.retry_at().map(Effect::RetryAt));
         self.state = State::Failed(failure.clone());
         effects.push(Effect::Report(Report::Failed(FailureReport {
@@ -481,16 +520,21 @@ impl<T: TimePoint> Lifecycle<T> {
         let reason = recorded.error_message.as_deref();
         if let State::Failed(failure) = &mut self.state {
             // The mirror's coordinator may have extended the reason.
-            if let Some(reason) = reason.filter(|_| now.recorded.is_settled()) {
+            if now.recorded.is_settled()
+                && let Some(reason) = reason
+            {
                 reason.clone_into(&mut failure.reason);
             }
+
             // The timer of the retry may have fired while a pause was desired.
             let missed = failure.retry_at().filter(|at| *at <= now.time);
             return missed.map(Effect::RetryAt).into_iter().collect();
         }
-        let unknown = "the partition failed under an earlier owner, which recorded no reason";
+
+        let unknown_reason =
+            "the partition failed under an earlier owner, which recorded no reason";
         let failure = Failure {
-            reason: reason.unwrap_or(unknown).to_owned(),
+            reason: reason.unwrap_or(unknown_reason).to_owned(),
             way_out: Recovery::of_recorded(
                 recorded.retry_attempt,
                 now.retry,
@@ -510,20 +554,22 @@ impl<T: TimePoint> Lifecycle<T> {
         let Some(destination_topic_id) = self.desired.and_then(|desired| desired.recreating) else {
             return Vec::new();
         };
+
         let recorded = now.recorded.value();
         let written = divergence(recorded)
-            .is_some_and(|found| found.destination_topic_id == destination_topic_id);
-        let waits = match now.on_divergence {
+            .is_some_and(|divergence| divergence.destination_topic_id == destination_topic_id);
+
+        let waiting_reason = match now.on_divergence {
             OnDivergence::Truncate => Code::AwaitsRepair.with(WAITS_FOR_TRUNCATION),
             OnDivergence::Fail | OnDivergence::Recreate => {
                 Code::AwaitsRepair.with(WAITS_FOR_RECREATION)
             }
         };
-        let reason = recorded
-            .error_message
-            .as_deref()
-            .filter(|_| written)
-            .unwrap_or(&waits);
+        let reason = match recorded.error_message.as_deref() {
+            Some(recorded_reason) if written => recorded_reason,
+            _ => &waiting_reason,
+        };
+
         let write = (!written).then(|| {
             Effect::Write(PartitionWrite {
                 divergence: Some(Divergence {
@@ -533,6 +579,7 @@ impl<T: TimePoint> Lifecycle<T> {
                 ..write_failed(reason, None)
             })
         });
+
         self.state = State::Failed(Failure {
             reason: reason.to_owned(),
             way_out: Recovery::Operator,
@@ -545,20 +592,56 @@ impl<T: TimePoint> Lifecycle<T> {
 
     /// The state topic has STOPPING, from this owner or an earlier owner.
     fn begin_stop(&mut self, now: &Now<'_, T>) -> Effects<T> {
-        let before = now.recorded.value().previous_state;
-        let shortfall = match (self.state.failure(), before) {
+        let recorded = now.recorded.value();
+        let before = recorded.previous_state;
+
+        // Both values describe the state in front of the stop, so they are taken first.
+        let shortfall = self.shortfall(now);
+        let is_countable = before != PartitionState::Failed
+            || self.knows_recorded_failure()
+            || self.differs_from.is_some();
+
+        let has_fillers = recorded.fill_stage.needs_cleaner();
+        let is_aligned = now.machine.is_positioned() && now.is_held() && !has_fillers;
+        // Only a request during the stop shows that the source is gone. A log with visible fillers
+        // takes no further record.
+        let may_catch_up = recorded.fill_stage == FillStage::None;
+        self.state = self
+            .state
+            .stopping(before, is_aligned, may_catch_up, now.time);
+
+        let mut effects = if !self.state.copies() {
+            let mut effects = vec![Effect::LeaveBehind(shortfall), Effect::StandStill];
+            effects.extend(is_countable.then_some(Effect::CountMissing));
+            effects
+        } else if now.machine.is_idle() {
+            vec![Effect::CatchUp, self.renew(Effect::Restart)]
+        } else {
+            vec![Effect::CatchUp, Effect::Copy, Effect::Append]
+        };
+        effects.push(Effect::Advance);
+        effects
+    }
+
+    /// The reason to give if the stop cannot copy the last records.
+    fn shortfall(&self, now: &Now<'_, T>) -> Shortfall {
+        let recorded = now.recorded.value();
+        match (self.state.failure(), recorded.previous_state) {
             (Some(failure), _) => {
                 Shortfall::Other(format!("the partition was FAILED: {}", failure.reason))
             }
             (None, PartitionState::LogTruncation) => Shortfall::NeverMirroring,
-            (None, _) if now.recorded.value().fill_stage == FillStage::Prefix => {
+            (None, _) if recorded.fill_stage == FillStage::Prefix => {
                 Shortfall::Other("the partition was filling a gap".to_owned())
             }
-            (None, _) => Shortfall::Other(format!("the partition was {before}")),
-        };
-        // STOPPING has replaced the record of an earlier owner's failure, which may have been a
-        // difference.
-        let knows_failure = match &self.state {
+            (None, before) => Shortfall::Other(format!("the partition was {before}")),
+        }
+    }
+
+    /// False if this owner does not know why the state topic had FAILED. STOPPING has replaced the
+    /// record of an earlier owner's failure, which may have been a difference between the logs.
+    fn knows_recorded_failure(&self) -> bool {
+        match &self.state {
             State::Unknown
             | State::Draining {
                 after: After::StandAside,
@@ -566,30 +649,7 @@ impl<T: TimePoint> Lifecycle<T> {
             } => false,
             State::Failed(failure) => failure.written,
             _ => true,
-        };
-        let is_countable =
-            before != PartitionState::Failed || knows_failure || self.differs_from.is_some();
-        let has_fillers = now.recorded.value().fill_stage.needs_cleaner();
-        let is_aligned = now.machine.is_positioned() && now.is_held() && !has_fillers;
-        // Only a request during the stop shows that the source is gone. A log with visible fillers
-        // takes no further record.
-        let may_catch_up = now.recorded.value().fill_stage == FillStage::None;
-        self.state = self
-            .state
-            .stopping(before, is_aligned, may_catch_up, now.time);
-        let mut effects = match self.state.copies() {
-            true if now.machine.is_idle() => vec![Effect::CatchUp, self.renew(Effect::Restart)],
-            true => vec![Effect::CatchUp, Effect::Copy, Effect::Append],
-            false => {
-                let count = is_countable.then_some(Effect::CountMissing);
-                [Effect::LeaveBehind(shortfall), Effect::StandStill]
-                    .into_iter()
-                    .chain(count)
-                    .collect()
-            }
-        };
-        effects.push(Effect::Advance);
-        effects
+        }
     }
 
     fn continue_stop(&mut self, inputs: &StopInputs<T>) -> Effects<T> {

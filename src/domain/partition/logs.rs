@@ -69,6 +69,7 @@ impl Logs {
         if Some(start) <= self.removed_below {
             return Ok(());
         }
+
         self.destination_start = Some(start);
         self.removed_below = Some(start);
         if start <= source_start {

@@ -8,6 +8,7 @@ use super::TimePoint;
 /// Elections and restarts of brokers take less time.
 const STILL_AFTER: Duration = Duration::from_secs(60);
 
+/// The warning about a partition that still stands still is repeated after this time.
 const REPEATED_AFTER: Duration = Duration::from_secs(600);
 
 /// The last time at which a partition advanced, or had nothing to wait for.
@@ -50,14 +51,16 @@ impl<T: TimePoint> Progress<T> {
             self.at = now;
             return self.warned_at.take().map(|_| Motion::GoesOn);
         }
+
         let due = match self.warned_at {
             Some(warned_at) => warned_at + REPEATED_AFTER,
             None => self.at + STILL_AFTER,
         };
-        (due <= now).then(|| {
-            self.warned_at = Some(now);
-            Motion::StandsStill { since: self.at }
-        })
+        if now < due {
+            return None;
+        }
+        self.warned_at = Some(now);
+        Some(Motion::StandsStill { since: self.at })
     }
 }
 

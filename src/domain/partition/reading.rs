@@ -69,9 +69,10 @@ impl Reading {
                 return false;
             }
         };
+
         let responses = before.saturating_add(1);
         let was_probed = self.is_probed();
-        let is_probed = was_probed || responses >= EMPTY_RESPONSES && has_open_transactions;
+        let is_probed = was_probed || (responses >= EMPTY_RESPONSES && has_open_transactions);
         self.problem = Problem::Silence {
             responses,
             is_probed,

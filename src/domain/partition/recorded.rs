@@ -88,10 +88,10 @@ impl Recorded {
 
     /// False for known losses. If they were written again, a loss would return that an operator has
     /// just acknowledged.
-    pub fn queue_data_loss(&mut self, all: DataLoss) -> bool {
-        let is_new = all != self.data_loss();
+    pub fn queue_data_loss(&mut self, data_loss: DataLoss) -> bool {
+        let is_new = data_loss != self.data_loss();
         if is_new {
-            self.queued.get_or_insert_default().doubts = Some(all);
+            self.queued.get_or_insert_default().doubts = Some(data_loss);
         }
         is_new
     }
@@ -101,6 +101,7 @@ impl Recorded {
         let mut write = self.queued.take()?;
         // These losses count as known from now on. New losses are added to them and written next.
         self.value.doubts = write.doubts.unwrap_or(self.value.doubts);
+
         write.expected_state_epoch = Some(self.value.state_epoch);
         self.is_writing = true;
         Some(write)

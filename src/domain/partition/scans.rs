@@ -57,9 +57,10 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
 
     /// Takes the brokers whose replica is in sync now, and returns the scans that are due.
     pub(super) fn due(&mut self, brokers: &[BrokerId], now: T) -> Vec<(BrokerId, Range<i64>)> {
-        self.replicas.retain(|one| brokers.contains(&one.broker));
+        self.replicas
+            .retain(|replica| brokers.contains(&replica.broker));
         for &broker in brokers {
-            if self.replicas.iter().all(|one| one.broker != broker) {
+            if self.replicas.iter().all(|replica| replica.broker != broker) {
                 self.replicas.push(Replica {
                     broker,
                     position: self.range.start,
@@ -70,8 +71,14 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
                 });
             }
         }
+
         let is_clean = !self.replicas.is_empty() && self.slowest().is_none();
-        self.clean_since = self.clean_since.or(Some(now)).filter(|_| is_clean);
+        if is_clean {
+            self.clean_since.get_or_insert(now);
+        } else {
+            self.clean_since = None;
+        }
+
         let mut due = Vec::new();
         for replica in &mut self.replicas {
             if replica.position < self.range.end
@@ -96,9 +103,14 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
         is_cleaning_off: impl FnOnce() -> bool,
         now: T,
     ) -> bool {
-        let Some(replica) = self.replicas.iter_mut().find(|one| one.broker == broker) else {
+        let Some(replica) = self
+            .replicas
+            .iter_mut()
+            .find(|replica| replica.broker == broker)
+        else {
             return false;
         };
+
         let position = *clean_below.as_ref().unwrap_or(&replica.position);
         replica.error = clean_below.err();
         if position > replica.position {
@@ -108,25 +120,27 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
             replica.is_stuck = false;
             return false;
         }
+
         replica.scan_at = Some(now + SCAN_PAUSE);
         if replica.is_stuck || now < replica.progressed_at + STUCK_AFTER {
             return false;
         }
+
         replica.progressed_at = now;
         replica.is_stuck = !is_cleaning_off();
         replica.is_stuck
     }
 
     pub(super) fn is_stuck(&self) -> bool {
-        self.replicas.iter().any(|one| one.is_stuck)
+        self.replicas.iter().any(|replica| replica.is_stuck)
     }
 
     /// A stuck replica, or else the replica with the most offsets left.
     fn slowest(&self) -> Option<&Replica<T>> {
         let replicas = self.replicas.iter();
         replicas
-            .filter(|one| one.position < self.range.end)
-            .min_by_key(|one| (!one.is_stuck, one.position))
+            .filter(|replica| replica.position < self.range.end)
+            .min_by_key(|replica| (!replica.is_stuck, replica.position))
     }
 
     pub(super) fn reason(&self, now: T) -> Option<String> {
@@ -136,6 +150,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
         let what = format!("waits for the cleaner of broker {broker}");
         let error = replica.error.as_ref();
         let error = error.map_or_else(String::new, |error| format!(" ({error})"));
+
         if replica.is_stuck {
             return Some(Code::CleanerStuck.with(format!(
                 "{what}, which is stuck: it has removed no filler at offset {position} for 10 \
@@ -143,6 +158,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
                  or set mirror.fill.method = \"control-records\" and mirror the topic again"
             )));
         }
+
         let first = self.range.start;
         let end = self.range.end;
         let progress = progress(&what, first, position, end, now - self.since);

@@ -243,6 +243,7 @@ impl<T: TimePoint> State<T> {
                 (copied.contains(&before), false)
             }
         };
+
         Self::Stopping {
             stop: Stop::begin(was_copied && source_answers, now),
             only_prefix,
@@ -254,6 +255,7 @@ impl<T: TimePoint> State<T> {
     /// Decides the next step from the desired and the recorded state.
     pub fn next(&self, inputs: &Inputs) -> Next {
         use crate::state_topic::state::PartitionState as S;
+
         let works = matches!(self, Self::Aligning { .. } | Self::Copying { .. });
         match (inputs.desired, inputs.recorded) {
             (DesiredState::Stopped, S::Stopped) => Next::Rest,
@@ -261,10 +263,12 @@ impl<T: TimePoint> State<T> {
             (DesiredState::Stopped, S::Unknown) => Next::Write(S::LogTruncation),
             (_, S::Stopping) => Next::Stop,
             (DesiredState::Stopped, _) => Next::Write(S::Stopping),
+
             (_, S::Pausing) => Next::Pause,
             (DesiredState::Paused, S::Mirroring) => Next::Write(S::Pausing),
             (DesiredState::Paused, S::EpochFencing) => Next::Write(S::Mirroring),
             (DesiredState::Paused, _) => Next::Rest,
+
             (DesiredState::Mirroring, S::Failed) if inputs.topic_is_another => Next::BeginAnew,
             // A retry is under way. The state topic has its result later.
             (DesiredState::Mirroring, S::Failed) if matches!(self, Self::Aligning { .. }) => {

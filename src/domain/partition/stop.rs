@@ -72,8 +72,15 @@ pub struct CatchUp<T> {
     pub goal: Goal,
     /// The source is not asked where its log ends before this time; `None` while it is being asked.
     ask_at: Option<T>,
-    /// Since when only records of the source are missing, and the end of the copy at that time.
-    starved: Option<(T, i64)>,
+    starved: Option<Starvation<T>>,
+}
+
+/// A time in which only records of the source are missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Starvation<T> {
+    since: T,
+    /// The end of the copy. If it moves, records have come, and the time counts anew.
+    copied: i64,
 }
 
 /// The last offsets to copy.
@@ -158,9 +165,10 @@ pub enum Task {
 impl<T: TimePoint> Stop<T> {
     /// The first step. A partition that did not copy stays at its offset.
     pub fn begin(was_copied: bool, now: T) -> Self {
-        match was_copied {
-            true => Self::catch_up(Goal::Unknown, now),
-            false => Self::Drain,
+        if was_copied {
+            Self::catch_up(Goal::Unknown, now)
+        } else {
+            Self::Drain
         }
     }
 
@@ -177,21 +185,24 @@ impl<T: TimePoint> Stop<T> {
     pub fn next(&mut self, inputs: &StopInputs<T>) -> Task {
         let now = inputs.now;
         match self {
-            Self::CatchUp(last) => {
-                let Some(behind) = last.goal.reached(inputs.replicated()) else {
-                    let task = last.wait(inputs);
+            Self::CatchUp(catch_up) => {
+                let Some(source_end) = catch_up.goal.reached(inputs.replicated()) else {
+                    let task = catch_up.wait(inputs);
                     if task == Task::GiveUp {
                         *self = Self::Drain;
                     }
                     return task;
                 };
-                *self = match inputs.replicated() < behind {
-                    true => Self::AskUndecided {
-                        end: behind,
+
+                let has_undecided_offsets = inputs.replicated() < source_end;
+                *self = if has_undecided_offsets {
+                    Self::AskUndecided {
+                        end: source_end,
                         since: now,
                         ask_at: Some(now),
-                    },
-                    false => Self::Drain,
+                    }
+                } else {
+                    Self::Drain
                 };
                 Task::StandStill
             }
@@ -199,6 +210,7 @@ impl<T: TimePoint> Stop<T> {
                 if !inputs.is_silent || ask_at.is_none_or(|at| at > now) {
                     return Task::Wait;
                 }
+
                 if inputs.copied >= *end {
                     if inputs.replicated() < *end {
                         return Task::Wait;
@@ -206,6 +218,7 @@ impl<T: TimePoint> Stop<T> {
                     *self = Self::Drain;
                     return self.next(inputs);
                 }
+
                 *ask_at = None;
                 Task::AskUndecided(inputs.copied..*end)
             }
@@ -283,10 +296,10 @@ impl<T: TimePoint> Stop<T> {
     /// The source has said where its log ends. Before the end of the destination's log is known,
     /// this only shows that the source answers.
     pub fn source_answered(&mut self, ends: SourceEnds, is_positioned: bool, now: T) {
-        if let Self::CatchUp(last) = self {
-            last.ask_at = Some(now);
-            if last.goal == Goal::Unknown && is_positioned {
-                last.goal = Goal::Decided(ends);
+        if let Self::CatchUp(catch_up) = self {
+            catch_up.ask_at = Some(now);
+            if catch_up.goal == Goal::Unknown && is_positioned {
+                catch_up.goal = Goal::Decided(ends);
             }
         }
     }
@@ -331,14 +344,15 @@ impl<T: TimePoint> Stop<T> {
 }
 
 impl Goal {
-    /// If the decided offsets are copied: where the source's log ended behind them.
+    /// The end of the source's log, once the copy has all offsets of this goal. Undecided offsets
+    /// can lie between the goal and that end.
     fn reached(&self, copied: i64) -> Option<i64> {
-        let (end, behind) = match self {
+        let (goal_end, source_end) = match self {
             Self::Unknown => return None,
             Self::Decided(ends) => (ends.last_stable_offset, ends.high_watermark),
             Self::Undecided(undecided) => (undecided.end_offset, undecided.end_offset),
         };
-        (copied >= end).then_some(behind)
+        (copied >= goal_end).then_some(source_end)
     }
 }
 
@@ -351,17 +365,22 @@ impl<T: TimePoint> CatchUp<T> {
     /// The goal is not reached. A partition is not fetched while the destination is slow, and then
     /// hears nothing from the source. So a silent source is asked before it counts as gone.
     fn wait(&mut self, inputs: &StopInputs<T>) -> Task {
-        let before = self.starved.filter(|(_, copied)| *copied == inputs.copied);
-        let is_starved = inputs.lacks_records && self.goal.reached(inputs.copied).is_none();
-        self.starved = is_starved.then(|| before.unwrap_or((inputs.now, inputs.copied)));
-        if self
+        let StopInputs { now, copied, .. } = *inputs;
+
+        let is_starved = inputs.lacks_records && self.goal.reached(copied).is_none();
+        let ongoing = self
             .starved
-            .is_some_and(|(since, _)| since + source_liveness::RECORDS < inputs.now)
+            .filter(|starvation| starvation.copied == copied);
+        self.starved = is_starved.then(|| ongoing.unwrap_or(Starvation { since: now, copied }));
+        if let Some(starvation) = self.starved
+            && starvation.since + source_liveness::RECORDS < now
         {
             return Task::GiveUp;
         }
-        let wants = self.goal == Goal::Unknown && inputs.is_positioned || inputs.source_is_silent;
-        if wants && self.ask_at.is_some_and(|at| at <= inputs.now) {
+
+        let lacks_goal = self.goal == Goal::Unknown && inputs.is_positioned;
+        let may_ask = self.ask_at.is_some_and(|at| at <= now);
+        if may_ask && (lacks_goal || inputs.source_is_silent) {
             self.ask_at = None;
             return Task::AskEnds;
         }

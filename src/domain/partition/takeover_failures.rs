@@ -54,6 +54,7 @@ impl<T: TimePoint> TakeoverFailures<T> {
             TakeoverResult::Retriable => self.in_a_row.saturating_add(1),
             TakeoverResult::Refused => RETRIES,
         };
+
         let pauses = self.in_a_row >= RETRIES;
         if pauses {
             self.in_a_row = 0;

@@ -29,19 +29,20 @@ impl Undecided {
     /// The transactions that reach behind `offset`, in the form of a broker's list of aborted
     /// transactions.
     pub fn aborted_from(&self, offset: i64) -> Vec<(ProducerId, i64)> {
-        let reaching = self
-            .hidden
+        self.hidden
             .iter()
-            .filter(|one| one.end_offset.is_none_or(|end| end > offset));
-        reaching
-            .map(|one| (one.producer_id, one.first_offset))
+            .filter(|transaction| transaction.end_offset.is_none_or(|end| end > offset))
+            .map(|transaction| (transaction.producer_id, transaction.first_offset))
             .collect()
     }
 
     /// The producer ids of open transactions.
     pub fn open(&self) -> Vec<i64> {
-        let open = self.hidden.iter().filter(|one| one.end_offset.is_none());
-        open.map(|one| one.producer_id.0).collect()
+        self.hidden
+            .iter()
+            .filter(|transaction| transaction.end_offset.is_none())
+            .map(|transaction| transaction.producer_id.0)
+            .collect()
     }
 }
 
@@ -60,6 +61,7 @@ impl Transactions {
             self.open.entry(producer_id).or_insert(base);
             return;
         };
+
         // A transaction can have begun before the range. If it has no record here, its end marker
         // counts as its beginning.
         let first_offset = self.open.remove(&producer_id).unwrap_or(base);
@@ -74,7 +76,7 @@ impl Transactions {
 
     /// The transactions that are not committed, by first offset.
     pub fn end(mut self) -> Vec<Hidden> {
-        let open = self
+        let still_open = self
             .open
             .into_iter()
             .map(|(producer_id, first_offset)| Hidden {
@@ -82,9 +84,10 @@ impl Transactions {
                 first_offset,
                 end_offset: None,
             });
-        self.aborted.extend(open);
+
+        self.aborted.extend(still_open);
         self.aborted
-            .sort_by_key(|one| (one.first_offset, one.producer_id));
+            .sort_by_key(|transaction| (transaction.first_offset, transaction.producer_id));
         self.aborted
     }
 }

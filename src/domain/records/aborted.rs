@@ -12,7 +12,8 @@ use crate::types::{BatchHeader, ProducerId};
 pub struct Aborted {
     /// Transactions that begin later, in reverse order.
     ahead: Vec<(ProducerId, i64)>,
-    open: HashSet<ProducerId>,
+    /// The producers whose aborted transaction has begun, and whose abort marker is still ahead.
+    aborting: HashSet<ProducerId>,
 }
 
 impl Aborted {
@@ -23,24 +24,24 @@ impl Aborted {
         ahead.sort_by_key(|(_, first_offset)| Reverse(*first_offset));
         Self {
             ahead,
-            open: HashSet::new(),
+            aborting: HashSet::new(),
         }
     }
 
     /// True if the batch belongs to an aborted transaction. Call this for every batch of the
     /// response, in order.
     pub fn hides(&mut self, header: &BatchHeader, abort_marker: bool) -> bool {
-        while let Some((producer_id, _)) = self
-            .ahead
-            .pop_if(|(_, first_offset)| *first_offset <= header.last_offset())
-        {
-            self.open.insert(producer_id);
+        let has_begun =
+            |(_, first_offset): &mut (ProducerId, i64)| *first_offset <= header.last_offset();
+        while let Some((producer_id, _)) = self.ahead.pop_if(has_begun) {
+            self.aborting.insert(producer_id);
         }
+
         if abort_marker {
-            self.open.remove(&header.producer_id);
+            self.aborting.remove(&header.producer_id);
             return false;
         }
-        header.has(BatchHeader::TRANSACTIONAL) && self.open.contains(&header.producer_id)
+        header.has(BatchHeader::TRANSACTIONAL) && self.aborting.contains(&header.producer_id)
     }
 }
 

@@ -33,9 +33,9 @@ pub struct Ends {
 pub struct Shared {
     /// Both logs have the same records below this offset; 0 if unknown.
     pub below: i64,
-    /// The newest round copied the destination to the source.
+    /// The newest turn copied the destination to the source.
     pub from_destination: bool,
-    /// The newest round between both topics. See [`history`](crate::failback::history).
+    /// The newest turn between both topics. See [`history`](crate::failback::history).
     pub fact: Option<Fact>,
     /// The mirror has compared the destination's log up to this offset, and is its only writer from
     /// there on.
@@ -248,11 +248,13 @@ pub fn first_look(ends: &Ends, ahead_by: ProducerId) -> InitialCheck {
         destination_log_end_offset: destination_end,
         destination_last_stable_offset,
     } = *ends;
+
     if destination_last_stable_offset < destination_end {
         return InitialCheck::Stop(AlignFailure::Undecided {
             last_stable_offset: destination_last_stable_offset,
         });
     }
+
     if destination_end > source_end {
         return InitialCheck::Stop(AlignFailure::Ahead {
             source_end,
@@ -260,6 +262,7 @@ pub fn first_look(ends: &Ends, ahead_by: ProducerId) -> InitialCheck {
             producer_id: ahead_by,
         });
     }
+
     if source_start > destination_end {
         return InitialCheck::Below;
     }
@@ -269,6 +272,7 @@ pub fn first_look(ends: &Ends, ahead_by: ProducerId) -> InitialCheck {
             destination_start,
         });
     }
+
     if destination_start == destination_end {
         return InitialCheck::Empty;
     }
@@ -281,19 +285,19 @@ pub fn first_look(ends: &Ends, ahead_by: ProducerId) -> InitialCheck {
 /// mirror, and only their content matters.
 #[derive(Clone, Debug)]
 pub struct Ownership {
-    ours: Vec<ProducerId>,
+    own_ids: Vec<ProducerId>,
     /// All batches from this offset on must be ours. `None` until it is known.
-    ours_from: Option<i64>,
+    own_from: Option<i64>,
     met_foreign: bool,
 }
 
 impl Ownership {
-    /// `ours` has all generations of our producer id. Batches below our first batch count as
+    /// `own_ids` has all generations of our producer id. Batches below our first batch count as
     /// adopted.
-    pub fn new(ours: Vec<ProducerId>) -> Self {
+    pub fn new(own_ids: Vec<ProducerId>) -> Self {
         Self {
-            ours,
-            ours_from: None,
+            own_ids,
+            own_from: None,
             met_foreign: false,
         }
     }
@@ -301,7 +305,7 @@ impl Ownership {
     /// Batches below this recorded offset count as adopted, regardless of their producer.
     pub fn adopted_below(self, offset: Option<i64>) -> Self {
         Self {
-            ours_from: offset,
+            own_from: offset,
             ..self
         }
     }
@@ -311,12 +315,13 @@ impl Ownership {
     /// # Errors
     /// The batch has another producer, and is not adopted.
     pub fn see(&mut self, base_offset: i64, producer_id: ProducerId) -> Result<(), AlignFailure> {
-        if self.ours.contains(&producer_id) {
-            self.ours_from.get_or_insert(base_offset);
+        if self.own_ids.contains(&producer_id) {
+            self.own_from.get_or_insert(base_offset);
             return Ok(());
         }
+
         self.met_foreign = true;
-        if self.ours_from.is_some_and(|from| base_offset >= from) {
+        if self.own_from.is_some_and(|from| base_offset >= from) {
             return Err(AlignFailure::ForeignWriter {
                 offset: base_offset,
                 producer_id,

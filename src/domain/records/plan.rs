@@ -62,25 +62,29 @@ pub fn plan<'a>(
     batches: impl IntoIterator<Item = Seen<'a>>,
     mut aborted: Aborted,
 ) -> (Vec<Action>, Option<PlanFailure>) {
-    let mut next = cursor;
+    let mut next_offset = cursor;
     let mut actions = Vec::new();
+
     for (index, seen) in batches.into_iter().enumerate() {
         let batch = seen.header;
-        let hidden = aborted.hides(batch, seen.abort_marker);
-        if batch.end_offset() <= next {
+        // `aborted` must see every batch, also one that lies below the cursor.
+        let is_aborted = aborted.hides(batch, seen.abort_marker);
+        if batch.end_offset() <= next_offset {
             continue;
         }
+
         let epoch = batch.partition_leader_epoch;
-        if batch.base_offset > next {
+        if batch.base_offset > next_offset {
             fill(&mut actions, batch.base_offset, epoch);
-            next = batch.base_offset;
+            next_offset = batch.base_offset;
         }
-        if hidden || batch.has(BatchHeader::CONTROL) || batch.record_count == 0 {
+
+        if is_aborted || batch.has(BatchHeader::CONTROL) || batch.record_count == 0 {
             fill(&mut actions, batch.end_offset(), epoch);
         } else if let Err(codec) = batch.codec() {
             let offset = batch.base_offset;
             return (actions, Some(PlanFailure::UnknownCodec { offset, codec }));
-        } else if batch.base_offset < next
+        } else if batch.base_offset < next_offset
             || has_holes(batch)
             || batch.has(BatchHeader::LOG_APPEND_TIME)
         {
@@ -88,17 +92,19 @@ pub fn plan<'a>(
         } else {
             actions.push(Action::Append { index });
         }
-        next = batch.end_offset();
+
+        next_offset = batch.end_offset();
     }
+
     (actions, None)
 }
 
 /// Adds a fill up to `end_offset`, and merges it with a previous fill.
 fn fill(actions: &mut Vec<Action>, end_offset: i64, epoch: LeaderEpoch) {
-    let more = Action::Fill { end_offset, epoch };
+    let fill = Action::Fill { end_offset, epoch };
     match actions.last_mut() {
-        Some(last @ Action::Fill { .. }) => *last = more,
-        _ => actions.push(more),
+        Some(last @ Action::Fill { .. }) => *last = fill,
+        _ => actions.push(fill),
     }
 }
 

@@ -68,6 +68,7 @@ impl Verified {
         let stretches = self.stretches().into_iter();
         let inside = stretches.filter_map(|stretch| stretch.inside(log));
         let compared: i128 = inside.map(|stretch| i128::from(stretch.compared)).sum();
+
         let parts = (compared * 10_000).checked_div(length(log).into());
         parts.and_then(|parts| parts.try_into().ok()).unwrap_or(0)
     }
@@ -77,6 +78,7 @@ impl Verified {
         let Some(equal) = &self.equal else {
             return Vec::new();
         };
+
         let inside = |bounds: Range<i64>| {
             let earlier = self.earlier.iter();
             earlier.filter_map(move |stretch| stretch.inside(&bounds))
@@ -85,8 +87,10 @@ impl Verified {
             offsets: equal.clone(),
             compared: length(equal),
         };
-        let below = inside(0..equal.start).chain([newest]);
-        below.chain(inside(equal.end..i64::MAX)).collect()
+
+        let below = inside(0..equal.start);
+        let above = inside(equal.end..i64::MAX);
+        below.chain([newest]).chain(above).collect()
     }
 
     /// Remembers `equal` before a sample that does not touch it. Too many stretches cost precision,
@@ -121,6 +125,7 @@ impl Verified {
             let fitting = i64::try_from(fitting).unwrap_or(LARGEST_SAMPLE);
             self.count = fitting.clamp(1, LARGEST_SAMPLE);
         }
+
         self.equal = Some(match self.equal.clone() {
             Some(equal) if sample.start == equal.end => equal.start..sample.end,
             Some(equal) if sample.end == equal.start => sample.start..equal.end,

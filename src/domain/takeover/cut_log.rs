@@ -98,51 +98,54 @@ impl CutLog {
     }
 
     /// Answers a follower.
-    pub fn answer(&mut self, follower: BrokerId, requested: FollowerRequest) -> FollowerResponse {
-        if self.closed || requested.leader_epoch <= self.followed {
+    pub fn answer(&mut self, follower: BrokerId, request: FollowerRequest) -> FollowerResponse {
+        if self.closed || request.leader_epoch <= self.followed {
             return FollowerResponse::NotLeader;
         }
+
         match self.leads_in {
-            Some(known) if requested.leader_epoch < known => return FollowerResponse::NotLeader,
-            Some(known) if requested.leader_epoch == known => {}
+            Some(own_epoch) if request.leader_epoch < own_epoch => {
+                return FollowerResponse::NotLeader;
+            }
+            Some(own_epoch) if request.leader_epoch == own_epoch => {}
             // Another election has made us the leader again. The followers' state from before that
             // election does not count.
             _ => {
-                self.leads_in = Some(requested.leader_epoch);
+                self.leads_in = Some(request.leader_epoch);
                 self.followers.clear();
             }
         }
-        if requested.last_epoch != LeaderEpoch::NONE {
-            let Some((epoch, end)) = self.end_of(requested.last_epoch) else {
+
+        if request.last_epoch != LeaderEpoch::NONE {
+            let Some((epoch, end)) = self.end_of(request.last_epoch) else {
                 return FollowerResponse::NotLeader;
             };
-            if epoch < requested.last_epoch || end < requested.offset {
+            if epoch < request.last_epoch || end < request.offset {
                 self.followers.remove(&follower);
                 return FollowerResponse::Diverges { epoch, end };
             }
         }
+
         // We have no record for a follower that ends below our end. Another replica has them, and
         // leads soon.
-        if requested.offset != self.end {
+        if request.offset != self.end {
             self.followers.remove(&follower);
             return FollowerResponse::NotLeader;
         }
-        let known = self.followers.get(&follower).copied();
-        let progress = match known {
-            None => Progress::Notified,
-            Some(_) => Progress::Confirmed,
-        };
-        self.followers.insert(follower, progress);
-        match known {
-            None => FollowerResponse::AtEnd,
-            Some(_) => FollowerResponse::NothingNew,
+
+        // A follower that asks a second time has got our first response.
+        if let Some(progress) = self.followers.get_mut(&follower) {
+            *progress = Progress::Confirmed;
+            return FollowerResponse::NothingNew;
         }
+        self.followers.insert(follower, Progress::Notified);
+        FollowerResponse::AtEnd
     }
 
     /// The last epoch of our log up to `epoch`, and its end. `None` if we do not know.
     fn end_of(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, i64)> {
         match self.last_epoch {
-            _ if self.leads_in.is_none_or(|ours| epoch > ours) => None,
+            _ if self.leads_in.is_none_or(|own_epoch| epoch > own_epoch) => None,
             Some(last) if epoch < last => None,
             Some(last) if self.leads_in != Some(epoch) => Some((last, self.end)),
             // Kafka answers the requested epoch if the log has no earlier one.

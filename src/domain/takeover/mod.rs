@@ -3,10 +3,11 @@
 //! back. Must not talk to brokers.
 //!
 //! ```text
-//!  fenced:    add truemirror as the first replica
-//!  unfenced:  follow the leader ──► in sync ──► become the leader ──► all followers cut, jump or append
-//!                                                                                        │
-//!             the real brokers have the partition again ◄── serve it no more, remove truemirror from the replicas
+//! fenced:    add truemirror as the first replica
+//! unfenced:  follow the leader ──► in sync ──► become the leader
+//!            ──► all followers cut, jump or append
+//!            ──► serve the partition no more, and remove truemirror from the replicas
+//!            ──► the real brokers have the partition again
 //! ```
 //!
 //! truemirror follows the leader from the end of the log. As the leader it has a [`CutLog`], which

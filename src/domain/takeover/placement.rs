@@ -38,38 +38,41 @@ pub fn largest_rack(racks: &[Option<Arc<str>>]) -> Option<Arc<str>> {
 /// True if the controller can have placed this partition on truemirror. A takeover puts truemirror
 /// first, and the controller does that only with a broker that was unfenced without a cordon:
 /// `was_open`.
-pub fn is_stray(us: BrokerId, replicas: &[BrokerId], was_open: bool) -> bool {
-    replicas.contains(&us) && (was_open || replicas.first() != Some(&us))
+pub fn is_stray(own_id: BrokerId, replicas: &[BrokerId], was_open: bool) -> bool {
+    replicas.contains(&own_id) && (was_open || replicas.first() != Some(&own_id))
 }
 
 /// True if a takeover can have added truemirror to these replicas: it is first, and one more than
 /// the topic needs. `fewest` is the smallest number of replicas among the topic's partitions
 /// without truemirror. A real broker also has partitions that do not look like this.
-pub fn is_added(us: BrokerId, replicas: &[BrokerId], fewest: Option<usize>) -> bool {
-    replicas.first() == Some(&us) && replicas.len() > fewest.unwrap_or(1)
+pub fn is_added(own_id: BrokerId, replicas: &[BrokerId], fewest: Option<usize>) -> bool {
+    replicas.first() == Some(&own_id) && replicas.len() > fewest.unwrap_or(1)
 }
 
 /// The replicas of a stray partition with a real broker in place of truemirror, if one is free. An
 /// unfenced broker is best, then one in a rack with few replicas. `number` spreads partitions over
 /// equal brokers.
 pub fn without_us(
-    us: BrokerId,
+    own_id: BrokerId,
     replicas: &[BrokerId],
     brokers: &[RealBroker],
     number: usize,
 ) -> Vec<BrokerId> {
     let mut kept = replicas.to_vec();
-    kept.retain(|id| *id != us);
+    kept.retain(|id| *id != own_id);
+
     let (used, mut free): (Vec<&RealBroker>, Vec<&RealBroker>) = brokers
         .iter()
-        .filter(|broker| broker.id != us)
+        .filter(|broker| broker.id != own_id)
         .partition(|broker| kept.contains(&broker.id));
+
     let cost = |broker: &RealBroker| {
         let in_rack = used.iter().filter(|other| other.rack == broker.rack);
         (broker.is_fenced, in_rack.count())
     };
-    let least = free.iter().copied().map(cost).min();
-    free.retain(|broker| Some(cost(broker)) == least);
+    let lowest_cost = free.iter().copied().map(cost).min();
+    free.retain(|broker| Some(cost(broker)) == lowest_cost);
+
     let chosen = number.checked_rem(free.len()).and_then(|at| free.get(at));
     kept.extend(chosen.map(|broker| broker.id));
     kept

@@ -73,7 +73,7 @@ struct Follower {
     knows: Option<i64>,
 }
 
-/// Takes a follower from the end of the previous stride to `end`.
+/// One jump or one chunk. It takes a follower from the end of the previous stride to `end`.
 #[derive(Clone, Debug)]
 struct Stride<C> {
     end: i64,
@@ -136,11 +136,16 @@ impl<C: Clone> ServedLog<C> {
         if !self.is_fed {
             return;
         }
-        let last = self.strides.back();
-        if offsets.is_empty() || offsets.start < last.map_or(self.high_watermark, |last| last.end) {
+
+        let log_end = self
+            .strides
+            .back()
+            .map_or(self.high_watermark, |last| last.end);
+        if offsets.is_empty() || offsets.start < log_end {
             self.fail(Unserved::Damaged);
             return;
         }
+
         let end = offsets.end;
         self.strides.push_back(Stride { end, chunk });
     }
@@ -148,7 +153,7 @@ impl<C: Clone> ServedLog<C> {
     pub fn demand(&self) -> Demand {
         match self.leads_in {
             _ if !self.is_fed => Demand::Never,
-            Some(epoch) if self.is_open() && self.strides.len() < CHUNKS => Demand::Now(epoch),
+            Some(epoch) if self.is_gate_open() && self.strides.len() < CHUNKS => Demand::Now(epoch),
             _ => Demand::Later,
         }
     }
@@ -162,13 +167,15 @@ impl<C: Clone> ServedLog<C> {
     /// got, so that their logs are equal. Fails for this `reason` if the gate is shut, or if the
     /// jump has not begun.
     pub fn finish(&mut self, reason: Unserved) {
-        let sent = self.followers.values().map(|follower| follower.sent_to);
-        let sent = sent.max().unwrap_or(self.high_watermark);
-        let is_unsent_jump = |stride: &Stride<C>| stride.chunk.is_none() && stride.end > sent;
-        if !self.is_open() || self.strides.iter().any(is_unsent_jump) {
+        let sent_ends = self.followers.values().map(|follower| follower.sent_to);
+        let sent_end = sent_ends.max().unwrap_or(self.high_watermark);
+        let is_unsent_jump = |stride: &Stride<C>| stride.chunk.is_none() && stride.end > sent_end;
+        if !self.is_gate_open() || self.strides.iter().any(is_unsent_jump) {
             self.fail(reason);
         }
-        self.strides.retain(|stride| stride.end <= sent);
+
+        self.strides.retain(|stride| stride.end <= sent_end);
+
         self.end_feed();
     }
 
@@ -191,39 +198,46 @@ impl<C: Clone> ServedLog<C> {
         self.failure.map(Err).or_else(|| is_done.then_some(Ok(())))
     }
 
-    fn is_open(&self) -> bool {
+    /// True once all followers have fetched at the compared end. Until then the log gives nothing.
+    fn is_gate_open(&self) -> bool {
         self.followers.values().all(|follower| follower.has_fetched)
     }
 
     /// The follower, if we lead in this epoch.
     fn follower(&self, broker: BrokerId, epoch: LeaderEpoch) -> Option<Follower> {
-        let leads = self.failure.is_none() && self.leads_in == Some(epoch);
-        self.followers.get(&broker).copied().filter(|_| leads)
+        if self.failure.is_some() || self.leads_in != Some(epoch) {
+            return None;
+        }
+        self.followers.get(&broker).copied()
     }
 
     /// Takes note of a request, once. Frees the chunks that all followers have.
-    pub fn fetched(&mut self, broker: BrokerId, requested: FollowerRequest) {
-        let epoch = requested.leader_epoch;
-        let offset = requested.offset;
+    pub fn fetched(&mut self, broker: BrokerId, request: FollowerRequest) {
+        let epoch = request.leader_epoch;
+        let offset = request.offset;
         if self.failure.is_some() || epoch <= self.followed {
             return;
         }
-        let ours = *self.leads_in.get_or_insert(epoch);
-        if epoch > ours {
+
+        let own_epoch = *self.leads_in.get_or_insert(epoch);
+        if epoch > own_epoch {
             self.fail(Unserved::Reelected);
         }
-        if epoch != ours {
+        if epoch != own_epoch {
             return;
         }
-        let follower = self.followers.get_mut(&broker);
-        let Some(follower) = follower.filter(|known| offset == known.at || offset == known.sent_to)
-        else {
+
+        let is_expected =
+            |follower: &&mut Follower| offset == follower.at || offset == follower.sent_to;
+        let Some(follower) = self.followers.get_mut(&broker).filter(is_expected) else {
             self.fail(Unserved::Elsewhere { broker, offset });
             return;
         };
+
         follower.has_fetched = true;
         follower.at = offset;
         follower.knows = follower.told;
+
         let ends = self.followers.values().map(|follower| follower.at);
         let lowest = ends.min().unwrap_or(offset);
         self.high_watermark = lowest;
@@ -235,17 +249,22 @@ impl<C: Clone> ServedLog<C> {
     pub fn answer(
         &mut self,
         broker: BrokerId,
-        requested: FollowerRequest,
+        request: FollowerRequest,
         has_room: bool,
     ) -> Served<C> {
-        let follower = self.follower(broker, requested.leader_epoch);
-        let Some(mut follower) =
-            follower.filter(|known| known.has_fetched && known.at == requested.offset)
-        else {
+        let Some(mut follower) = self.follower(broker, request.leader_epoch) else {
             return Served::NotLeader;
         };
-        let next = self.strides.iter().find(|stride| stride.end > follower.at);
-        let response = match next.filter(|_| self.is_open()) {
+        if !follower.has_fetched || follower.at != request.offset {
+            return Served::NotLeader;
+        }
+
+        let next_stride = if self.is_gate_open() {
+            self.strides.iter().find(|stride| stride.end > follower.at)
+        } else {
+            None
+        };
+        let response = match next_stride {
             Some(Stride { end, chunk: None }) => {
                 follower.sent_to = *end;
                 Served::OutOfRange
@@ -260,6 +279,7 @@ impl<C: Clone> ServedLog<C> {
             _ if follower.told == Some(self.high_watermark) => Served::NothingNew,
             _ => Served::HighWatermark,
         };
+
         if !matches!(response, Served::OutOfRange) {
             follower.told = Some(self.high_watermark);
         }

@@ -24,7 +24,7 @@ pub enum Aim {
     Return,
 }
 
-/// The next step.
+/// What a takeover does next with a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Make these brokers the replicas. truemirror is the first, and is fenced: Kafka adds no
@@ -38,8 +38,8 @@ pub enum Step {
     Lead,
     /// Serve the partition no more, then make these brokers the replicas.
     Return(Vec<BrokerId>),
-    /// The same while the leader does not take truemirror for in sync: adding it may be pending,
-    /// and must be cancelled first.
+    /// As `Return`, while the leader does not take truemirror for in sync. The reassignment that
+    /// adds truemirror may be pending, and must be cancelled first.
     Cancel(Vec<BrokerId>),
     /// A real broker is not in sync. truemirror must be fenced, so that another real broker leads.
     Fence,
@@ -70,29 +70,35 @@ pub enum AbortReason {
     Removed,
 }
 
-/// The next step for a partition. `us` is truemirror's broker id.
-pub fn next(us: BrokerId, is_fenced: bool, shown: Shown<'_>, aim: Aim) -> Step {
-    let mut real = shown.replicas.to_vec();
-    real.retain(|id| *id != us);
-    let is_replica = shown.replicas.contains(&us);
-    let is_in_sync = shown.isr.contains(&us);
-    let missing = real.iter().find(|id| !shown.isr.contains(id)).copied();
-    let has_real_in_sync = shown.isr.iter().any(|id| *id != us);
+/// The next step for a partition. `own_id` is truemirror's broker id.
+pub fn next(own_id: BrokerId, is_fenced: bool, shown: Shown<'_>, aim: Aim) -> Step {
+    let mut real_replicas = shown.replicas.to_vec();
+    real_replicas.retain(|id| *id != own_id);
+    let is_replica = shown.replicas.contains(&own_id);
+    let is_in_sync = shown.isr.contains(&own_id);
+    let out_of_sync = real_replicas
+        .iter()
+        .find(|id| !shown.isr.contains(id))
+        .copied();
+    let has_real_in_sync = shown.isr.iter().any(|id| *id != own_id);
+
     // Without a real replica, truemirror would soon be the only one in sync.
     if aim == Aim::Cut
-        && let Some(broker) = missing
+        && let Some(broker) = out_of_sync
     {
         return Step::GiveUp(AbortReason::NotInSync { broker });
     }
+
     match aim {
         Aim::Return if !is_replica => Step::Done,
-        Aim::Return if missing.is_some() && !is_fenced => Step::Fence,
+        Aim::Return if out_of_sync.is_some() && !is_fenced => Step::Fence,
         Aim::Return if is_in_sync && !has_real_in_sync => Step::Revive,
-        Aim::Return if is_in_sync => Step::Return(real),
-        Aim::Return => missing.map_or(Step::Cancel(real), Step::Incomplete),
+        Aim::Return if is_in_sync => Step::Return(real_replicas),
+        Aim::Return => out_of_sync.map_or(Step::Cancel(real_replicas), Step::Incomplete),
+
         Aim::Cut if !is_replica && is_fenced => {
-            real.insert(0, us);
-            Step::Assign(real)
+            real_replicas.insert(0, own_id);
+            Step::Assign(real_replicas)
         }
         Aim::Cut if !is_replica => Step::GiveUp(AbortReason::Removed),
         Aim::Cut if is_fenced => Step::Unfence,
@@ -104,15 +110,19 @@ pub fn next(us: BrokerId, is_fenced: bool, shown: Shown<'_>, aim: Aim) -> Step {
 /// The step for a partition with an empty ISR. Kafka waits for an `eligible` leader replica
 /// (KIP-966), or else for the `last_known` leader. Clients may have written records that only such
 /// a broker has. `None` if the cluster names no broker.
-pub fn without_isr(us: BrokerId, eligible: &[BrokerId], last_known: &[BrokerId]) -> Option<Step> {
-    let complete = if eligible.is_empty() {
+pub fn without_isr(
+    own_id: BrokerId,
+    eligible: &[BrokerId],
+    last_known: &[BrokerId],
+) -> Option<Step> {
+    let with_all_records = if eligible.is_empty() {
         last_known
     } else {
         eligible
     };
-    match complete.iter().find(|id| **id != us) {
+    match with_all_records.iter().find(|id| **id != own_id) {
         Some(broker) => Some(Step::Incomplete(*broker)),
-        None => complete.contains(&us).then_some(Step::Revive),
+        None => with_all_records.contains(&own_id).then_some(Step::Revive),
     }
 }
 
@@ -130,12 +140,12 @@ mod tests {
     #[test]
     fn the_table_of_steps() {
         use Aim::{Cut, Return};
-        let missing = |id| {
+        let out_of_sync = |id| {
             Step::GiveUp(AbortReason::NotInSync {
                 broker: BrokerId(id),
             })
         };
-        let real = || ids(&[1, 2, 3]);
+        let real_replicas = || ids(&[1, 2, 3]);
         let table: [Row; 17] = [
             (
                 true,
@@ -152,12 +162,12 @@ mod tests {
                 &[9, 1, 2, 3],
                 &[3, 9, 1, 2],
                 Return,
-                Step::Return(real()),
+                Step::Return(real_replicas()),
             ),
             (false, &[1, 2, 3], &[1, 2, 3], Return, Step::Done),
             // A broker is away.
-            (true, &[1, 2, 3], &[1, 3], Cut, missing(2)),
-            (false, &[9, 1, 2, 3], &[9, 2, 3], Cut, missing(1)),
+            (true, &[1, 2, 3], &[1, 3], Cut, out_of_sync(2)),
+            (false, &[9, 1, 2, 3], &[9, 2, 3], Cut, out_of_sync(1)),
             (false, &[9, 1, 2, 3], &[9, 2, 3], Return, Step::Fence),
             (
                 true,
@@ -180,14 +190,14 @@ mod tests {
                 &[9, 1, 2, 3],
                 &[1, 2, 3],
                 Return,
-                Step::Cancel(real()),
+                Step::Cancel(real_replicas()),
             ),
             (
                 true,
                 &[9, 1, 2, 3],
                 &[9, 1, 2, 3],
                 Return,
-                Step::Return(real()),
+                Step::Return(real_replicas()),
             ),
             (true, &[9, 1, 2, 3], &[9], Return, Step::Revive),
             (

@@ -64,16 +64,19 @@ impl Uploads {
     /// Checks that all offsets from `from` on are only local.
     pub fn allow_cut(self, from: i64, tiering: Tiering) -> Result<(), Uncuttable> {
         // A broker deletes a local segment only after its upload.
-        let proven = match self.local_start > self.log_start {
-            true => self.local_start.saturating_sub(1),
-            false => -1,
+        let proven = if self.local_start > self.log_start {
+            self.local_start.saturating_sub(1)
+        } else {
+            -1
         };
-        let last = self.last_uploaded.max(proven);
+        let last_uploaded = self.last_uploaded.max(proven);
+
         // Only the task that uploads tells a restarted leader of earlier uploads.
         let may_be_stale =
             self.last_uploaded < proven || (tiering == Tiering::ReadOnly && self.last_uploaded < 0);
-        if last >= from {
-            Err(Uncuttable::Uploaded(last))
+
+        if last_uploaded >= from {
+            Err(Uncuttable::Uploaded(last_uploaded))
         } else if may_be_stale {
             Err(Uncuttable::Unknown)
         } else {

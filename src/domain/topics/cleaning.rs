@@ -87,21 +87,21 @@ pub fn stage_configs(stage: FillStage) -> &'static [(&'static str, &'static str)
     }
 }
 
-/// True if a broker that shows `found` has the value `wanted`. Brokers show the ratio 0 as "0.0",
+/// True if a broker that shows `shown` has the value `desired`. Brokers show the ratio 0 as "0.0",
 /// and lists in any order.
-fn is_value(key: &str, wanted: &str, found: &str) -> bool {
+fn is_value(key: &str, desired: &str, shown: &str) -> bool {
     match key {
-        POLICY => HeldRule::Items(wanted.into()).is_met_by(found),
-        DIRTY_RATIO => wanted.parse::<f64>().ok() == found.parse().ok(),
-        _ => wanted == found,
+        POLICY => HeldRule::Items(desired.into()).is_met_by(shown),
+        DIRTY_RATIO => desired.parse::<f64>().ok() == shown.parse().ok(),
+        _ => desired == shown,
     }
 }
 
 /// True if the values in force are those of the stage.
 pub fn is_in_force(stage: FillStage, in_force: &Values) -> bool {
-    stage_configs(stage).iter().all(|(key, wanted)| {
-        let found = in_force.get(*key);
-        found.is_some_and(|found| is_value(key, wanted, found))
+    stage_configs(stage).iter().all(|(key, desired)| {
+        let shown = in_force.get(*key);
+        shown.is_some_and(|shown| is_value(key, desired, shown))
     })
 }
 
@@ -112,25 +112,31 @@ pub fn topic_stage<'p>(
     desired: DesiredState,
     partitions: impl IntoIterator<Item = (&'p PartitionValue, bool)>,
 ) -> FillStage {
-    let partitions = partitions.into_iter();
-    let stages = partitions
+    let stage_of = |value: &PartitionValue, is_led: bool| match (desired, value.state) {
+        _ if !is_led => FillStage::Cleaning,
+        // A stop goes on under any desired state.
+        (_, PartitionState::Stopping) => value.fill_stage,
+        (DesiredState::Paused, _) | (_, PartitionState::Failed) => FillStage::Cleaning,
+        _ => value.fill_stage,
+    };
+
+    partitions
+        .into_iter()
         .filter(|(value, _)| value.fill_stage.needs_cleaner())
-        .map(|(value, is_led)| match (desired, value.state) {
-            _ if !is_led => FillStage::Cleaning,
-            // A stop goes on under any desired state.
-            (_, PartitionState::Stopping) => value.fill_stage,
-            (DesiredState::Paused, _) | (_, PartitionState::Failed) => FillStage::Cleaning,
-            _ => value.fill_stage,
-        });
-    stages
+        .map(|(value, is_led)| stage_of(value, is_led))
         .min_by_key(|stage| stage.number())
         .unwrap_or_default()
 }
 
 /// True if a topic with these values to restore may have the configs of a stage.
 pub fn is_recorded(restored: &[Wanted]) -> bool {
-    let is_known = |key: &&str| restored.iter().any(|(known, _)| **known == **key);
-    ADDED_KEYS.iter().all(is_known)
+    ADDED_KEYS.iter().all(|key| has_key(restored, key))
+}
+
+fn has_key(restored: &[Wanted], key: &str) -> bool {
+    restored
+        .iter()
+        .any(|(recorded_key, _)| **recorded_key == *key)
 }
 
 /// Gives the values of a source topic the policy that it has after its bulk fill. No mirror copies
@@ -149,7 +155,7 @@ pub fn is_reserved(restored: &[Wanted], key: &str) -> bool {
 /// Adds the keys of the stages that `restored` lacks, with the values that `value` gives.
 pub(crate) fn record(restored: &mut Vec<Wanted>, value: impl Fn(&str) -> Option<Arc<str>>) {
     for key in ADDED_KEYS {
-        if !restored.iter().any(|(known, _)| **known == *key) {
+        if !has_key(restored, key) {
             restored.push((key.into(), value(key)));
         }
     }
@@ -169,8 +175,10 @@ pub fn keep(old: &[Wanted], new: &mut Vec<Wanted>) {
 }
 
 fn restored_value(restored: &[Wanted], key: &str) -> Option<Arc<str>> {
-    let found = restored.iter().find(|(known, _)| **known == *key);
-    found.and_then(|(_, value)| value.clone())
+    let (_, value) = restored
+        .iter()
+        .find(|(recorded_key, _)| **recorded_key == *key)?;
+    value.clone()
 }
 
 /// The changes that give a topic with these `own` values the configs of a stage. Keys that the
@@ -180,18 +188,21 @@ fn restored_value(restored: &[Wanted], key: &str) -> Option<Arc<str>> {
 /// outdated.
 pub fn changes(stage: FillStage, own: &Values, restored: &[Wanted]) -> Vec<Wanted> {
     let changes = KEYS.into_iter().filter_map(|key| {
-        let of_stage = stage_configs(stage).iter().find(|(one, _)| *one == key);
-        let wanted: Option<Arc<str>> = match of_stage {
+        let of_stage = stage_configs(stage)
+            .iter()
+            .find(|(stage_key, _)| *stage_key == key);
+        let desired: Option<Arc<str>> = match of_stage {
             Some((_, value)) => Some((*value).into()),
             None if key == POLICY => Some(COMPACTED.into()),
             None => restored_value(restored, key),
         };
-        let is_set = match (&wanted, own.get(key)) {
-            (Some(wanted), Some(found)) => is_value(key, wanted, found),
-            (wanted, found) => wanted.is_none() && found.is_none(),
+
+        let is_set = match (&desired, own.get(key)) {
+            (Some(desired), Some(shown)) => is_value(key, desired, shown),
+            (desired, shown) => desired.is_none() && shown.is_none(),
         };
-        let is_last = !stage.needs_cleaner() && key != POLICY;
-        (is_last || !is_set).then(|| (Arc::from(key), wanted))
+        let is_last_chance = !stage.needs_cleaner() && key != POLICY;
+        (is_last_chance || !is_set).then(|| (Arc::from(key), desired))
     });
     changes.collect()
 }
@@ -200,6 +211,7 @@ pub fn changes(stage: FillStage, own: &Values, restored: &[Wanted]) -> Vec<Wante
 pub fn cleaner_fault(configs: &Values) -> Option<String> {
     let value = |key: &str| configs.get(key).map(|value| &**value);
     let number = |key: &str| value(key).and_then(|value| value.parse::<i64>().ok());
+
     if value(ENABLE).is_some_and(|value| value.eq_ignore_ascii_case("false")) {
         return Some(format!("is off ({ENABLE}=false)"));
     }
@@ -226,18 +238,26 @@ impl Rolls {
     /// The stage whose configs to set now: `Cleaning` in place of a `Closing` that has used up its
     /// time.
     pub fn limit(&mut self, stage: FillStage, now: Duration) -> FillStage {
-        if let Some(last) = self.times.back_mut().filter(|_| self.is_open) {
+        if self.is_open
+            && let Some(last) = self.times.back_mut()
+        {
             last.end = now;
         }
-        let from = now.saturating_sub(ROLL_PERIOD);
-        self.times.retain(|time| time.end >= from);
-        let lengths = self.times.iter();
-        let lengths = lengths.map(|time| time.end.saturating_sub(time.start.max(from)));
-        let may_roll = stage == FillStage::Closing && lengths.sum::<Duration>() < ROLL_LIMIT;
+
+        let period_start = now.saturating_sub(ROLL_PERIOD);
+        self.times.retain(|time| time.end >= period_start);
+        let used: Duration = self
+            .times
+            .iter()
+            .map(|time| time.end.saturating_sub(time.start.max(period_start)))
+            .sum();
+        let may_roll = stage == FillStage::Closing && used < ROLL_LIMIT;
+
         if may_roll && !self.is_open {
             self.times.push_back(now..now);
         }
         self.is_open = may_roll;
+
         match stage {
             FillStage::Closing if !may_roll => FillStage::Cleaning,
             stage => stage,

@@ -36,17 +36,22 @@ const ACTING: [(&str, &str); 11] = [
 /// True if the destination's `default` would delete, refuse or change other records than `value` at
 /// the source. An unknown default counts as Kafka's default.
 pub fn acts_otherwise(key: &str, value: &str, default: Option<&str>) -> bool {
-    let acting = ACTING.iter().find(|(acting, _)| *acting == key);
-    acting.is_some_and(|(_, usual)| default.unwrap_or(usual) != value)
+    kafka_default(key).is_some_and(|usual| default.unwrap_or(usual) != value)
+}
+
+/// Kafka's default of one of the [`ACTING`] configs.
+fn kafka_default(key: &str) -> Option<&'static str> {
+    let (_, default) = ACTING.iter().find(|(acting_key, _)| *acting_key == key)?;
+    Some(default)
 }
 
 /// True if `stop` changes a held config by setting it to `restored`. The broker's default (`None`)
 /// counts as Kafka's default.
 pub fn differs_from_held(key: &str, restored: Option<&str>) -> bool {
-    let acting = ACTING.iter().find(|(acting, _)| *acting == key);
-    let Some(later) = restored.or_else(|| acting.map(|(_, usual)| *usual)) else {
+    let Some(later) = restored.or_else(|| kafka_default(key)) else {
         return false;
     };
+
     let values = Values::from([(key.into(), later.into())]);
     let held = held_configs(&values, &values);
     held.get(key).is_none_or(|rule| !rule.is_met_by(later))
@@ -63,24 +68,25 @@ pub fn differences(
     held: &BTreeMap<Arc<str>, HeldRule>,
     is_copied: impl Fn(&str) -> bool,
 ) -> Vec<Wanted> {
-    let set = source.iter().filter_map(|(key, value)| {
+    let to_set = source.iter().filter_map(|(key, value)| {
         let differs = value.is_some()
             && match destination.get(key) {
-                Some(found) => found.is_some() && found != value,
+                Some(current) => current.is_some() && current != value,
                 None => true,
             };
         differs.then(|| (Arc::clone(key), value.clone()))
     });
-    let removed = destination
+    let to_remove = destination
         .iter()
         .filter(|(key, value)| value.is_some() && !source.contains_key(*key))
         .map(|(key, _)| (Arc::clone(key), None));
-    let mut all: Vec<Wanted> = set
-        .chain(removed)
+
+    let mut changes: Vec<Wanted> = to_set
+        .chain(to_remove)
         .filter(|(key, _)| is_copied(key) && !held.contains_key(key))
         .collect();
-    all.sort_unstable();
-    all
+    changes.sort_unstable();
+    changes
 }
 
 /// New values that `stop` sets back for held configs, if they differ from the `known` values.
@@ -90,18 +96,18 @@ pub fn renewed(
     source: &Own,
     config_exclude: impl Fn(&str) -> bool,
 ) -> Option<Vec<Wanted>> {
-    let new = known.iter().map(|(key, value)| {
+    let renewed = known.iter().map(|(key, value)| {
         let value = match source.get(key) {
             _ if config_exclude(key) => value.clone(),
             // The source hides the value: keep the known value.
             Some(None) => value.clone(),
-            Some(found) => found.clone(),
+            Some(at_source) => at_source.clone(),
             None => None,
         };
         (Arc::clone(key), value)
     });
-    let new: Vec<Wanted> = new.collect();
-    (new != known).then_some(new)
+    let renewed: Vec<Wanted> = renewed.collect();
+    (renewed != known).then_some(renewed)
 }
 
 /// The configs still to set to hold a topic. `known` has the recorded values that `stop` sets back;
@@ -119,16 +125,21 @@ pub fn to_be_held(
 ) -> Vec<(Arc<str>, Arc<str>)> {
     let held = held_configs(&source.effective, &destination.effective);
     let mut missing = missing_holds(&held, &destination.effective);
-    let by_an_operator = |key: &Arc<str>| {
-        let set = destination.own.get(key);
-        let known = known.iter().find(|(known, _)| known == key);
-        **key == *CLEANUP_POLICY
-            && set.is_some_and(|policy| **policy == *"delete")
-            && known.is_some_and(|(_, value)| {
-                config_exclude(key) || value.as_ref() == source.own.get(key)
-            })
+
+    let is_set_by_operator = |key: &Arc<str>| {
+        let is_delete_policy = **key == *CLEANUP_POLICY
+            && destination
+                .own
+                .get(key)
+                .is_some_and(|policy| **policy == *"delete");
+        let recorded = known.iter().find(|(known_key, _)| known_key == key);
+        let is_source_unchanged = recorded
+            .is_some_and(|(_, value)| config_exclude(key) || value.as_ref() == source.own.get(key));
+        is_delete_policy && is_source_unchanged
     };
-    missing.retain(|(key, _)| !by_an_operator(key) && !is_reserved(known, key));
+
+    missing.retain(|(key, _)| !is_set_by_operator(key) && !is_reserved(known, key));
+
     missing
 }
 
@@ -140,32 +151,37 @@ pub fn is_to_be_held_anew(
     config_exclude: impl Fn(&str) -> bool,
 ) -> bool {
     let held = held_configs(&source.effective, &destination.effective);
-    let is_known = |key: &Arc<str>| known.iter().any(|(known, _)| known == key);
+    let is_known = |key: &Arc<str>| known.iter().any(|(known_key, _)| known_key == key);
     !held.keys().all(is_known) || !to_be_held(source, destination, known, config_exclude).is_empty()
 }
 
 /// The refused configs of a stopped topic to retry. Leaves out excluded configs, and configs that
-/// no longer have the held value `here`: an operator has changed them.
+/// do not have the held value at the `destination`: an operator has changed them.
 pub fn still_to_be_restored(
     refused: Vec<Wanted>,
-    here: &Values,
+    destination: &Values,
     config_exclude: impl Fn(&str) -> bool,
 ) -> Vec<Wanted> {
-    let of_source = refused.iter().cloned();
-    let of_source = of_source.filter_map(|(key, value)| Some((key, value?)));
-    let held = held_configs(&of_source.collect(), here);
-    let is_as_held = |key: &Arc<str>| match (held.get(key), here.get(key)) {
-        (Some(rule), Some(found)) => rule.is_met_by(found),
+    let source: Values = refused
+        .iter()
+        .cloned()
+        .filter_map(|(key, value)| Some((key, value?)))
+        .collect();
+    let held = held_configs(&source, destination);
+    let has_held_value = |key: &Arc<str>| match (held.get(key), destination.get(key)) {
+        (Some(rule), Some(value)) => rule.is_met_by(value),
         _ => true,
     };
-    let left = refused.into_iter();
-    left.filter(|(key, _)| !config_exclude(key) && is_as_held(key))
+
+    refused
+        .into_iter()
+        .filter(|(key, _)| !config_exclude(key) && has_held_value(key))
         .collect()
 }
 
 /// A config whose change did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Kept {
+struct FailedChange {
     /// The source's value.
     value: Option<Arc<str>>,
     /// Accepted changes without an effect.
@@ -177,7 +193,7 @@ struct Kept {
 /// Recent failed changes by topic and key, so that truemirror does not repeat them in every round.
 /// Times count from any fixed moment.
 #[derive(Clone, Debug, Default)]
-pub struct Ledger(BTreeMap<(Arc<str>, Arc<str>), Kept>);
+pub struct Ledger(BTreeMap<(Arc<str>, Arc<str>), FailedChange>);
 
 impl Ledger {
     /// The differences of a topic to send now. Forgets entries without a difference, or with
@@ -188,14 +204,16 @@ impl Ledger {
         differences: Vec<Wanted>,
         now: Duration,
     ) -> Vec<Wanted> {
-        self.0.retain(|(of, key), kept| {
-            let differs = |wanted: &Wanted| wanted.0 == *key && wanted.1 == kept.value;
-            of != topic || differences.iter().any(differs)
+        self.0.retain(|(failed_topic, key), failed| {
+            let differs =
+                |(changed_key, value): &Wanted| changed_key == key && *value == failed.value;
+            failed_topic != topic || differences.iter().any(differs)
         });
+
         let is_due = |(key, _): &Wanted| {
-            let kept = self.0.get(&(Arc::clone(topic), Arc::clone(key)));
-            let refused = kept.and_then(|kept| kept.refused.as_ref());
-            refused.is_none_or(|(_, at)| now.saturating_sub(*at) >= REFUSED_FOR)
+            let failed = self.0.get(&(Arc::clone(topic), Arc::clone(key)));
+            let refused = failed.and_then(|failed| failed.refused.as_ref());
+            refused.is_none_or(|(_, refused_at)| now.saturating_sub(*refused_at) >= REFUSED_FOR)
         };
         differences.into_iter().filter(is_due).collect()
     }
@@ -204,13 +222,13 @@ impl Ledger {
     pub fn refused(
         &mut self,
         topic: &Arc<str>,
-        (key, value): &Wanted,
+        change: &Wanted,
         reason: &str,
         now: Duration,
     ) -> bool {
-        let kept = self.entry(topic, key, value);
-        let is_new = kept.refused.is_none();
-        kept.refused = Some((reason.to_owned(), now));
+        let failed = self.entry(topic, change);
+        let is_new = failed.refused.is_none();
+        failed.refused = Some((reason.to_owned(), now));
         is_new
     }
 
@@ -219,23 +237,25 @@ impl Ledger {
     pub fn taken(
         &mut self,
         topic: &Arc<str>,
-        (key, value): &Wanted,
+        change: &Wanted,
         reason: &str,
         now: Duration,
     ) -> bool {
-        let kept = self.entry(topic, key, value);
-        let given_up = kept.refused.take();
-        kept.tries = kept.tries.saturating_add(1);
-        if kept.tries < TRIES {
+        let failed = self.entry(topic, change);
+        let earlier_refusal = failed.refused.take();
+
+        failed.tries = failed.tries.saturating_add(1);
+        if failed.tries < TRIES {
             return false;
         }
-        kept.refused = Some((reason.to_owned(), now));
-        given_up.is_none()
+        failed.refused = Some((reason.to_owned(), now));
+        earlier_refusal.is_none()
     }
 
-    fn entry(&mut self, topic: &Arc<str>, key: &Arc<str>, value: &Option<Arc<str>>) -> &mut Kept {
+    fn entry(&mut self, topic: &Arc<str>, change: &Wanted) -> &mut FailedChange {
+        let (key, value) = change;
         let key = (Arc::clone(topic), Arc::clone(key));
-        self.0.entry(key).or_insert_with(|| Kept {
+        self.0.entry(key).or_insert_with(|| FailedChange {
             value: value.clone(),
             tries: 0,
             refused: None,
@@ -249,11 +269,11 @@ impl Ledger {
 
     /// The refused changes, as messages.
     pub fn words(&self) -> Vec<String> {
-        let refused = self.0.iter().filter_map(|((topic, key), kept)| {
-            let (reason, _) = kept.refused.as_ref()?;
+        let refused = self.0.iter().filter_map(|((topic, key), failed)| {
+            let (reason, _) = failed.refused.as_ref()?;
             Some(format!(
                 "{} of topic {topic}: {reason}",
-                in_words(key, kept.value.as_deref())
+                in_words(key, failed.value.as_deref())
             ))
         });
         refused.collect()
@@ -275,6 +295,7 @@ pub struct OneByOne<R> {
     waiting: VecDeque<Wanted>,
     refused: Vec<(Wanted, R)>,
     taken: Vec<Wanted>,
+    /// A change has succeeded since the refused changes were last queued again.
     progress: bool,
 }
 

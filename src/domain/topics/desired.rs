@@ -78,8 +78,8 @@ pub struct RefusedPartitions {
 impl TopicEntry {
     /// True if an operator has recovered the partition after the topic failed for good.
     pub fn is_recovered(&self, partition: i32, value: &PartitionValue) -> bool {
-        let place = usize::try_from(partition).ok();
-        let failed_at = place.and_then(|place| self.failed_at.get(place));
+        let index = usize::try_from(partition).ok();
+        let failed_at = index.and_then(|index| self.failed_at.get(index));
         value.previous_state == PartitionState::Failed
             && value.state != PartitionState::Failed
             && failed_at.is_some_and(|epoch| value.state_epoch > *epoch)
@@ -87,9 +87,9 @@ impl TopicEntry {
 
     /// The records that both logs of a partition have from an earlier copy.
     pub fn shared(&self, partition: i32) -> Shared {
-        let place = usize::try_from(partition).ok();
-        let found = place.and_then(|place| self.shared.get(place));
-        found.copied().unwrap_or_default()
+        let index = usize::try_from(partition).ok();
+        let records = index.and_then(|index| self.shared.get(index));
+        records.copied().unwrap_or_default()
     }
 }
 
@@ -172,21 +172,21 @@ pub enum Step {
     },
 }
 
-/// The reason to refuse the source cluster `found`: its id differs from the configured id, or,
+/// The reason to refuse the source cluster `cluster_id`: its id differs from the configured id, or,
 /// without a configured id, from the first contact of the mirror. `None` if the cluster is right.
 pub fn another_source(
-    found: &str,
+    cluster_id: &str,
     configured: Option<&str>,
     begun_with: Option<&str>,
 ) -> Option<String> {
     match (configured, begun_with) {
-        (Some(wanted), _) if wanted != found => Some(format!(
-            "the source is cluster {found}, but mirror.source.cluster_id is {wanted}; correct one \
+        (Some(configured), _) if configured != cluster_id => Some(format!(
+            "the source is cluster {cluster_id}, but mirror.source.cluster_id is {configured}; correct one \
              of bootstrap_servers and cluster_id in [mirror.source]"
         )),
-        (None, Some(begun_with)) if begun_with != found => Some(format!(
-            "the source is cluster {found}, but this mirror began with cluster {begun_with}; to \
-             accept the new cluster, set mirror.source.cluster_id = \"{found}\", else correct \
+        (None, Some(begun_with)) if begun_with != cluster_id => Some(format!(
+            "the source is cluster {cluster_id}, but this mirror began with cluster {begun_with}; to \
+             accept the new cluster, set mirror.source.cluster_id = \"{cluster_id}\", else correct \
              mirror.source.bootstrap_servers"
         )),
         _ => None,
@@ -217,11 +217,11 @@ pub fn belongs_to_its_owner(mirror: &str, topic: &str, stopped_by: &str) -> Stri
 pub fn next_step(source: i32, destination: Option<i32>) -> Step {
     match destination {
         None => Step::Create,
-        Some(found) if found < source => Step::Grow { to: source },
-        Some(found) if found == source => Step::Nothing,
-        Some(found) => Step::Refuse {
+        Some(existing) if existing < source => Step::Grow { to: source },
+        Some(existing) if existing == source => Step::Nothing,
+        Some(existing) => Step::Refuse {
             reason: format!(
-                "the destination topic has {found} partitions, the source's has {source}: add \
+                "the destination topic has {existing} partitions, the source's has {source}: add \
                  partitions at the source, or exclude the topic, or first save its records and \
                  then delete the destination topic. If the deleted topic returns at once, a \
                  client creates it (auto.create.topics.enable): stop that client first"
@@ -276,16 +276,19 @@ pub fn is_copied(key: &str, config_exclude: &dyn Fn(&str) -> bool) -> bool {
 /// values that all broker versions know. The other held values follow when truemirror holds the
 /// topic.
 pub fn creation(partitions: i32, source: &SourceConfigs, policy: Policy<'_>) -> Creation {
-    let copied = source.own.iter();
-    let copied = copied.filter(|(key, _)| is_copied(key, policy.config_exclude));
-    let mut configs: Values = copied
+    let mut configs: Values = source
+        .own
+        .iter()
+        .filter(|(key, _)| is_copied(key, policy.config_exclude))
         .map(|(key, value)| (Arc::clone(key), Arc::clone(value)))
         .collect();
+
     for (key, rule) in held_configs(&source.effective, &Values::new()) {
         if !(policy.config_exclude)(&key) {
             configs.insert(key, rule.value());
         }
     }
+
     Creation {
         partitions,
         replication_factor: policy.replication_factor,
@@ -334,12 +337,12 @@ impl HeldRule {
         }
     }
 
-    /// True if `found` meets the condition.
-    pub fn is_met_by(&self, found: &str) -> bool {
+    /// True if `actual` meets the condition.
+    pub fn is_met_by(&self, actual: &str) -> bool {
         match self {
-            Self::Is(value) => **value == *found,
-            Self::Items(value) => items(value) == items(found),
-            Self::AtLeast(least) => found.parse::<i64>().is_ok_and(|found| found >= *least),
+            Self::Is(value) => **value == *actual,
+            Self::Items(value) => items(value) == items(actual),
+            Self::AtLeast(least) => actual.parse::<i64>().is_ok_and(|actual| actual >= *least),
         }
     }
 }
@@ -364,6 +367,7 @@ pub fn held_configs(source: &Values, destination: &Values) -> BTreeMap<Arc<str>,
     } else {
         "delete"
     };
+
     let mut held = BTreeMap::from([
         ("cleanup.policy".into(), HeldRule::Items(policy.into())),
         ("compression.type".into(), HeldRule::is("producer")),
@@ -371,11 +375,13 @@ pub fn held_configs(source: &Values, destination: &Values) -> BTreeMap<Arc<str>,
         ("retention.bytes".into(), HeldRule::is("-1")),
         ("retention.ms".into(), HeldRule::is("-1")),
     ]);
+
     for key in TIMESTAMP_LIMITS {
         if destination.contains_key(key) {
             held.insert(key.into(), HeldRule::Is(i64::MAX.to_string().into()));
         }
     }
+
     if let Some(least) = max_message_bytes(source) {
         held.insert(MAX_MESSAGE_BYTES.into(), HeldRule::AtLeast(least));
     }
@@ -420,7 +426,7 @@ pub fn missing_holds(
     let missing = held.iter().filter(|(key, rule)| {
         destination
             .get(*key)
-            .is_none_or(|found| !rule.is_met_by(found))
+            .is_none_or(|actual| !rule.is_met_by(actual))
     });
     missing
         .map(|(key, rule)| (Arc::clone(key), rule.value()))

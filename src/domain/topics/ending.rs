@@ -6,9 +6,9 @@ use crate::state_topic::values::TopicValue;
 use crate::topics::desired::{TopicIdentity, sight};
 use crate::types::TopicId;
 
-/// True if a cluster that lists `found` under a name has lost the `known` topic.
-pub fn is_gone(known: TopicId, found: Option<TopicId>) -> bool {
-    sight(known, found, 0) != TopicIdentity::Same
+/// True if a cluster that lists `listed` under a name has lost the `known` topic.
+pub fn is_gone(known: TopicId, listed: Option<TopicId>) -> bool {
+    sight(known, listed, 0) != TopicIdentity::Same
 }
 
 /// True if the records of a topic must go. `source` is `None` while the source does not answer.
@@ -18,12 +18,13 @@ pub fn has_ended(
     destination: Option<TopicId>,
     has_pair: bool,
 ) -> bool {
-    let lost_source = source.is_some_and(|found| is_gone(record.source_topic_id, found));
+    let lost_source = source.is_some_and(|listed| is_gone(record.source_topic_id, listed));
     if !has_pair {
         // Only the record keeps this mirror away from a stopped topic, and from a new topic of the
         // destination.
         return lost_source && destination.is_none() && record.is_unfinished();
     }
+
     let has_nothing_to_stop = destination.is_none()
         && record.is_to_be_given_back()
         && record.recreating.is_none()
@@ -43,9 +44,9 @@ pub fn waits_for_deleted_copy(
     let is_stopped = record.desired == DesiredState::Stopped
         && record.stop_adds.is_none()
         && record.recreating.is_none();
-    let is_open = !matches!(state, PartitionState::Unknown | PartitionState::Stopped);
+    let is_unfinished = !matches!(state, PartitionState::Unknown | PartitionState::Stopped);
 
-    is_stopped && is_open && destination.is_none()
+    is_stopped && is_unfinished && destination.is_none()
 }
 
 #[cfg(test)]

@@ -22,14 +22,13 @@ impl TopicPrefix {
         let Some(separator) = text.chars().last() else {
             return Self::default();
         };
-        let own = destination.map(|name| format!("{separator}{name}{separator}"));
+
+        let destination_mark = destination.map(|name| format!("{separator}{name}{separator}"));
+        let prefix_mark = format!("{separator}{text}");
         Self {
             text: text.into(),
             state_topic: state_topic.into(),
-            loop_marks: own
-                .into_iter()
-                .chain([format!("{separator}{text}")])
-                .collect(),
+            loop_marks: destination_mark.into_iter().chain([prefix_mark]).collect(),
         }
     }
 

@@ -114,16 +114,16 @@ pub struct ReadOnlyChanges {
 }
 
 impl ReadOnlyChanges {
-    /// The changes for these steps, if the destination has the ACLs `there`. Existing ACLs of other
+    /// The changes for these steps, if the destination has these `existing` ACLs. ACLs of other
     /// programs stay theirs.
     pub fn between<'t>(
         steps: impl Iterator<Item = (&'t Arc<str>, AclAction)>,
-        there: &BTreeSet<AclRule>,
+        existing: &BTreeSet<AclRule>,
     ) -> Self {
         let mut changes = Self::default();
         for (topic, step) in steps {
             match step {
-                AclAction::Deny | AclAction::Keep if !there.contains(&rule(topic)) => {
+                AclAction::Deny | AclAction::Keep if !existing.contains(&rule(topic)) => {
                     changes.deny.push(Arc::clone(topic));
                 }
                 AclAction::Lift => changes.lift.push(Arc::clone(topic)),

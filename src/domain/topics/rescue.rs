@@ -34,6 +34,7 @@ pub(super) fn shortened(name: &str, room: usize) -> String {
     if name.len() <= room {
         return name.to_owned();
     }
+
     let sum = format!("-{:08x}", checksum(name));
     let kept = name.chars().take(room.saturating_sub(sum.len()));
     kept.chain(sum.chars()).collect()
@@ -56,6 +57,7 @@ fn utc(at_ms: i64) -> String {
     let seconds = at_ms.div_euclid(1_000);
     let days = seconds.div_euclid(86_400);
     let second = seconds.rem_euclid(86_400);
+
     let (year, month, day) = date(days);
     let hour = second / 3_600;
     let minute = second / 60 % 60;
@@ -72,10 +74,12 @@ fn date(days: i64) -> (i64, i64, i64) {
     let since_march = days + 719_468;
     let cycle = since_march.div_euclid(DAYS_OF_400_YEARS);
     let day = since_march.rem_euclid(DAYS_OF_400_YEARS);
+
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
     let day_of_year = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day_of_year + 2) / 153;
     let day_of_month = day_of_year - (153 * month + 2) / 5 + 1;
+
     let is_next_year = month >= 10;
     let month = if is_next_year { month - 9 } else { month + 3 };
     (

@@ -131,31 +131,51 @@ impl ClusterAcls {
         let mut writers = allowed(&on_topic, &[Operation::Write]);
         let has_wildcard = writers.remove(EVERYBODY);
         let is_named = configured.is_some_and(|principal| writers.remove(principal));
-        let markers = [Operation::Alter, Operation::ClusterAction];
-        let rights = [
-            (self.on_topic(state_topic), &[Operation::Write][..]),
-            (self.on_cluster.iter().collect(), &markers),
+
+        let on_cluster: Vec<&AclRule> = self.on_cluster.iter().collect();
+        let marker_operations = [Operation::Alter, Operation::ClusterAction];
+        let own_rights = [
+            Holders::of(&self.on_topic(state_topic), &[Operation::Write], is_named),
+            Holders::of(&on_cluster, &marker_operations, is_named),
         ];
-        let rights = rights.map(|(rules, operations)| {
-            let named = allowed(&rules, operations);
-            // With allow.everyone.if.no.acl.found, a resource without ACLs is open to all.
-            let is_open = (rules.is_empty() && !is_named) || named.contains(EVERYBODY);
-            (named, is_open)
-        });
-        let (ours, mut others): (Vec<_>, Vec<_>) = writers.into_iter().partition(|principal| {
-            rights.iter().any(|(named, _)| named.contains(principal))
-                && rights
+        let is_own = |principal: &Arc<str>| {
+            let has_by_name = |right: &Holders| right.named.contains(principal);
+            own_rights.iter().any(has_by_name)
+                && own_rights
                     .iter()
-                    .all(|(named, is_open)| *is_open || named.contains(principal))
-        });
+                    .all(|right| right.is_everybody || has_by_name(right))
+        };
+        let (own_principals, mut others): (Vec<_>, Vec<_>) = writers.into_iter().partition(is_own);
         others.retain(|principal| !on_topic.contains(&&denial(topic, principal)));
-        let is_found = is_named || !ours.is_empty();
-        let is_in_doubt =
-            !is_found && !others.is_empty() && rights.iter().all(|(_, is_open)| *is_open);
-        (!is_in_doubt).then_some(Writers {
+
+        let is_recognised = is_named || !own_principals.is_empty();
+        let may_be_anybody = own_rights.iter().all(|right| right.is_everybody);
+        if !is_recognised && may_be_anybody && !others.is_empty() {
+            return None;
+        }
+        Some(Writers {
             named: others,
             has_wildcard,
         })
+    }
+}
+
+/// The principals that have a right which truemirror needs.
+struct Holders {
+    named: BTreeSet<Arc<str>>,
+    is_everybody: bool,
+}
+
+impl Holders {
+    /// `is_own_named` says that truemirror's configured principal is among the topic's writers.
+    fn of(rules: &[&AclRule], operations: &[Operation], is_own_named: bool) -> Self {
+        let named = allowed(rules, operations);
+        // With allow.everyone.if.no.acl.found, a resource without ACLs is open to all.
+        let is_everybody = (rules.is_empty() && !is_own_named) || named.contains(EVERYBODY);
+        Self {
+            named,
+            is_everybody,
+        }
     }
 }
 
@@ -168,7 +188,7 @@ fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<Arc<str>> {
     fitting.map(|rule| Arc::clone(&rule.principal)).collect()
 }
 
-/// Follows the news that a fence is gone.
+/// The advice at the end of a message that says that a fence is gone.
 pub const KEEP_FENCE: &str = "If a program manages the ACLs of that cluster, let it ignore the \
                               denied principals (Strimzi's User Operator: \
                               STRIMZI_IGNORED_USERS_PATTERN, with [*] for User:*)";
