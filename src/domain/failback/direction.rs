@@ -31,7 +31,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// The phase of a record at the cluster with the log `own`.
+    /// The phase of the `record` of a site. `other` is the topic at the other cluster.
     fn of(site: &Site, record: &TopicValue, other: Log) -> Self {
         if record.desired != DesiredState::Stopped {
             return Self::Copying;
@@ -61,9 +61,10 @@ impl Phase {
 
         let was_copied =
             record.turn > 0 || !record.source_topic_id.is_zero() || site.has_partitions;
-        match was_copied {
-            true => Self::Stopped,
-            false => Self::LeftToClients,
+        if was_copied {
+            Self::Stopped
+        } else {
+            Self::LeftToClients
         }
     }
 
@@ -88,10 +89,12 @@ pub(super) struct Position {
     /// The ids of the topics between which the turn has copied.
     pub(super) copied_from: TopicId,
     pub(super) copied_into: TopicId,
-    round: i32,
+    /// The turns that the history of the first partition has counted. Unlike `turn`, it includes
+    /// turns without a pair.
+    turn_in_history: i32,
 }
 
-/// The word of one site on its own cluster.
+/// What the records of one site say about its own cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Unassigned,
@@ -124,7 +127,7 @@ impl Position {
             has_claim,
             copied_from: record.source_topic_id,
             copied_into: record.destination_topic_id,
-            round: site.round,
+            turn_in_history: site.round,
         }
     }
 
@@ -144,9 +147,10 @@ impl Position {
     fn of_new_topics(commands: Option<Commands>) -> Self {
         let is_standby = commands.is_some_and(|commands| commands.own.is_none());
         Self {
-            phase: match is_standby {
-                true => Phase::Copying,
-                false => Phase::New,
+            phase: if is_standby {
+                Phase::Copying
+            } else {
+                Phase::New
             },
             turn: commands.map_or(0, |commands| commands.turn),
             commands,
@@ -173,6 +177,19 @@ impl Position {
             Role::Active
         } else {
             Role::Unassigned
+        }
+    }
+
+    /// `other` is the position of the other site about all topics.
+    fn drop_command_if_overridden(&mut self, other: &Self) {
+        if self.phase.has_turn() || other.own().is_none() {
+            return;
+        }
+
+        if let (Some(own), Some(accepted_ms)) = (self.own(), other.seen_ms())
+            && own.time_ms <= accepted_ms
+        {
+            self.commands = None;
         }
     }
 
@@ -206,20 +223,21 @@ impl Position {
             return by_number;
         }
 
-        // A way back that has recreated the topic counts its rounds anew. Only the later mirror has
-        // read the copy of the other.
-        let has_read = |one: &Self, other: &Self| {
-            !one.copied_from.is_zero() && one.copied_from == other.copied_into
+        // A way back that has recreated the topic counts the turns of its history anew. Only the
+        // later mirror has read the copy of the other.
+        let has_read = |reader: &Self, writer: &Self| {
+            !reader.copied_from.is_zero() && reader.copied_from == writer.copied_into
         };
         let by_history = match (has_read(self, other), has_read(other, self)) {
-            (true, true) => self.round.cmp(&other.round),
+            (true, true) => self.turn_in_history.cmp(&other.turn_in_history),
             (we_have, they_have) => we_have.cmp(&they_have),
         };
 
-        match by_history == by_number.reverse() {
-            true => Ordering::Equal,
-            false => by_number.then(by_history),
+        // If the numbers and the history contradict each other, neither turn counts as later.
+        if by_history == by_number.reverse() {
+            return Ordering::Equal;
         }
+        by_number.then(by_history)
     }
 }
 
@@ -277,18 +295,11 @@ impl Positions {
     }
 
     /// Drops a command for a topic that no mirror has had, if the other site has accepted it before
-    /// its own command for `all` topics. That site has no record of its command for this name,
+    /// its own command for all topics. That site has no record of its command for this name,
     /// because it did not have the topic.
-    pub(super) fn overridden_by(mut self, all: &Self) -> Self {
-        for (position, later) in [(&mut self.ours, all.theirs), (&mut self.theirs, all.ours)] {
-            let accepted_ms = later.seen_ms().filter(|_| later.own().is_some());
-            let times = position.own().zip(accepted_ms);
-            if !position.phase.has_turn()
-                && times.is_some_and(|(own, accepted_ms)| own.time_ms <= accepted_ms)
-            {
-                position.commands = None;
-            }
-        }
+    pub(super) fn overridden_by(mut self, all_topics: &Self) -> Self {
+        self.ours.drop_command_if_overridden(&all_topics.theirs);
+        self.theirs.drop_command_if_overridden(&all_topics.ours);
         self
     }
 
@@ -341,9 +352,10 @@ impl Positions {
             && theirs.role() == Role::Active
             && theirs.own().is_none()
             && theirs.turn >= ours.turn;
-        let turn = match outbids_stop {
-            true => theirs.turn.saturating_add(1),
-            false => ours.turn,
+        let turn = if outbids_stop {
+            theirs.turn.saturating_add(1)
+        } else {
+            ours.turn
         };
 
         // The other site cannot begin a later turn before it has read the end of this turn.
@@ -355,12 +367,14 @@ impl Positions {
             later_turn: ends_turn.then(|| turn.saturating_add(1)),
         };
 
+        let topic_id = if ours.copied_into.is_zero() {
+            ours.commands.unwrap_or_default().topic_id
+        } else {
+            ours.copied_into
+        };
         Commands {
             turn,
-            topic_id: match ours.copied_into.is_zero() {
-                true => ours.commands.unwrap_or_default().topic_id,
-                false => ours.copied_into,
-            },
+            topic_id,
             own: Some(promotion),
             seen_ms,
             was_held: false,

@@ -1,13 +1,13 @@
 //! The history of a partition: who wrote which offsets, and how far a mirror copied. Must not read
 //! logs or state topics.
 //!
-//! A *round* is the work of one mirror on a partition, from the comparison of both logs to the
-//! stop. The owner records it in the state topic of its destination. The newest round in the state
+//! A *turn* is the work of one mirror on a partition, from the comparison of both logs to the
+//! stop. The owner records it in the state topic of its destination. The newest turn in the state
 //! topics of both clusters says which records both logs have.
 //!
 //! ```text
-//!  log start        written_from              copied_end     log_end
-//!      │ there before   │ written by the mirror    │ control records │ written by clients after the stop
+//!  log start      written_from            copied_end        log_end
+//!      │ there before │ written by the mirror │ control records │ written by clients
 //! ```
 //!
 //! Most stops write no control record, so `copied_end` equals `log_end`.
@@ -20,7 +20,7 @@ use crate::state_topic::values::{LastMirrorEpochsValue, PartitionValue};
 use crate::types::{LeaderEpoch, TopicId};
 
 impl History {
-    /// The round of a version that recorded only the log end of its stop. That version ended the
+    /// The turn of a version that recorded only the log end of its stop. That version ended the
     /// log with one control record.
     pub fn of_last_mirror(ids: (TopicId, TopicId), last: LastMirrorEpochsValue) -> Self {
         let log_end = last.last_mirror_offset.max(0);
@@ -34,11 +34,12 @@ impl History {
 }
 
 impl Shared {
-    /// Takes the newest of these rounds. Two rounds have the same number if a mirror could not read
+    /// Takes the newest of these turns. Two turns have the same number if a mirror could not read
     /// the other state topic.
     pub fn of(facts: impl IntoIterator<Item = Fact>) -> Self {
         let order = |fact: &Fact| (fact.history.round, fact.goes_on(), fact.history.copied_end);
         let fact = facts.into_iter().max_by_key(order);
+
         Self {
             below: fact.map_or(0, |fact| fact.history.copied_end),
             from_destination: fact.is_some_and(|fact| fact.author == Author::Reverse),
@@ -47,7 +48,7 @@ impl Shared {
         }
     }
 
-    /// Adds the adopted offset of the partition's state, unless it is about an earlier round or
+    /// Adds the adopted offset of the partition's state, unless it is about an earlier turn or
     /// another topic.
     pub fn with_state(self, state: &PartitionValue) -> Self {
         let is_compared = match state.state {
@@ -55,19 +56,20 @@ impl Shared {
             PartitionState::LogTruncation => self.running().is_some(),
             _ => state.divergence.is_none(),
         };
+
         Self {
             adopted_below: (is_compared && state.adopted_below >= 0).then_some(state.adopted_below),
             ..self
         }
     }
 
-    /// The round of this mirror, if it is the newest and was not stopped.
+    /// The turn of this mirror, if it is the newest and was not stopped.
     pub fn running(self) -> Option<History> {
         self.fact.filter(Fact::goes_on).map(|fact| fact.history)
     }
 
     /// The destination's log may start up to this offset, although the source's starts lower. The
-    /// destination had its own retention between two rounds.
+    /// destination had its own retention between two turns.
     pub fn removable_below(self) -> i64 {
         match self.running() {
             Some(running) if running.round > 1 => running.written_from.min(running.copied_end),
@@ -86,7 +88,7 @@ impl Shared {
         }
     }
 
-    /// True if a control record at `offset`, in the log that the round wrote, is no copy. So the
+    /// True if a control record at `offset`, in the log that the turn wrote, is no copy. So the
     /// other log may have a record there.
     pub fn is_of_stop(self, offset: i64) -> bool {
         self.fact.is_some_and(|Fact { history, .. }| {
@@ -94,20 +96,25 @@ impl Shared {
         })
     }
 
-    /// True if the newest round copied the destination to the source, and was stopped before
+    /// True if the newest turn copied the destination to the source, and was stopped before
     /// `offset`. The source's cleaner may have removed the control record of this stop, or the
     /// first records of its clients.
     #[doc(hidden)]
     pub fn is_behind_reverse_stop(self, offset: i64) -> bool {
-        let fact = self.fact.filter(|_| self.from_destination);
-        let log_end = fact.and_then(|fact| fact.history.log_end);
+        if !self.from_destination {
+            return false;
+        }
+
+        let log_end = self.fact.and_then(|fact| fact.history.log_end);
         log_end.is_some_and(|end| offset >= self.below.max(end.saturating_sub(1)))
     }
 
-    /// The end of the destination's log when it was stopped, if that stop ended the newest round.
+    /// The end of the destination's log when it was stopped, if that stop ended the newest turn.
     pub fn stopped_end(self) -> Option<i64> {
-        let fact = self.fact.filter(|_| !self.from_destination)?;
-        fact.history.log_end
+        if self.from_destination {
+            return None;
+        }
+        self.fact?.history.log_end
     }
 }
 
@@ -115,9 +122,14 @@ impl Shared {
 /// time. `None` if the policy removes the control records of a stop at once: a later deletion would
 /// come without a warning.
 pub fn stopped_ends(topic: &[Shared], policy: OnDivergence) -> Option<Vec<(i32, i64)>> {
-    let ends = (0..).zip(topic);
-    let ends = ends.filter_map(|(index, shared)| Some((index, shared.stopped_end()?)));
-    (policy == OnDivergence::Fail).then(|| ends.collect())
+    if policy != OnDivergence::Fail {
+        return None;
+    }
+
+    let ends = (0..)
+        .zip(topic)
+        .filter_map(|(index, common)| Some((index, common.stopped_end()?)));
+    Some(ends.collect())
 }
 
 /// The warning for a partition whose source ends at `offset`, where the destination has the control
@@ -133,8 +145,8 @@ pub fn behind_stop(offset: i64) -> String {
 /// How far the owner of a partition knows both logs to be equal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OwnRound {
-    /// The round as it stands. `None` until this owner has compared both logs.
-    round: Option<History>,
+    /// The turn as it stands. `None` until this owner has compared both logs.
+    turn: Option<History>,
     /// Later offsets are no copies, or not all of them.
     is_final: bool,
     /// The end of the destination's log before the control record of a stop.
@@ -142,26 +154,31 @@ pub struct OwnRound {
 }
 
 impl OwnRound {
-    /// Both logs are equal below `equal_end`, and the destination's ends at `log_end`.
+    /// Both logs were compared. `ends` has the offset below which they are equal, and the end of
+    /// the destination's log.
     pub fn compared(
         &mut self,
         ids: (TopicId, TopicId),
-        shared: Shared,
-        (equal_end, log_end): (i64, i64),
+        common: Shared,
+        ends: (i64, i64),
         source_epoch: LeaderEpoch,
     ) {
-        let known = self.round.filter(|round| round.ids() == ids);
-        let round = match (known.or_else(|| shared.running()), shared.fact) {
+        let (equal_end, log_end) = ends;
+        let own_turn = self.round(ids);
+        let number = match (own_turn.or_else(|| common.running()), common.fact) {
             (Some(running), _) => running.round,
             (None, Some(fact)) => fact.history.round.saturating_add(1),
             (None, None) => 1,
         };
-        let written_from = shared.adopted_below.unwrap_or(log_end).min(log_end);
-        let cap = known.filter(|_| self.is_final);
-        self.round = Some(History {
-            round,
-            written_from,
-            copied_end: cap.map_or(equal_end, |known| known.copied_end.min(equal_end)),
+
+        let copied_end = match own_turn {
+            Some(turn) if self.is_final => turn.copied_end.min(equal_end),
+            _ => equal_end,
+        };
+        self.turn = Some(History {
+            round: number,
+            written_from: common.adopted_below.unwrap_or(log_end).min(log_end),
+            copied_end,
             source_epoch,
             log_end: None,
             ..History::unknown(ids)
@@ -171,10 +188,12 @@ impl OwnRound {
     /// The destination has acknowledged the offsets below `end`. Without new offsets, the epoch of
     /// the comparison still holds.
     pub fn acknowledged(&mut self, end: i64, source_epoch: LeaderEpoch) {
-        let round = self.round.as_mut().filter(|_| !self.is_final);
-        if let Some(round) = round.filter(|round| round.copied_end != end) {
-            round.copied_end = end;
-            round.source_epoch = source_epoch;
+        if !self.is_final
+            && let Some(turn) = &mut self.turn
+            && turn.copied_end != end
+        {
+            turn.copied_end = end;
+            turn.source_epoch = source_epoch;
         }
     }
 
@@ -186,8 +205,8 @@ impl OwnRound {
 
     /// The logs differ at `offset`.
     pub fn differs_at(&mut self, offset: i64) {
-        if let Some(round) = &mut self.round {
-            round.copied_end = round.copied_end.min(offset);
+        if let Some(turn) = &mut self.turn {
+            turn.copied_end = turn.copied_end.min(offset);
         }
     }
 
@@ -198,12 +217,13 @@ impl OwnRound {
         self.differs_at(end);
     }
 
-    /// The round as it stands, if it is about these topics.
+    /// The turn for the state topic. `None` if this owner has compared other topics than `ids`: a
+    /// topic that was created again has none of those records.
     pub fn round(&self, ids: (TopicId, TopicId)) -> Option<History> {
-        self.round.filter(|round| round.ids() == ids)
+        self.turn.filter(|turn| turn.ids() == ids)
     }
 
-    /// The round after a stop at `log_end`. `recorded` is the last round of this mirror in the
+    /// The turn after a stop at `log_end`. `recorded` is the last turn of this mirror in the
     /// state topic. `was_copying` is true if the stop began in MIRRORING.
     pub fn stopped(
         &self,
@@ -212,30 +232,40 @@ impl OwnRound {
         was_copying: bool,
         log_end: i64,
     ) -> History {
-        let last = self.round(ids).unwrap_or_else(|| {
-            let recorded = recorded.filter(|round| round.ids() == ids);
-            let recorded = recorded.unwrap_or_else(|| History::unknown(ids));
-            match self.end_before_stop {
-                // Nothing was appended since the round was recorded, so its epoch still holds.
-                Some(end) if end == recorded.copied_end => recorded,
-                // An earlier owner copied up to here. Without the epoch, a later comparison must
-                // prove it.
-                Some(end) if was_copying && end > recorded.written_from => History {
-                    copied_end: end,
-                    source_epoch: LeaderEpoch::NONE,
-                    ..recorded
-                },
-                _ => recorded,
-            }
-        });
+        let last = self
+            .round(ids)
+            .unwrap_or_else(|| self.of_earlier_owner(ids, recorded, was_copying));
+
+        // A truncation can have cut the log below the recorded end of the copy.
+        let end_before_stop = self.end_before_stop.unwrap_or(log_end).min(log_end);
         History {
-            // A truncation can have cut the log below the recorded end of the copy.
-            copied_end: last
-                .copied_end
-                .min(self.end_before_stop.unwrap_or(log_end))
-                .min(log_end),
+            copied_end: last.copied_end.min(end_before_stop),
             log_end: Some(log_end),
             ..last
+        }
+    }
+
+    /// The turn that this owner stops without having compared both logs.
+    fn of_earlier_owner(
+        &self,
+        ids: (TopicId, TopicId),
+        recorded: Option<History>,
+        was_copying: bool,
+    ) -> History {
+        let recorded = recorded.filter(|turn| turn.ids() == ids);
+        let recorded = recorded.unwrap_or_else(|| History::unknown(ids));
+
+        match self.end_before_stop {
+            // Nothing was appended since the turn was recorded, so its epoch still holds.
+            Some(end) if end == recorded.copied_end => recorded,
+            // An earlier owner copied up to here. Without the epoch, a later comparison must prove
+            // it.
+            Some(end) if was_copying && end > recorded.written_from => History {
+                copied_end: end,
+                source_epoch: LeaderEpoch::NONE,
+                ..recorded
+            },
+            _ => recorded,
         }
     }
 }
@@ -330,7 +360,7 @@ mod tests {
         for (history, offsets) in [
             (history(1, 0, 50, Some(50)), vec![]),
             (history(1, 0, 50, Some(52)), vec![50, 51]),
-            // The next round began behind the control record.
+            // The next turn began behind the control record.
             (history(2, 51, 50, None), vec![50]),
             (history(2, 51, 60, None), vec![]),
         ] {
@@ -346,7 +376,7 @@ mod tests {
         let before = after(Author::Reverse, history(4, 0, 10, Some(11)));
         own.compared(IDS, before, (10, 10), LeaderEpoch(1));
         own.acknowledged(30, EPOCH);
-        // A resume stays in its round.
+        // A resume stays in its turn.
         let before = Shared {
             adopted_below: Some(10),
             ..before

@@ -40,6 +40,7 @@ impl Names {
         let mirror = &self.mirror;
         let pair = &self.pair;
         let topic = &self.state_topic;
+
         Some(match link {
             Link::Mutual => return None,
             Link::Unreadable => (
@@ -168,44 +169,24 @@ impl Names {
     }
 
     pub fn status(&self, plan: &Plan) -> PairStatus {
-        let mut at_source = Vec::new();
-        let mut at_destination = Vec::new();
-        let mut idle = Vec::new();
-        let mut waiting: Vec<(Reason, Vec<Arc<str>>)> = Vec::new();
-        for (name, topic) in &plan.topics {
-            let name = Arc::clone(name);
-            if let Act::Wait(reason) = topic.act
-                && reason.needs_operator()
-            {
-                match waiting.iter_mut().find(|(known, _)| *known == reason) {
-                    Some((_, names)) => names.push(name),
-                    None => waiting.push((reason, vec![name])),
-                }
-                continue;
-            }
-
-            let side = match topic.direction {
-                Direction::Source => &mut at_source,
-                Direction::Destination => &mut at_destination,
-                Direction::Conflict | Direction::Open => continue,
-            };
-            side.push(Arc::clone(&name));
-            if !topic.phase.is_unfinished() && !topic.phase_of_pair.is_unfinished() {
-                idle.push(name);
-            }
-        }
+        let TopicLists {
+            at_source,
+            at_destination,
+            idle,
+            waiting,
+        } = TopicLists::of(plan);
 
         let has_conflict = plan.topics_at(Direction::Conflict).next().is_some();
-        let (active, mut summary) = match has_conflict {
-            true => (
-                Some("both"),
-                format!(
-                    "There is a conflict between {} and {}.",
-                    self.source, self.destination
-                ),
-            ),
-            false => self.active_cluster(&at_source, &at_destination),
+        let (active, mut summary) = if has_conflict {
+            let conflict = format!(
+                "There is a conflict between {} and {}.",
+                self.source, self.destination
+            );
+            (Some("both"), conflict)
+        } else {
+            self.active_cluster(&at_source, &at_destination)
         };
+
         if !idle.is_empty() {
             summary.push_str(&format!(
                 " Neither mirror copies {} now.",
@@ -275,6 +256,53 @@ impl Names {
                     abridged(at_destination, NAMED)
                 ),
             ),
+        }
+    }
+}
+
+/// The topics of a plan, as the summary of a pair names them.
+#[derive(Default)]
+struct TopicLists {
+    at_source: Vec<Arc<str>>,
+    at_destination: Vec<Arc<str>>,
+    /// These topics have an active cluster, but neither mirror copies them.
+    idle: Vec<Arc<str>>,
+    /// The topics that wait for an operator, by reason. They are in no other list.
+    waiting: Vec<(Reason, Vec<Arc<str>>)>,
+}
+
+impl TopicLists {
+    fn of(plan: &Plan) -> Self {
+        let mut lists = Self::default();
+        for (name, topic) in &plan.topics {
+            let name = Arc::clone(name);
+            if let Act::Wait(reason) = topic.act
+                && reason.needs_operator()
+            {
+                lists.add_waiting(reason, name);
+                continue;
+            }
+
+            match topic.direction {
+                Direction::Source => lists.at_source.push(Arc::clone(&name)),
+                Direction::Destination => lists.at_destination.push(Arc::clone(&name)),
+                Direction::Conflict | Direction::Open => continue,
+            }
+            if !topic.phase.is_unfinished() && !topic.phase_of_pair.is_unfinished() {
+                lists.idle.push(name);
+            }
+        }
+        lists
+    }
+
+    fn add_waiting(&mut self, reason: Reason, name: Arc<str>) {
+        match self
+            .waiting
+            .iter_mut()
+            .find(|(listed, _)| *listed == reason)
+        {
+            Some((_, names)) => names.push(name),
+            None => self.waiting.push((reason, vec![name])),
         }
     }
 }

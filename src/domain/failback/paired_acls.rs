@@ -9,11 +9,12 @@ use std::sync::Arc;
 use super::planner::Plan;
 use super::snapshot::Direction;
 use crate::access::acls::{AclChanges, AclRule, PatternType, ResourceType};
+use crate::side::BySide;
 use crate::topics::write_fence::is_denial;
 
 pub struct PairedAcls {
-    /// The topics that clients use at our source, and at our destination.
-    sides: [BTreeSet<Arc<str>>; 2],
+    /// The topics that clients use at each cluster.
+    active_topics: BySide<BTreeSet<Arc<str>>>,
     /// The ACLs that the other mirror has recorded.
     theirs: BTreeSet<AclRule>,
 }
@@ -21,27 +22,31 @@ pub struct PairedAcls {
 impl PairedAcls {
     /// A topic in a conflict has no active side.
     pub fn new(plan: &Plan, theirs: BTreeSet<AclRule>) -> Self {
-        let topics = |side| plan.topics_at(side).cloned().collect();
+        let topics_at = |direction| plan.topics_at(direction).cloned().collect();
+        let active_topics = BySide {
+            source: topics_at(Direction::Source),
+            destination: topics_at(Direction::Destination),
+        };
         Self {
-            sides: [Direction::Source, Direction::Destination].map(topics),
+            active_topics,
             theirs,
         }
     }
 
     /// Whether the source and the destination decide about an ACL. Each active cluster decides
     /// about an ACL without a topic of the pair.
-    fn deciders(&self, rule: &AclRule) -> [bool; 2] {
-        let is_for_all = (rule.pattern_type, &*rule.resource_name) == (PatternType::Literal, "*");
-        let found = self.sides.each_ref().map(|topics| {
-            topics
-                .range(Arc::clone(&rule.resource_name)..)
-                .next()
-                .is_some_and(|name| rule.is_about_topic(name))
+    fn deciders(&self, rule: &AclRule) -> BySide<bool> {
+        let has_topic_of_rule = self.active_topics.as_ref().map(|topics| {
+            let first_candidate = topics.range(Arc::clone(&rule.resource_name)..).next();
+            first_candidate.is_some_and(|name| rule.is_about_topic(name))
         });
-        match rule.resource_type == ResourceType::Topic && !is_for_all && found.contains(&true) {
-            true => found,
-            false => self.sides.each_ref().map(|topics| !topics.is_empty()),
+
+        let is_for_all = rule.pattern_type == PatternType::Literal && &*rule.resource_name == "*";
+        let names_topics = rule.resource_type == ResourceType::Topic && !is_for_all;
+        if names_topics && (has_topic_of_rule.source || has_topic_of_rule.destination) {
+            return has_topic_of_rule;
         }
+        self.active_topics.as_ref().map(|topics| !topics.is_empty())
     }
 
     /// Like [`AclChanges::between`]. `own` also has existing ACLs.
@@ -52,35 +57,44 @@ impl PairedAcls {
         owned: &BTreeSet<AclRule>,
         is_meant: impl Fn(&AclRule) -> bool,
     ) -> AclChanges {
+        let rules: BTreeSet<_> = source.iter().chain(destination).chain(owned).collect();
         let mut changes = AclChanges::default();
-        for rule in source
-            .iter()
-            .chain(destination)
-            .chain(owned)
-            .collect::<BTreeSet<_>>()
-        {
-            let [ours, theirs] = self.deciders(rule);
+        for rule in rules {
+            let is_selected = is_meant(rule);
+            let is_at_source = is_selected && source.contains(rule);
+            let is_at_destination = destination.contains(rule);
             let is_owned = owned.contains(rule);
-            let is_recorded = is_owned || (is_meant(rule) && self.theirs.contains(rule));
-            let sets: &mut [_] = match (
-                source.contains(rule) && is_meant(rule),
-                destination.contains(rule),
-            ) {
-                // An ACL that the filter no longer selects can be an original, so it stays.
-                (false, is_there) if is_owned && !(is_there && is_meant(rule)) => {
-                    &mut [&mut changes.forget]
+            let is_recorded = is_owned || (is_selected && self.theirs.contains(rule));
+            let decides = self.deciders(rule);
+
+            // An ACL that the filter does not select any more can be an original, so only its
+            // record goes.
+            if is_owned && !is_at_source && !(is_at_destination && is_selected) {
+                changes.forget.insert(rule.clone());
+                continue;
+            }
+            if !decides.source {
+                continue;
+            }
+
+            match (is_at_source, is_at_destination) {
+                (false, true) if is_recorded => {
+                    changes.remove.insert(rule.clone());
                 }
-                _ if !ours => continue,
-                (false, true) if is_recorded => &mut [&mut changes.remove],
-                (true, true) if !is_owned && !is_denial(rule) => &mut [&mut changes.own],
+                (true, true) if !is_owned && !is_denial(rule) => {
+                    changes.own.insert(rule.clone());
+                }
                 // The other mirror would take a record without its ACL for a revocation.
-                (true, false) if theirs && !is_recorded => &mut [&mut changes.create],
-                (true, false) if !theirs && is_owned => &mut [&mut changes.create],
-                (true, false) if !theirs => &mut [&mut changes.create, &mut changes.own],
-                _ => continue,
-            };
-            for set in sets {
-                set.insert(rule.clone());
+                (true, false) if decides.destination && !is_recorded => {
+                    changes.create.insert(rule.clone());
+                }
+                (true, false) if !decides.destination => {
+                    changes.create.insert(rule.clone());
+                    if !is_owned {
+                        changes.own.insert(rule.clone());
+                    }
+                }
+                _ => {}
             }
         }
         changes

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::topics::desired::{Values, Wanted};
 
+/// The three configs whose loss is the sign of a release, with their held values.
 const SIGNS: [(&str, &str); 3] = [
     ("compression.type", "producer"),
     ("message.timestamp.type", "CreateTime"),
@@ -16,7 +17,7 @@ const SIGNS: [(&str, &str); 3] = [
 ];
 
 fn has(own: &Values, key: &str, value: &str) -> bool {
-    own.get(key).is_some_and(|found| **found == *value)
+    own.get(key).is_some_and(|set_value| **set_value == *value)
 }
 
 /// The configs to set on a copy with these `own` configs, so that a release shows.
@@ -31,15 +32,16 @@ pub fn missing_signs(own: &Values) -> impl Iterator<Item = (Arc<str>, Arc<str>)>
 /// give it. The procedure sets these values too, so a sign with such a value says nothing.
 pub fn is_released(own: &Values, restored: &[Wanted]) -> bool {
     let is_restored = |key: &str, value: &str| {
-        let mut all = restored.iter();
-        all.any(|(known, found)| **known == *key && found.as_deref() == Some(value))
+        restored.iter().any(|(restored_key, restored_value)| {
+            **restored_key == *key && restored_value.as_deref() == Some(value)
+        })
     };
-    let mut telling = SIGNS
+    let mut telling_signs = SIGNS
         .into_iter()
         .filter(|(key, value)| !is_restored(key, value))
         .peekable();
 
-    telling.peek().is_some() && telling.all(|(key, value)| !has(own, key, value))
+    telling_signs.peek().is_some() && telling_signs.all(|(key, value)| !has(own, key, value))
 }
 
 #[cfg(test)]

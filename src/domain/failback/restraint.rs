@@ -20,10 +20,13 @@ pub struct Difference {
 /// Why a topic stays until an operator decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restraint {
+    /// Clients are writing to the destination topic.
     Written,
+    /// A client has written to it again since its last repair.
     WrittenAgain,
     /// No command has made the topic a standby.
     NoCommand,
+    /// The destination topic is the original, and the first copy never got so many of its offsets.
     Original(i64),
 }
 

@@ -94,7 +94,7 @@ pub struct Site {
     pub is_ended: bool,
     /// The first partition has a recorded state.
     pub has_partitions: bool,
-    /// The last round of the first partition; 0 without a round.
+    /// The number of the last turn in the history of the first partition; 0 without a history.
     pub round: i32,
     /// The topic that a deleted mirror of the same name has stopped.
     pub stopped_before_deletion: Option<TopicId>,

@@ -1,19 +1,19 @@
-//! One round of a mirror on a partition, as the state topic records it. Must not judge rounds:
+//! One turn of a mirror on a partition, as the state topic records it. Must not judge turns:
 //! [`history`](crate::failback::history) does.
 
 use crate::types::{LeaderEpoch, TopicId};
 
-/// One round of a partition.
+/// One turn of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct History {
     /// The topic that was read.
     pub source_topic_id: TopicId,
     /// The topic that was written.
     pub destination_topic_id: TopicId,
-    /// Counts the rounds between these two topics, in both directions. Clocks of two clusters
+    /// Counts the turns between these two topics, in both directions. Clocks of two clusters
     /// cannot order them.
     pub round: i32,
-    /// The first offset that the mirror wrote in this round.
+    /// The first offset that the mirror wrote in this turn.
     pub written_from: i64,
     /// Both logs had the same records below this offset, when the record was written.
     pub copied_end: i64,
@@ -26,8 +26,9 @@ pub struct History {
 }
 
 impl History {
-    /// A stopped round of which only the topics are known.
-    pub fn unknown((source_topic_id, destination_topic_id): (TopicId, TopicId)) -> Self {
+    /// A stopped turn of which only the topics are known.
+    pub fn unknown(ids: (TopicId, TopicId)) -> Self {
+        let (source_topic_id, destination_topic_id) = ids;
         Self {
             source_topic_id,
             destination_topic_id,
@@ -45,7 +46,7 @@ impl History {
     }
 }
 
-/// The mirror of a round, as seen by the mirror that is to copy the partition now.
+/// The mirror of a turn, as seen by the mirror that is to copy the partition now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Author {
     /// This mirror.
@@ -56,17 +57,17 @@ pub enum Author {
     Reverse,
 }
 
-/// A round and its mirror.
+/// A turn and its mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fact {
-    /// The round.
+    /// The turn.
     pub history: History,
     /// Its mirror.
     pub author: Author,
 }
 
 impl Fact {
-    /// True for a round of this mirror that was not stopped.
+    /// True for a turn of this mirror that was not stopped.
     pub fn goes_on(&self) -> bool {
         self.author == Author::Itself && self.history.log_end.is_none()
     }

@@ -30,6 +30,7 @@ use std::sync::Arc;
 
 use super::direction::{Phase, Position, Positions};
 use super::snapshot::{Direction, HeldConfigs, Link, Log, Snapshot, TopicFacts};
+use crate::side::BySide;
 use crate::state_topic::commands::{Commands, Promotion, Scope};
 use crate::types::TopicId;
 
@@ -244,9 +245,10 @@ fn only_side(directions: impl Iterator<Item = Direction>) -> Direction {
     let Some(first) = known.next() else {
         return Direction::Open;
     };
-    match known.all(|direction| direction == first) {
-        true => first,
-        false => Direction::Open,
+    if known.all(|direction| direction == first) {
+        first
+    } else {
+        Direction::Open
     }
 }
 
@@ -309,11 +311,11 @@ fn first_start(snapshot: &Snapshot, topics: &[Topic<'_>]) -> Direction {
     let mut is_source_written = false;
     let mut is_destination_written = false;
     for topic in first_turns().filter(|topic| topic.facts.is_selected) {
-        let Some((at_source, at_destination)) = topic.are_logs_written() else {
+        let Some(is_written) = topic.are_logs_written() else {
             return Direction::Open;
         };
-        is_source_written |= at_source && topic.recorded != Direction::Destination;
-        is_destination_written |= at_destination && topic.recorded != Direction::Source;
+        is_source_written |= is_written.source && topic.recorded != Direction::Destination;
+        is_destination_written |= is_written.destination && topic.recorded != Direction::Source;
     }
 
     match (is_source_written, is_destination_written) {
@@ -351,13 +353,15 @@ impl<'s> Topic<'s> {
         let positions = Positions::of_topic(new_topics.link, facts).overridden_by(new_topics);
         let is_released =
             positions.ours.phase == Phase::Copying && facts.held_configs == HeldConfigs::Removed;
+        let recorded = if is_released {
+            Direction::Conflict
+        } else {
+            positions.direction()
+        };
         Self {
             facts,
             positions,
-            recorded: match is_released {
-                true => Direction::Conflict,
-                false => positions.direction(),
-            },
+            recorded,
         }
     }
 
@@ -384,9 +388,11 @@ impl<'s> Topic<'s> {
             .record
             .as_ref()
             .is_some_and(|record| record.stopped_with_all);
-        match was_for_all && position.phase.has_turn() && position.own().is_none() {
-            true => self.recorded,
-            false => Direction::Open,
+        let lacks_command = position.phase.has_turn() && position.own().is_none();
+        if was_for_all && lacks_command {
+            self.recorded
+        } else {
+            Direction::Open
         }
     }
 
@@ -401,15 +407,14 @@ impl<'s> Topic<'s> {
     }
 
     /// Whether the topic ever had a record at the source, and at the destination.
-    fn are_logs_written(&self) -> Option<(bool, bool)> {
-        let TopicFacts {
-            source,
-            destination,
-            ..
-        } = self.facts;
-        source.log.is_written().zip(destination.log.is_written())
+    fn are_logs_written(&self) -> Option<BySide<bool>> {
+        Some(BySide {
+            source: self.facts.source.log.is_written()?,
+            destination: self.facts.destination.log.is_written()?,
+        })
     }
 
+    /// True if the other mirror of the pair has the topic, or claims it.
     fn is_theirs(&self) -> bool {
         let theirs = self.positions.theirs;
         theirs.phase.is_unfinished() || theirs.has_claim
@@ -472,10 +477,11 @@ impl<'s> Topic<'s> {
             return Err(NoStandby::Unread);
         }
 
-        match self.was_moved() || pair.new_direction == Direction::Source {
-            true => Ok(Standby(())),
-            false => Err(NoStandby::NoCommand),
+        let has_command = self.was_moved() || pair.new_direction == Direction::Source;
+        if !has_command {
+            return Err(NoStandby::NoCommand);
         }
+        Ok(Standby(()))
     }
 
     fn next_turn(&self) -> Option<Commands> {
@@ -487,15 +493,17 @@ impl<'s> Topic<'s> {
         // The records of an earlier topic of this name count too, so that the numbers never go
         // down.
         let records = [&self.facts.source.record, &self.facts.destination.record];
-        let last = records
+        let last_turn = records
             .into_iter()
             .flatten()
             .map(|record| record.turn)
             .max();
-        let turn = match link.counts_turns() {
-            true => last.unwrap_or(0).saturating_add(1),
-            false => 0,
+        let turn = if link.counts_turns() {
+            last_turn.unwrap_or(0).saturating_add(1)
+        } else {
+            0
         };
+
         Some(Commands {
             topic_id: self.facts.destination.log.id().unwrap_or_default(),
             ..self.positions.as_standby(turn)
@@ -552,9 +560,10 @@ impl<'s> Topic<'s> {
             return Act::Wait(Reason::Undecided);
         }
 
-        match ours.phase.has_turn() || self.positions.theirs.phase.has_turn() {
-            true => self.after_stop(),
-            false => self.as_new_topic(pair),
+        if ours.phase.has_turn() || self.positions.theirs.phase.has_turn() {
+            self.after_stop()
+        } else {
+            self.as_new_topic(pair)
         }
     }
 
@@ -600,7 +609,7 @@ impl<'s> Topic<'s> {
             Direction::Source if link != Link::Mutual => Act::Claim,
             _ if destination == Log::Absent => Act::Wait(Reason::Deleted),
             // A topic that somebody has created in place of the stopped topic never was a standby.
-            Direction::Source if is_known(destination, [ours.copied_into, theirs.copied_from]) => {
+            Direction::Source if is_known(destination, &[ours.copied_into, theirs.copied_from]) => {
                 Act::Claim
             }
             _ => Act::Wait(Reason::Undecided),
@@ -619,35 +628,36 @@ impl<'s> Topic<'s> {
         if direction == Direction::Source && is_only_at_source {
             return Act::Claim;
         }
-        let Some((is_source_written, is_destination_written)) = self.are_logs_written() else {
+        let Some(is_written) = self.are_logs_written() else {
             return Act::Wait(Reason::LogUnread);
         };
 
         // While both clusters have clients, a new topic may belong to either. A topic that both
         // have waits: one record can be a mistake.
         let is_in_use_at_source =
-            is_source_written && self.recorded == Direction::Open && pair.is_source_active;
+            is_written.source && self.recorded == Direction::Open && pair.is_source_active;
 
         match direction {
             Direction::Conflict if is_only_at_source => Act::Wait(Reason::OnlyAtStandby),
             Direction::Conflict => Act::Wait(Reason::Conflict),
-            _ if is_source_written && is_destination_written => Act::Wait(Reason::Undecided),
+            _ if is_written.source && is_written.destination => Act::Wait(Reason::Undecided),
 
-            Direction::Source if !is_destination_written => Act::Claim,
+            Direction::Source if !is_written.destination => Act::Claim,
             Direction::Source => Act::Wait(Reason::Undecided),
 
             // A switch of all topics takes the topics along that would otherwise stay behind.
             Direction::Destination if is_only_at_source => {
-                match is_in_use_at_source || pair.snapshot.is_switching_all {
-                    true => Act::Claim,
-                    false => Act::Wait(Reason::OnlyAtStandby),
+                if is_in_use_at_source || pair.snapshot.is_switching_all {
+                    Act::Claim
+                } else {
+                    Act::Wait(Reason::OnlyAtStandby)
                 }
             }
-            Direction::Destination if is_source_written => Act::Wait(Reason::Undecided),
+            Direction::Destination if is_written.source => Act::Wait(Reason::Undecided),
             Direction::Destination => Act::Wait(Reason::ActiveHere),
 
-            Direction::Open if is_source_written || is_only_at_source => Act::Claim,
-            Direction::Open if pair.snapshot.is_switching_all && !is_destination_written => {
+            Direction::Open if is_written.source || is_only_at_source => Act::Claim,
+            Direction::Open if pair.snapshot.is_switching_all && !is_written.destination => {
                 Act::Claim
             }
             Direction::Open => Act::Wait(Reason::Empty),
@@ -690,7 +700,7 @@ impl<'s> Topic<'s> {
 }
 
 /// True if the records know the listed topic. A cluster without topic ids has only the name.
-fn is_known(log: Log, known: [TopicId; 2]) -> bool {
+fn is_known(log: Log, known: &[TopicId]) -> bool {
     log.id()
         .is_some_and(|id| id.is_zero() || known.contains(&id))
 }
