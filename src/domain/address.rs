@@ -38,8 +38,10 @@ impl FromStr for Address {
         let bad = || BadAddress {
             text: text.to_owned(),
         };
+
         let (host, port) = text.rsplit_once(':').ok_or_else(bad)?;
         let port = port.parse().map_err(|_| bad())?;
+
         let bare = host
             .strip_prefix('[')
             .and_then(|host| host.strip_suffix(']'));
@@ -48,6 +50,7 @@ impl FromStr for Address {
         if host.is_empty() || (bare.is_none() && host.contains(':')) {
             return Err(bad());
         }
+
         Ok(Self {
             host: host.into(),
             port,

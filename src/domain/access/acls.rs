@@ -46,8 +46,8 @@ macro_rules! kafka_enum {
 
             /// The value with this name, in any case.
             pub fn from_name(name: &str) -> Option<Self> {
-                let mut all = Self::ALL.iter().copied();
-                all.find(|one| one.name().eq_ignore_ascii_case(name))
+                let mut values = Self::ALL.iter().copied();
+                values.find(|value| value.name().eq_ignore_ascii_case(name))
             }
         }
 
@@ -181,14 +181,16 @@ impl AclChanges {
         owned: &BTreeSet<AclRule>,
         is_meant: impl Fn(&AclRule) -> bool,
     ) -> Self {
-        let wanted: BTreeSet<&AclRule> = source.iter().filter(|rule| is_meant(rule)).collect();
-        let missing = wanted.iter().filter(|rule| !destination.contains(**rule));
+        let selected: BTreeSet<&AclRule> = source.iter().filter(|rule| is_meant(rule)).collect();
+        let missing = selected.iter().filter(|rule| !destination.contains(**rule));
         let create: BTreeSet<AclRule> = missing.map(|rule| (*rule).clone()).collect();
         let own = create.difference(owned).cloned().collect();
-        let left = owned.iter().filter(|rule| !wanted.contains(*rule));
-        let (remove, forget) = left
+
+        let obsolete = owned.iter().filter(|rule| !selected.contains(*rule));
+        let (remove, forget) = obsolete
             .cloned()
             .partition(|rule: &AclRule| destination.contains(rule));
+
         Self {
             create,
             own,

@@ -69,15 +69,18 @@ pub fn quota_changes(
     destination: &Quotas,
     own_client_id: &str,
 ) -> Vec<QuotaChange> {
-    let is_ours = |entity: &QuotaEntity| {
+    let is_own_client = |entity: &QuotaEntity| {
         let client = entity.0.get(CLIENT_ID);
         client.is_some_and(|name| name.as_deref() == Some(own_client_id))
     };
+
     let mut changes = Vec::new();
-    for (entity, values) in source.iter().filter(|(entity, _)| !is_ours(entity)) {
-        let here = destination.get(entity);
+    for (entity, values) in source.iter().filter(|(entity, _)| !is_own_client(entity)) {
+        let at_destination = destination.get(entity);
         for (key, to) in values {
-            let from = here.and_then(|here| here.get(key)).copied();
+            let from = at_destination
+                .and_then(|at_destination| at_destination.get(key))
+                .copied();
             if from != Some(*to) {
                 changes.push(QuotaChange {
                     entity: entity.clone(),

@@ -17,6 +17,7 @@ pub mod offers;
 pub mod paths;
 pub mod spacing;
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -72,19 +73,29 @@ enum Kind {
 enum Claim {
     Nobody,
     /// The member with this index has the newest claim, of this generation.
-    Owner(usize, i32),
+    Owner {
+        member: usize,
+        generation: i32,
+    },
     /// Several members have a claim of this generation, and none is newer. No claim is certain.
     Contested(i32),
 }
 
 impl Claim {
+    /// This claim, after a further `member` has claimed the partition in `generation`.
     fn and(self, member: usize, generation: i32) -> Self {
-        match self {
-            Self::Owner(_, newest) | Self::Contested(newest) if newest > generation => self,
-            Self::Owner(_, same) | Self::Contested(same) if same == generation => {
-                Self::Contested(same)
+        let newest = match self {
+            Self::Nobody => return Self::Owner { member, generation },
+            Self::Owner {
+                generation: newest, ..
             }
-            Self::Nobody | Self::Owner(..) | Self::Contested(_) => Self::Owner(member, generation),
+            | Self::Contested(newest) => newest,
+        };
+
+        match generation.cmp(&newest) {
+            Ordering::Less => self,
+            Ordering::Equal => Self::Contested(generation),
+            Ordering::Greater => Self::Owner { member, generation },
         }
     }
 }
@@ -99,7 +110,7 @@ struct Slot<'a> {
 impl<'a> Slot<'a> {
     fn owner(&self) -> Option<usize> {
         match self.claim {
-            Claim::Owner(member, _) => Some(member),
+            Claim::Owner { member, .. } => Some(member),
             Claim::Nobody | Claim::Contested(_) => None,
         }
     }
@@ -108,11 +119,11 @@ impl<'a> Slot<'a> {
     /// of topics. It depends only on the partition, so that the choice stays the same while
     /// partitions move.
     fn rank(&self) -> (u64, &'a TopicPartition) {
-        let tp = &self.work.partition;
+        let partition = &self.work.partition;
         let mut hash = Fnv::default();
-        hash.add(tp.topic.as_bytes());
-        hash.add(&tp.partition.to_be_bytes());
-        (hash.0, tp)
+        hash.add(partition.topic.as_bytes());
+        hash.add(&partition.partition.to_be_bytes());
+        (hash.0, partition)
     }
 }
 
@@ -133,30 +144,47 @@ fn assign_within(
     work.sort_unstable();
     work.dedup_by(|a, b| a.partition == b.partition);
     let mut slots = with_claims(&members, work);
+
     let mut pools: BTreeMap<_, Vec<&mut Slot<'_>>> = BTreeMap::new();
     for slot in &mut slots {
-        let pool = pools.entry(allowed.get(&slot.work.partition));
-        pool.or_default().push(slot);
+        let allowed_ids = allowed.get(&slot.work.partition);
+        pools.entry(allowed_ids).or_default().push(slot);
     }
-    for (ids, slots) in pools {
-        let all = members.iter().copied().enumerate();
-        let pool = all.filter(|(_, member)| ids.is_none_or(|ids| ids.contains(&member.id)));
-        place(&pool.collect::<Vec<_>>(), slots);
+    for (allowed_ids, slots) in pools {
+        let candidates: Vec<_> = members
+            .iter()
+            .copied()
+            .enumerate()
+            .filter(|(_, member)| allowed_ids.is_none_or(|ids| ids.contains(&member.id)))
+            .collect();
+        place(&candidates, slots);
     }
 
-    let nothing = || members.iter().map(|m| (Arc::clone(&m.id), Vec::new()));
-    let mut target: Vec<(Arc<str>, Vec<_>)> = nothing().collect();
-    let mut now: Vec<(Arc<str>, Vec<_>)> = nothing().collect();
+    to_assignment(&members, slots)
+}
+
+/// Sorts the slots by member. A partition that another member still claims has no owner in this
+/// generation.
+fn to_assignment(members: &[&Member], slots: Vec<Slot<'_>>) -> Assignment {
+    let empty_shares = || {
+        members
+            .iter()
+            .map(|member| (Arc::clone(&member.id), Vec::new()))
+    };
+    let mut target: Vec<(Arc<str>, Vec<_>)> = empty_shares().collect();
+    let mut now: Vec<(Arc<str>, Vec<_>)> = empty_shares().collect();
+
     for slot in slots {
         let Some(member) = slot.target else { continue };
-        let free = slot.claim == Claim::Nobody || slot.owner() == Some(member);
-        if let Some((_, share)) = now.get_mut(member).filter(|_| free) {
+        let is_free = slot.claim == Claim::Nobody || slot.owner() == Some(member);
+        if is_free && let Some((_, share)) = now.get_mut(member) {
             share.push(slot.work.partition.clone());
         }
         if let Some((_, share)) = target.get_mut(member) {
             share.push(slot.work.partition.clone());
         }
     }
+
     Assignment {
         target: target.into_iter().collect(),
         now: now.into_iter().collect(),
@@ -166,7 +194,8 @@ fn assign_within(
 /// Keeps the current owners, while the work is unknown.
 pub fn keep(members: &[Member]) -> Assignment {
     let members = in_order(members);
-    let claimed: BTreeSet<&TopicPartition> = members.iter().flat_map(|m| &m.owned).collect();
+    let claimed: BTreeSet<&TopicPartition> =
+        members.iter().flat_map(|member| &member.owned).collect();
     let work: Vec<Work> = claimed
         .into_iter()
         .map(|partition| Work {
@@ -174,9 +203,10 @@ pub fn keep(members: &[Member]) -> Assignment {
             leader: None,
         })
         .collect();
+
     let mut now: Shares = members
         .iter()
-        .map(|m| (Arc::clone(&m.id), Vec::new()))
+        .map(|member| (Arc::clone(&member.id), Vec::new()))
         .collect();
     for slot in with_claims(&members, work.iter().collect()) {
         let owner = slot.owner().and_then(|member| members.get(member));
@@ -184,6 +214,7 @@ pub fn keep(members: &[Member]) -> Assignment {
             share.push(slot.work.partition.clone());
         }
     }
+
     Assignment {
         target: now.clone(),
         now,
@@ -194,6 +225,7 @@ pub fn keep(members: &[Member]) -> Assignment {
 pub fn fingerprint(work: &[Work]) -> u64 {
     let mut work: Vec<&Work> = work.iter().collect();
     work.sort_unstable();
+
     let mut hash = Fnv::default();
     for piece in work {
         hash.add(piece.partition.topic.as_bytes());
@@ -225,7 +257,7 @@ impl Fnv {
 fn in_order(members: &[Member]) -> Vec<&Member> {
     let mut members: Vec<&Member> = members.iter().collect();
     members.sort_by(|a, b| {
-        let key = |m: &Member| (m.generation, m.broker_id, m.owned.len());
+        let key = |member: &Member| (member.generation, member.broker_id, member.owned.len());
         a.id.cmp(&b.id).then_with(|| key(b).cmp(&key(a)))
     });
     members.dedup_by(|a, b| a.id == b.id);
@@ -236,14 +268,15 @@ fn in_order(members: &[Member]) -> Vec<&Member> {
 /// `work`.
 fn with_claims<'a>(members: &[&Member], work: Vec<&'a Work>) -> Vec<Slot<'a>> {
     let mut claims: HashMap<&TopicPartition, Claim> = HashMap::with_capacity(work.len());
-    for (place, member) in members.iter().enumerate() {
+    for (index, member) in members.iter().enumerate() {
         // A member can name a partition twice. This is not a conflict.
         let owned: BTreeSet<&TopicPartition> = member.owned.iter().collect();
         for partition in owned {
             let claim = claims.entry(partition).or_insert(Claim::Nobody);
-            *claim = claim.and(place, member.generation);
+            *claim = claim.and(index, member.generation);
         }
     }
+
     work.into_iter()
         .map(|work| Slot {
             work,
@@ -257,13 +290,14 @@ fn with_claims<'a>(members: &[&Member], work: Vec<&'a Work>) -> Vec<Slot<'a>> {
 }
 
 /// Gives every slot a target among `members`, which come with their indexes.
-fn place(members: &[(usize, &Member)], slots: Vec<&mut Slot<'_>>) {
-    let mut beside: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
-    for (place, member) in members {
+fn index(members: &[(usize, &Member)], slots: Vec<&mut Slot<'_>>) {
+    let mut members_by_broker: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
+    for (index, member) in members {
         if let Some(broker) = member.broker_id {
-            beside.entry(broker).or_default().push(*place);
+            members_by_broker.entry(broker).or_default().push(*index);
         }
     }
+
     let mut groups: BTreeMap<(Kind, Option<BrokerId>), Vec<&mut Slot<'_>>> = BTreeMap::new();
     for slot in slots {
         let kind = if &*slot.work.partition.topic == STATE_TOPIC {
@@ -271,26 +305,30 @@ fn place(members: &[(usize, &Member)], slots: Vec<&mut Slot<'_>>) {
         } else {
             Kind::Mirror
         };
-        let near = slot
-            .work
-            .leader
-            .filter(|leader| beside.contains_key(leader));
-        groups.entry((kind, near)).or_default().push(slot);
+        let leader = slot.work.leader;
+        let leader_with_members = leader.filter(|leader| members_by_broker.contains_key(leader));
+        groups
+            .entry((kind, leader_with_members))
+            .or_default()
+            .push(slot);
     }
+
     for kind in [Kind::Mirror, Kind::State] {
         // The number of partitions of this kind that each member has because of their leader.
-        let mut fixed: BTreeMap<usize, usize> = members.iter().map(|(m, _)| (*m, 0)).collect();
-        for (broker, neighbours) in &beside {
+        let mut counts: BTreeMap<usize, usize> =
+            members.iter().map(|(member, _)| (*member, 0)).collect();
+        for (broker, neighbours) in &members_by_broker {
             let Some(group) = groups.remove(&(kind, Some(*broker))) else {
                 continue;
             };
-            let even = neighbours.iter().map(|m| (*m, 0)).collect();
-            for (member, count) in share(kind, &even, group) {
-                fixed.insert(member, count);
+            let zero_counts = neighbours.iter().map(|member| (*member, 0)).collect();
+            for (member, count) in distribute(kind, &zero_counts, group) {
+                counts.insert(member, count);
             }
         }
+
         if let Some(group) = groups.remove(&(kind, None)) {
-            share(kind, &fixed, group);
+            distribute(kind, &counts, group);
         }
     }
 }
@@ -298,9 +336,9 @@ fn place(members: &[(usize, &Member)], slots: Vec<&mut Slot<'_>>) {
 /// Distributes slots among members that already have other partitions: members with the fewest
 /// partitions get slots first. Members keep their own partitions up to their share. The rest is
 /// dealt in turn, which spreads each topic. Returns the number of slots of each member.
-fn share(
+fn distribute(
     kind: Kind,
-    already: &BTreeMap<usize, usize>,
+    counts_before: &BTreeMap<usize, usize>,
     mut group: Vec<&mut Slot<'_>>,
 ) -> BTreeMap<usize, usize> {
     let mut owned: BTreeMap<usize, usize> = BTreeMap::new();
@@ -309,8 +347,11 @@ fn share(
             *owned.entry(owner).or_default() += 1;
         }
     }
-    let quotas = quotas(kind, already, &owned, group.len());
+
+    let quotas = quotas(kind, counts_before, &owned, group.len());
     let mut room = quotas.clone();
+
+    // Each member keeps its own partitions, as far as its quota goes.
     group.sort_by_cached_key(|slot| slot.rank());
     for slot in &mut group {
         let Some(owner) = slot.owner() else { continue };
@@ -319,19 +360,26 @@ fn share(
             slot.target = Some(owner);
         }
     }
-    let mut dealt: Vec<_> = group.into_iter().filter(|s| s.target.is_none()).collect();
-    dealt.sort_unstable_by(|a, b| a.work.cmp(b.work));
-    let mut hands: VecDeque<(usize, usize)> =
+
+    // The other partitions go to the members that have room, one after the other.
+    let mut moving: Vec<_> = group
+        .into_iter()
+        .filter(|slot| slot.target.is_none())
+        .collect();
+    moving.sort_unstable_by(|a, b| a.work.cmp(b.work));
+    let mut receivers: VecDeque<(usize, usize)> =
         room.into_iter().filter(|(_, left)| *left > 0).collect();
-    for slot in dealt {
-        let Some((member, left)) = hands.pop_front() else {
+
+    for slot in moving {
+        let Some((member, left)) = receivers.pop_front() else {
             break;
         };
         slot.target = Some(member);
         if left > 1 {
-            hands.push_back((member, left - 1));
+            receivers.push_back((member, left - 1));
         }
     }
+
     quotas
 }
 
@@ -340,45 +388,54 @@ fn share(
 /// saves a move. The choice stays the same after they release the rest.
 fn quotas(
     kind: Kind,
-    already: &BTreeMap<usize, usize>,
+    counts_before: &BTreeMap<usize, usize>,
     owned: &BTreeMap<usize, usize>,
     count: usize,
 ) -> BTreeMap<usize, usize> {
-    let mut lowest: Vec<(usize, usize)> = already.iter().map(|(m, has)| (*has, *m)).collect();
-    lowest.sort_unstable();
-    let mut wet = 0;
-    let mut below = 0_usize;
-    for (has, _) in &lowest {
-        if has * wet > below + count {
+    let mut by_load: Vec<(usize, usize)> = counts_before
+        .iter()
+        .map(|(member, load)| (*load, *member))
+        .collect();
+    by_load.sort_unstable();
+
+    // The members with the lowest load get slots, as long as `count` suffices to raise all of them
+    // to the load of the next member.
+    let mut receivers = 0;
+    let mut total = count;
+    for (load, _) in &by_load {
+        if load * receivers > total {
             break;
         }
-        wet += 1;
-        below += has;
+        receivers += 1;
+        total += load;
     }
-    let mut quotas: BTreeMap<usize, usize> = already.keys().map(|m| (*m, 0)).collect();
-    if wet == 0 {
+
+    let mut quotas: BTreeMap<usize, usize> =
+        counts_before.keys().map(|member| (*member, 0)).collect();
+    if receivers == 0 {
         return quotas;
     }
-    let level = (below + count) / wet;
-    let extra = (below + count) % wet;
-    // The two kinds start at opposite ends, so that the remaining slots of both do not go to the
-    // same members.
-    let turn = |member: usize| match kind {
-        Kind::Mirror => member,
-        Kind::State => usize::MAX - member,
-    };
-    let mut order: Vec<_> = lowest
+
+    let level = total / receivers;
+    let remainder = total % receivers;
+    let mut even_quotas: Vec<(usize, usize)> = by_load
         .into_iter()
-        .take(wet)
-        .map(|(has, member)| {
-            let quota = level.saturating_sub(has);
-            let saves_a_move = owned.get(&member).is_some_and(|owned| *owned > quota);
-            (!saves_a_move, turn(member), member, quota)
-        })
+        .take(receivers)
+        .map(|(load, member)| (member, level.saturating_sub(load)))
         .collect();
-    order.sort_unstable();
-    for (place, (_, _, member, quota)) in order.into_iter().enumerate() {
-        quotas.insert(member, quota + usize::from(place < extra));
+    even_quotas.sort_unstable_by_key(|(member, quota)| {
+        let saves_a_move = owned.get(member).is_some_and(|owned| owned > quota);
+        // The two kinds start at opposite ends, so that the remaining slots of both do not go to
+        // the same members.
+        let position = match kind {
+            Kind::Mirror => *member,
+            Kind::State => usize::MAX - member,
+        };
+        (!saves_a_move, position)
+    });
+
+    for (rank, (member, quota)) in even_quotas.into_iter().enumerate() {
+        quotas.insert(member, quota + usize::from(rank < remainder));
     }
     quotas
 }

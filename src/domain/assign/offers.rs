@@ -58,6 +58,7 @@ impl Offer {
         *self.state_topic == *state_topic && self.mirrors.contains_key(mirror)
     }
 
+    /// The state partition with the record of `mirror`.
     fn home(&self, mirror: &str) -> i32 {
         route::of_mirror(mirror, self.state_partitions)
     }
@@ -67,15 +68,23 @@ impl Offer {
     pub fn sent(&self, id: &str, group: &Offers, needs_leaders: bool) -> Self {
         let others = || group.iter().filter(|(other, _)| ***other != *id);
         let mirrors = self.mirrors.iter().map(|(name, topics)| {
-            let has = |offer: &Self| offer.has(&self.state_topic, name);
-            let sends = others().any(|(_, offer)| !has(offer))
-                && !others().any(|(other, offer)| **other < *id && has(offer));
-            let mut topics = topics.as_ref().filter(|_| sends).cloned();
-            for topic in topics.iter_mut().flatten().filter(|_| !needs_leaders) {
-                topic.leaders.fill(None);
+            let has_mirror = |offer: &Self| offer.has(&self.state_topic, name);
+            let is_lacked = others().any(|(_, offer)| !has_mirror(offer));
+            let is_first_member =
+                !others().any(|(other, offer)| **other < *id && has_mirror(offer));
+            if !is_lacked || !is_first_member {
+                return (Arc::clone(name), None);
+            }
+
+            let mut topics = topics.clone();
+            if !needs_leaders {
+                for topic in topics.iter_mut().flatten() {
+                    topic.leaders.fill(None);
+                }
             }
             (Arc::clone(name), topics)
         });
+
         Self {
             state_topic: Arc::clone(&self.state_topic),
             state_partitions: self.state_partitions,
@@ -89,20 +98,22 @@ impl Offer {
     pub fn clash(&self, group: &Offers) -> Option<(Arc<str>, Arc<str>)> {
         let topic = &self.state_topic;
         let sharing = || group.values().filter(|offer| offer.state_topic == *topic);
-        self.mirrors.keys().find_map(|ours| {
-            let mut theirs = sharing().flat_map(|offer| offer.mirrors.keys());
-            let theirs = theirs.find(|theirs| {
-                !self.has(topic, theirs)
-                    && self.home(theirs) == self.home(ours)
-                    && !sharing().any(|offer| offer.has(topic, ours) && offer.has(topic, theirs))
+
+        self.mirrors.keys().find_map(|own_mirror| {
+            let mut other_mirrors = sharing().flat_map(|offer| offer.mirrors.keys());
+            let other_mirror = other_mirrors.find(|other_mirror| {
+                !self.has(topic, other_mirror)
+                    && self.home(other_mirror) == self.home(own_mirror)
+                    && !sharing()
+                        .any(|offer| offer.has(topic, own_mirror) && offer.has(topic, other_mirror))
             })?;
-            Some((Arc::clone(ours), Arc::clone(theirs)))
+            Some((Arc::clone(own_mirror), Arc::clone(other_mirror)))
         })
     }
 }
 
 /// A mirror of the group.
-struct Shared<'o> {
+struct GroupMirror<'o> {
     /// The offer of any member that has the mirror.
     offer: &'o Offer,
     members: Ids,
@@ -124,61 +135,120 @@ pub fn assign_offered(
     if offers.values().all(is_alike) {
         return assign(members, own_work);
     }
+
     let mirrors = mirrors_of(offers, own);
-    let mut work: BTreeMap<TopicPartition, Option<BrokerId>> = BTreeMap::new();
-    let mut allowed = state_partitions(members, offers, own, &mirrors);
-    let state_topics: Ids = allowed.keys().map(|tp| Arc::clone(&tp.topic)).collect();
-    work.extend(allowed.keys().map(|partition| (partition.clone(), None)));
-    // If two mirrors have a topic, the active mirror comes last and wins.
-    for is_active in [false, true] {
-        for mirror in mirrors.values() {
-            let topics = mirror.topics.into_iter().flatten();
-            for topic in topics.filter(|topic| topic.is_active == is_active) {
-                for (index, leader) in (0..).zip(&topic.leaders) {
-                    let partition = TopicPartition::of(&topic.name, index);
-                    allowed.insert(partition.clone(), mirror.members.clone());
-                    work.insert(partition, *leader);
+    let mut group_work =
+        GroupWork::of_state_partitions(state_partitions(members, offers, own, &mirrors));
+    group_work.add_mirrors(&mirrors);
+
+    // Members keep partitions whose mirror cannot be told.
+    for member in members {
+        let is_untold = |mirror: &GroupMirror<'_>| {
+            mirror.topics.is_none() && mirror.members.contains(&member.id)
+        };
+        if !offers.contains_key(&member.id) || mirrors.values().any(is_untold) {
+            group_work.keep_with(member);
+        }
+    }
+
+    group_work.update_leaders(own_work);
+    group_work.assign(members)
+}
+
+/// The partitions of a group whose members have different offers.
+struct GroupWork {
+    state_topics: BTreeSet<Arc<str>>,
+    leaders: BTreeMap<TopicPartition, Option<BrokerId>>,
+    /// The members that may get each partition.
+    allowed: BTreeMap<TopicPartition, Ids>,
+}
+
+impl GroupWork {
+    fn of_state_partitions(allowed: BTreeMap<TopicPartition, Ids>) -> Self {
+        Self {
+            state_topics: allowed
+                .keys()
+                .map(|partition| Arc::clone(&partition.topic))
+                .collect(),
+            leaders: allowed
+                .keys()
+                .map(|partition| (partition.clone(), None))
+                .collect(),
+            allowed,
+        }
+    }
+
+    fn add_mirrors(&mut self, mirrors: &Mirrors<'_>) {
+        // If two mirrors have a topic, the active mirror comes last and wins.
+        for is_active in [false, true] {
+            for mirror in mirrors.values() {
+                let topics = mirror.topics.into_iter().flatten();
+                for topic in topics.filter(|topic| topic.is_active == is_active) {
+                    self.add_topic(topic, &mirror.members);
                 }
             }
         }
     }
-    // Members keep partitions whose mirror cannot be told.
-    for member in members {
-        let is_untold =
-            |mirror: &Shared<'_>| mirror.topics.is_none() && mirror.members.contains(&member.id);
-        if offers.contains_key(&member.id) && !mirrors.values().any(is_untold) {
-            continue;
-        }
-        let owned = member.owned.iter();
-        for partition in owned.filter(|tp| !state_topics.contains(&tp.topic)) {
-            work.entry(partition.clone()).or_default();
-            let only = || [Arc::clone(&member.id)].into();
-            allowed.entry(partition.clone()).or_insert_with(only);
+
+    fn add_topic(&mut self, topic: &OfferedTopic, members: &Ids) {
+        for (index, leader) in (0..).zip(&topic.leaders) {
+            let partition = TopicPartition::of(&topic.name, index);
+            self.allowed.insert(partition.clone(), members.clone());
+            self.leaders.insert(partition, *leader);
         }
     }
-    let known = own_work.iter();
-    let known = known.filter(|one| allowed.contains_key(&one.partition));
-    work.extend(known.map(|one| (one.partition.clone(), one.leader)));
-    let work = work.into_iter();
-    let work = work.map(|(partition, leader)| Work { partition, leader });
-    assign_within(members, &work.collect::<Vec<_>>(), &allowed)
+
+    /// Leaves to `member` those of its mirrored partitions that no offer names.
+    fn keep_with(&mut self, member: &Member) {
+        for partition in &member.owned {
+            if self.state_topics.contains(&partition.topic) {
+                continue;
+            }
+
+            let only_member = || [Arc::clone(&member.id)].into();
+            self.leaders.entry(partition.clone()).or_default();
+            self.allowed
+                .entry(partition.clone())
+                .or_insert_with(only_member);
+        }
+    }
+
+    /// The leaders that the group's leader knows itself replace those of the offers.
+    fn update_leaders(&mut self, own_work: &[Work]) {
+        for work in own_work {
+            if self.allowed.contains_key(&work.partition) {
+                self.leaders.insert(work.partition.clone(), work.leader);
+            }
+        }
+    }
+
+    fn assign(self, members: &[Member]) -> Assignment {
+        let work: Vec<Work> = self
+            .leaders
+            .into_iter()
+            .map(|(partition, leader)| Work { partition, leader })
+            .collect();
+        assign_within(members, &work, &self.allowed)
+    }
 }
 
 /// All mirrors, by state topic and name.
-type Mirrors<'o> = BTreeMap<(&'o str, &'o str), Shared<'o>>;
+type Mirrors<'o> = BTreeMap<(&'o str, &'o str), GroupMirror<'o>>;
 
 fn mirrors_of<'o>(offers: &'o Offers, own: &'o Offer) -> Mirrors<'o> {
     let mut mirrors = Mirrors::new();
     for (id, offer) in offers {
         for (name, topics) in &offer.mirrors {
-            let known = own.mirrors.get(name);
-            let known = known.filter(|_| own.state_topic == offer.state_topic);
+            let own_topics = match own.mirrors.get(name) {
+                Some(topics) if own.state_topic == offer.state_topic => topics.as_deref(),
+                _ => None,
+            };
             let mirror = mirrors
                 .entry((&offer.state_topic, name))
-                .or_insert_with(|| Shared {
+                .or_insert_with(|| GroupMirror {
                     offer,
                     members: Ids::new(),
-                    topics: known.and_then(Option::as_deref),
+                    topics: own_topics,
                 });
             mirror.members.insert(Arc::clone(id));
             mirror.topics = mirror.topics.or(topics.as_deref());
@@ -202,9 +272,11 @@ fn state_partitions(
             ids.or_default().insert(Arc::clone(&member.id));
         }
     }
+
+    // The state partition with the record of a mirror goes to members that have the mirror.
     for ((state_topic, name), mirror) in mirrors {
         let home = TopicPartition::new(state_topic, mirror.offer.home(name));
-        let mut owners = members.iter().filter(|one| one.owned.contains(&home));
+        let mut owners = members.iter().filter(|member| member.owned.contains(&home));
         let is_coordinated = owners.any(|owner| mirror.members.contains(&owner.id));
         let ids = allowed.entry(home).or_default();
         let both: Ids = ids.intersection(&mirror.members).cloned().collect();
@@ -215,16 +287,17 @@ fn state_partitions(
             ids.clone_from(&mirror.members);
         }
     }
+
+    // A member that has withdrawn gets a state partition only if no other member may have it.
     let coordinates = |id: &Arc<str>| {
         offers
             .get(id)
             .is_none_or(|offer| offer.takes(&Duty::States))
     };
-    for ids in allowed
-        .values_mut()
-        .filter(|ids| ids.iter().any(coordinates))
-    {
-        ids.retain(coordinates);
+    for ids in allowed.values_mut() {
+        if ids.iter().any(coordinates) {
+            ids.retain(coordinates);
+        }
     }
     allowed
 }

@@ -37,7 +37,7 @@ pub fn is_broken_for_all(group: &Offers, target: &Target) -> bool {
     !group.is_empty()
         && group
             .values()
-            .all(|offer| offer.broken().any(|one| one == target))
+            .all(|offer| offer.broken().any(|broken| broken == target))
 }
 
 /// A member with the mirror, if the member `id` reaches no such member. It cannot forward a command
@@ -52,9 +52,13 @@ pub fn unreached_owner<'g>(group: &'g Offers, id: &str, mirror: &str) -> Option<
         own.broken()
             .any(|target| *target == Target::Listener(Arc::clone(owner)))
     };
-    owners.clone().next().filter(|_| owners.all(is_unreached))
+
+    let first_owner = owners.clone().next()?;
+    owners.all(is_unreached).then_some(first_owner)
 }
 
+/// The members that can coordinate `mirror`, and whose listeners the member with `offer` cannot
+/// reach.
 fn unreached_coordinators<'g>(
     group: &'g Offers,
     offer: &'g Offer,
@@ -65,54 +69,72 @@ fn unreached_coordinators<'g>(
     };
     let takes_states =
         |other: &Offer| other.state_topic == offer.state_topic && other.takes(&Duty::States);
+
     // A member with the mirror gets the state partition of the mirror, even if each has withdrawn.
     let is_forced = !group
         .values()
         .any(|other| has_mirror(other) && takes_states(other));
     let coordinates = move |other: &Offer| takes_states(other) || (is_forced && has_mirror(other));
+
     offer.broken().filter_map(move |target| match target {
         Target::Listener(id) if group.get(id).is_some_and(coordinates) => Some(id),
         _ => None,
     })
 }
 
-/// The broken paths that hinder a duty, the worst kind first. Members that cannot reach each other
-/// are ordered by their ids.
-type Handicap<'g> = (usize, usize, usize, Option<&'g Arc<str>>);
+/// The broken paths that hinder a member in a duty, counted by how much they hinder. The member
+/// with the lower handicap is the better one.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Handicap<'g> {
+    grave: usize,
+    medium: usize,
+    slight: usize,
+    /// Members that cannot reach each other are ordered by their ids.
+    id_if_cut_off: Option<&'g Arc<str>>,
+}
 
-fn handicap<'g>(
-    group: &'g Offers,
-    (id, offer): (&'g Arc<str>, &'g Offer),
-    duty: &'g Duty,
-) -> Handicap<'g> {
-    let count =
-        |fits: &dyn Fn(&Target) -> bool| offer.broken().filter(|target| fits(target)).count();
-    let brokers = count(&|target| matches!(target, Target::DestinationBroker(_)));
-    match duty {
-        Duty::States => {
-            let listener = Target::Listener(Arc::clone(id));
-            let callers = group
-                .values()
-                .filter(|other| other.broken().any(|target| *target == listener));
-            let working = callers
-                .clone()
-                .filter(|other| !other.mirrors.is_empty())
-                .count();
-            let all = callers.count();
-            (brokers, working, all, (all > 0).then_some(id))
-        }
-        // Without its coordinators a member can still copy, but it cannot stop.
-        Duty::Mirror(mirror) => (
-            count(&|target| matches!(target, Target::Source(name) if name == mirror)),
-            brokers
-                + count(
+impl<'g> Handicap<'g> {
+    fn of(group: &Offers, id: &'g Arc<str>, offer: &Offer, duty: &Duty) -> Self {
+        let count_broken =
+            |fits: &dyn Fn(&Target) -> bool| offer.broken().filter(|target| fits(target)).count();
+        let destination_brokers =
+            count_broken(&|target| matches!(target, Target::DestinationBroker(_)));
+
+        match duty {
+            Duty::States => {
+                let listener = Target::Listener(Arc::clone(id));
+                let cut_off = group
+                    .values()
+                    .filter(|other| other.broken().any(|target| *target == listener));
+                let cut_off_with_mirrors = cut_off
+                    .clone()
+                    .filter(|other| !other.mirrors.is_empty())
+                    .count();
+                let cut_off_members = cut_off.count();
+                Self {
+                    grave: destination_brokers,
+                    medium: cut_off_with_mirrors,
+                    slight: cut_off_members,
+                    id_if_cut_off: (cut_off_members > 0).then_some(id),
+                }
+            }
+            Duty::Mirror(mirror) => {
+                let whole_source = count_broken(
+                    &|target| matches!(target, Target::Source(name) if name == mirror),
+                );
+                let source_brokers = count_broken(
                     &|target| matches!(target, Target::SourceBroker(name, _) if name == mirror),
-                ),
-            unreached_coordinators(group, offer, mirror).count(),
-            unreached_coordinators(group, offer, mirror)
-                .next()
-                .map(|_| id),
-        ),
+                );
+                // Without its coordinators a member can still copy, but it cannot stop.
+                let coordinators = unreached_coordinators(group, offer, mirror).count();
+                Self {
+                    grave: whole_source,
+                    medium: destination_brokers + source_brokers,
+                    slight: coordinators,
+                    id_if_cut_off: (coordinators > 0).then_some(id),
+                }
+            }
+        }
     }
 }
 
@@ -120,8 +142,44 @@ fn handicap<'g>(
 struct DutyTimes {
     /// Since when the member should change its offer.
     since: Option<Duration>,
-    /// The last withdrawal, and its rest.
-    last: Option<(Duration, Duration)>,
+    last_withdrawal: Option<Withdrawal>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Withdrawal {
+    at: Duration,
+    /// The time without a broken path after which the member returns to the duty.
+    rest: Duration,
+}
+
+impl DutyTimes {
+    fn rest(&self) -> Duration {
+        self.last_withdrawal.map_or(FIRST_REST, |last| last.rest)
+    }
+
+    /// True once a change of the offer has been called for during the whole `delay`. `None` says
+    /// that no change is called for.
+    fn is_change_due(&mut self, delay: Option<Duration>, now: Duration) -> bool {
+        let Some(delay) = delay else {
+            self.since = None;
+            return false;
+        };
+
+        let since = *self.since.get_or_insert(now);
+        let is_due = now.saturating_sub(since) >= delay;
+        if is_due {
+            self.since = None;
+        }
+        is_due
+    }
+
+    fn note_withdrawal(&mut self, now: Duration) {
+        let recent = self
+            .last_withdrawal
+            .filter(|last| now.saturating_sub(last.at) < MEMORY);
+        let rest = recent.map_or(FIRST_REST, |last| (last.rest * 2).min(LONGEST_REST));
+        self.last_withdrawal = Some(Withdrawal { at: now, rest });
+    }
 }
 
 /// Makes the report of one member.
@@ -149,14 +207,21 @@ impl PathWatch {
     /// Takes a probe of each path that exists now: true if it has failed.
     pub fn probed(&mut self, failed: BTreeMap<Target, bool>) {
         let broken = &mut self.paths.broken;
-        let before = std::mem::take(&mut self.streaks);
+        let earlier_streaks = std::mem::take(&mut self.streaks);
         broken.retain(|target| failed.contains_key(target));
+
         for (target, has_failed) in failed {
-            match before.get(&target).map_or(1, |streak| streak + 1) {
-                _ if has_failed == broken.contains(&target) => {}
-                streak @ ..PROBES => drop(self.streaks.insert(target, streak)),
-                _ if has_failed => drop(broken.insert(target)),
-                _ => drop(broken.remove(&target)),
+            if has_failed == broken.contains(&target) {
+                continue;
+            }
+
+            let streak = earlier_streaks.get(&target).map_or(1, |streak| streak + 1);
+            if streak < PROBES {
+                self.streaks.insert(target, streak);
+            } else if has_failed {
+                broken.insert(target);
+            } else {
+                broken.remove(&target);
             }
         }
     }
@@ -172,6 +237,7 @@ impl PathWatch {
     ) {
         self.paths.withdrawn.retain(|duty| duties.contains(duty));
         let Some(offer) = group.get(id) else { return };
+
         for duty in duties {
             let others = group.iter().filter(|(other, theirs)| {
                 *other != id
@@ -179,34 +245,30 @@ impl PathWatch {
                     && theirs.state_topic == offer.state_topic
                     && theirs.takes(duty)
             });
-            let own = handicap(group, (id, offer), duty);
-            let best = others.map(|other| handicap(group, other, duty)).min();
+            let own = Handicap::of(group, id, offer, duty);
+            let best_other = others
+                .map(|(other, theirs)| Handicap::of(group, other, theirs, duty))
+                .min();
+
             let times = self.times.entry(duty.clone()).or_default();
             let is_withdrawn = self.paths.withdrawn.contains(duty);
-            // Longer than members need to report the same fault. State partitions move first,
-            // because that repairs the paths to them.
-            let patience = Duration::from_secs(if *duty == Duty::States { 8 } else { 16 });
-            let wait = match best {
+            // This is longer than members need to report the same fault. State partitions move
+            // first, because that repairs the paths to them.
+            let settling_time = Duration::from_secs(if *duty == Duty::States { 8 } else { 16 });
+            let delay = match best_other {
                 None => is_withdrawn.then_some(Duration::ZERO),
-                Some(best) if !is_withdrawn => (best < own).then_some(patience),
-                Some(best) if own < best => Some(patience),
-                Some(_) => (own == Handicap::default())
-                    .then(|| times.last.map_or(FIRST_REST, |(_, rest)| rest)),
+                Some(best) if !is_withdrawn => (best < own).then_some(settling_time),
+                Some(best) if own < best => Some(settling_time),
+                Some(_) => (own == Handicap::default()).then(|| times.rest()),
             };
-            times.since = wait.map(|_| times.since.unwrap_or(now));
-            if times
-                .since
-                .take_if(|since| Some(now.saturating_sub(*since)) >= wait)
-                .is_some()
-                && !self.paths.withdrawn.remove(duty)
-            {
-                let recent = times
-                    .last
-                    .filter(|(at, _)| now.saturating_sub(*at) < MEMORY);
-                times.last = Some((
-                    now,
-                    recent.map_or(FIRST_REST, |(_, rest)| (rest * 2).min(LONGEST_REST)),
-                ));
+            if !times.is_change_due(delay, now) {
+                continue;
+            }
+
+            if is_withdrawn {
+                self.paths.withdrawn.remove(duty);
+            } else {
+                times.note_withdrawal(now);
                 self.paths.withdrawn.insert(duty.clone());
             }
         }

@@ -9,14 +9,14 @@ use crate::state_topic::values::{CopiedAclValue, StateKey, StateValue};
 
 impl Shard {
     /// The recorded ACLs of a mirror.
-    pub fn copied_acls(&self, of: &Arc<str>) -> impl Iterator<Item = &AclRule> {
+    pub fn copied_acls(&self, mirror_name: &Arc<str>) -> impl Iterator<Item = &AclRule> {
         // ACLs are the last keys.
         let keys = self.values.keys().rev();
         keys.map_while(|key| match key {
             StateKey::CopiedAcl { mirror, rule } => Some((mirror, rule)),
             _ => None,
         })
-        .filter(move |(mirror, _)| *mirror == of)
+        .filter(move |(mirror, _)| *mirror == mirror_name)
         .map(|(_, rule)| rule)
     }
 }
@@ -37,8 +37,10 @@ impl Draft<'_> {
         rules: impl IntoIterator<Item = AclRule>,
         time_ms: i64,
     ) -> Result<(), Refusal> {
-        let known = self.mirror(mirror).filter(|mirror| !mirror.deleting);
-        known.ok_or(Refusal::UnknownMirror)?;
+        if self.mirror(mirror).is_none_or(|mirror| mirror.deleting) {
+            return Err(Refusal::UnknownMirror);
+        }
+
         for rule in rules {
             let mirror = Arc::clone(mirror);
             let value = StateValue::CopiedAcl(CopiedAclValue { time_ms });

@@ -30,8 +30,11 @@ impl Draft<'_> {
     }
 
     pub(super) fn remove_commands(&mut self, mirror: &Arc<str>) {
-        let all = self.shard.commands.keys().chain(self.commands.keys());
-        let keys: Vec<_> = all.filter(|key| key.mirror == *mirror).cloned().collect();
+        let all_keys = self.shard.commands.keys().chain(self.commands.keys());
+        let keys: Vec<_> = all_keys
+            .filter(|key| key.mirror == *mirror)
+            .cloned()
+            .collect();
         for key in keys {
             self.set_commands(key, None);
         }

@@ -19,12 +19,13 @@ impl Draft<'_> {
         destination_topic_id: TopicId,
         own: &Values,
     ) -> Option<Vec<Wanted>> {
-        let known = self.topic(mirror, topic).filter(|known| {
-            known.destination_topic_id == destination_topic_id
-                && known.recreating.is_none()
-                && !known.was_with_clients()
+        let record = self.topic(mirror, topic).filter(|record| {
+            record.destination_topic_id == destination_topic_id
+                && record.recreating.is_none()
+                && !record.was_with_clients()
         })?;
-        let mut restored = known.restored_configs.clone();
+
+        let mut restored = record.restored_configs.clone();
         cleaning::record(&mut restored, |key| own.get(key).cloned());
         self.update_topic(mirror, topic, |new| {
             new.restored_configs.clone_from(&restored);

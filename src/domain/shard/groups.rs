@@ -19,12 +19,14 @@ impl Shard {
     /// The records of a mirror about groups, from the key `first` on.
     fn group_records_from(
         &self,
-        of: &Arc<str>,
+        mirror_name: &Arc<str>,
         first: GroupKey,
     ) -> impl Iterator<Item = (&GroupKey, &GroupValue)> {
-        let records = self.values.range(state_key(of, first)..);
+        let records = self.values.range(state_key(mirror_name, first)..);
         records.map_while(move |(key, stored)| match (key, &stored.value) {
-            (StateKey::Group { mirror, key }, StateValue::Group(value)) if mirror == of => {
+            (StateKey::Group { mirror, key }, StateValue::Group(value))
+                if mirror == mirror_name =>
+            {
                 Some((key, value))
             }
             _ => None,
@@ -33,8 +35,11 @@ impl Shard {
 
     /// The records of a mirror about groups, in the order of their keys.
     #[doc(hidden)]
-    pub fn group_records(&self, of: &Arc<str>) -> impl Iterator<Item = (&GroupKey, &GroupValue)> {
-        self.group_records_from(of, GroupKey::Inherited { topic: "".into() })
+    pub fn group_records(
+        &self,
+        mirror_name: &Arc<str>,
+    ) -> impl Iterator<Item = (&GroupKey, &GroupValue)> {
+        self.group_records_from(mirror_name, GroupKey::Inherited { topic: "".into() })
     }
 }
 
@@ -42,18 +47,19 @@ impl Draft<'_> {
     /// The new records of a mirror about groups, from the key `first` on and while their keys fit.
     fn group_range(
         &self,
-        of: &Arc<str>,
+        mirror_name: &Arc<str>,
         first: GroupKey,
         fits: impl Fn(&GroupKey) -> bool,
     ) -> GroupRecords {
-        let logged = self.shard.group_records_from(of, first);
+        let logged = self.shard.group_records_from(mirror_name, first);
         let mut records: GroupRecords = logged
             .take_while(|(key, _)| fits(key))
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
+
         for drafted in self.latest.keys() {
             if let StateKey::Group { mirror, key } = drafted
-                && mirror == of
+                && mirror == mirror_name
                 && fits(key)
             {
                 match self.get(drafted) {
@@ -99,6 +105,7 @@ impl Draft<'_> {
         if !exists || self.inherited(mirror) != *inherited {
             return false;
         }
+
         for (key, value) in changes {
             self.put_group(mirror, key, value);
         }
@@ -111,12 +118,13 @@ impl Draft<'_> {
     pub fn inherit_commits(&mut self, mirror: &Arc<str>, topic: &Arc<str>, ends: &Ends) {
         let mut lowest = self.inherited(mirror).remove(topic).unwrap_or_default();
         keep_lower(&mut lowest, ends);
+
         let first = GroupKey::Commits {
             topic: Arc::clone(topic),
             group: "".into(),
         };
         let fits =
-            |key: &GroupKey| matches!(key, GroupKey::Commits { topic: of, .. } if of == topic);
+            |key: &GroupKey| matches!(key, GroupKey::Commits { topic: name, .. } if name == topic);
         for (key, value) in self.group_range(mirror, first, fits) {
             // A group that must still go back keeps its record: an earlier limit can be lower than
             // the new end.
@@ -132,6 +140,7 @@ impl Draft<'_> {
             };
             self.put_group(mirror, key, kept);
         }
+
         let topic = Arc::clone(topic);
         let value = GroupValue::Inherited(lowest);
         self.put_group(mirror, GroupKey::Inherited { topic }, Some(value));

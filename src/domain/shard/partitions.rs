@@ -33,7 +33,7 @@ pub struct PartitionWrite {
     pub producer_generation: Option<i32>,
     /// All losses of the copy.
     pub doubts: Option<DataLoss>,
-    /// The round of the partition.
+    /// The turn of the partition.
     pub history: Option<History>,
     /// The stage of a fill.
     pub fill_stage: Option<FillStage>,
@@ -46,12 +46,14 @@ impl PartitionWrite {
     pub fn in_place_of(self, earlier: Self) -> Self {
         let doubts = self.doubts.or(earlier.doubts);
         let fill_stage = self.fill_stage.or(earlier.fill_stage);
-        // A stage comes with the round, and with the offset from which the fillers can be.
+
+        // A stage comes with the turn, and with the offset from which the fillers can be.
         let (history, adopted_below) = match (self.fill_stage, earlier.fill_stage) {
             (Some(_), _) => (self.history, self.adopted_below),
             (None, Some(_)) => (None, earlier.adopted_below),
             (None, None) => (None, None),
         };
+
         let only_additions = Self {
             doubts: self.doubts,
             fill_stage: self.fill_stage,
@@ -64,6 +66,7 @@ impl PartitionWrite {
         } else {
             self
         };
+
         Self {
             doubts,
             fill_stage,
@@ -94,6 +97,7 @@ impl PartitionValue {
                 current: self.state_epoch,
             });
         }
+
         let state = write.state.unwrap_or(self.state);
         let fill_stage = write.fill_stage.unwrap_or(self.fill_stage);
         let shows_fillers = fill_stage.needs_cleaner()
@@ -104,21 +108,13 @@ impl PartitionValue {
                 to: state,
             });
         }
-        let counted = match (write.state, self.state) {
-            (Some(PartitionState::Failed), _) if self.retry_attempt < 0 => self.retry_attempt,
-            (Some(PartitionState::Failed), _) => self.retry_attempt.saturating_add(1),
-            (Some(PartitionState::Paused | PartitionState::Stopped), _)
-            | (
-                Some(PartitionState::LogTruncation),
-                PartitionState::Unknown | PartitionState::Stopped,
-            ) => 0,
-            _ => self.retry_attempt,
-        };
+
         let (error_message, divergence) = match &write.error_message {
             _ if state != PartitionState::Failed => (None, None),
             Some(message) => (Some(Arc::clone(message)), write.divergence),
             None => (self.error_message.clone(), self.divergence),
         };
+
         let begins_anew = state == PartitionState::LogTruncation
             && (self.state == PartitionState::Stopped || self.divergence.is_some());
         let (adopted_below, doubts) = if begins_anew {
@@ -126,6 +122,7 @@ impl PartitionValue {
         } else {
             (self.adopted_below, self.doubts)
         };
+
         Ok(Self {
             state,
             previous_state: if state == self.state {
@@ -133,7 +130,9 @@ impl PartitionValue {
             } else {
                 self.state
             },
-            retry_attempt: write.retry_attempt.unwrap_or(counted),
+            retry_attempt: write
+                .retry_attempt
+                .unwrap_or_else(|| self.attempts_after(write.state)),
             error_message,
             divergence,
             adopted_below: write.adopted_below.unwrap_or(adopted_below),
@@ -144,6 +143,23 @@ impl PartitionValue {
             fill_stage,
             state_epoch: self.state_epoch,
         })
+    }
+
+    /// The number of failures in a row after a write of this state. A negative number stays: the
+    /// partition waits for an operator.
+    fn attempts_after(&self, written: Option<PartitionState>) -> i16 {
+        let was_idle = matches!(
+            self.state,
+            PartitionState::Unknown | PartitionState::Stopped
+        );
+        match written {
+            Some(PartitionState::Failed) if self.retry_attempt >= 0 => {
+                self.retry_attempt.saturating_add(1)
+            }
+            Some(PartitionState::Paused | PartitionState::Stopped) => 0,
+            Some(PartitionState::LogTruncation) if was_idle => 0,
+            _ => self.retry_attempt,
+        }
     }
 }
 
@@ -160,6 +176,7 @@ impl Draft<'_> {
     ) -> Result<i32, Refusal> {
         let old = self.partition(key).cloned().unwrap_or_default();
         let new = old.after(write)?;
+
         if let Some(last) = write.last_mirror
             && self.last_mirror(key) != Some(last)
         {
@@ -168,15 +185,18 @@ impl Draft<'_> {
                 Some(StateValue::LastMirrorEpochs(last)),
             );
         }
+
         if let Some(history) = write.history.map(StateValue::History) {
             let key = StateKey::History(key.clone());
             if self.get(&key) != Some(&history) {
                 self.put(key, Some(history));
             }
         }
+
         if new == old {
             return Ok(old.state_epoch);
         }
+
         let state_epoch = old.state_epoch.saturating_add(1);
         self.put(
             StateKey::Partition(key.clone()),

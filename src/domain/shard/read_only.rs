@@ -14,17 +14,15 @@ impl Draft<'_> {
         mirror: &Arc<str>,
         topics: impl IntoIterator<Item = Arc<str>>,
     ) -> BTreeSet<Arc<str>> {
-        let mut ours = BTreeSet::new();
+        let mut recorded = BTreeSet::new();
         for topic in topics {
-            if self
-                .topic(mirror, &topic)
-                .is_some_and(TopicValue::may_be_denied)
-            {
+            let record = self.topic(mirror, &topic);
+            if record.is_some_and(TopicValue::may_be_denied) {
                 self.update_topic(mirror, &topic, |new| new.write_denied = true);
-                ours.insert(topic);
+                recorded.insert(topic);
             }
         }
-        ours
+        recorded
     }
 
     /// Clears the records of these topics.

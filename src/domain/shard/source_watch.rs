@@ -16,8 +16,8 @@ impl Draft<'_> {
         state_epoch: i32,
         watch: SourceWatch,
     ) -> bool {
-        let known = self.topic(mirror, topic);
-        let is_current = known.is_some_and(|known| known.state_epoch == state_epoch);
+        let record = self.topic(mirror, topic);
+        let is_current = record.is_some_and(|record| record.state_epoch == state_epoch);
         if is_current {
             self.update_topic(mirror, topic, |new| new.source_watch = Some(watch));
         }

@@ -35,13 +35,14 @@ impl Draft<'_> {
             None if addition == Some(Addition::Topic) && is_active => {
                 (TopicValue::default(), addition)
             }
-            known => {
+            recorded => {
                 self.would_change_topic(mirror, topic, TopicChange::Stop, options.seen_offset)?;
-                let old = known.cloned().unwrap_or_default();
-                let addition = addition.filter(|_| old.is_copied());
-                (old, addition.map(|_| Addition::Partitions))
+                let old = recorded.cloned().unwrap_or_default();
+                let adds_partitions = addition.is_some() && old.is_copied();
+                (old, adds_partitions.then_some(Addition::Partitions))
             }
         };
+
         if !options.dry_run && old.desired != DesiredState::Stopped {
             let mut new = TopicValue {
                 desired: DesiredState::Stopped,
@@ -76,6 +77,7 @@ impl Draft<'_> {
         let leaves = self.topic(mirror, topic).is_none()
             && self.mirror(mirror).is_some_and(|mirror| !mirror.deleting)
             && names.all(|name| self.topic(mirror, name).is_none_or(is_stopped));
+
         if leaves {
             let stopped = TopicValue {
                 desired: DesiredState::Stopped,

@@ -23,6 +23,20 @@ pub struct Selected {
     pub stopped: Vec<Arc<str>>,
 }
 
+/// Why a switch does not begin.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SwitchRefusal {
+    #[error(
+        "topic {topic} is not part of this mirror; if its clients use the source, first run \
+         truemirror start --mirror {mirror} --topics {topic}"
+    )]
+    UnknownTopic { mirror: Arc<str>, topic: Arc<str> },
+    #[error("a switch of other topics runs; wait for its end, which truemirror describe shows")]
+    OtherSwitchRuns,
+    #[error("too many topics for one switch; switch them in parts with --topics")]
+    TooManyTopics,
+}
+
 impl Draft<'_> {
     /// The running or the last switch of a mirror.
     #[doc(hidden)]
@@ -39,47 +53,33 @@ impl Draft<'_> {
         options: SwitchOptions,
         is_meant: impl Fn(&Arc<str>) -> bool,
         dry_run: bool,
-    ) -> Result<Selected, String> {
+    ) -> Result<Selected, SwitchRefusal> {
         let mut named = options.names.iter();
-        if let Some(name) = named.find(|name| self.topic(mirror, name).is_none()) {
-            return Err(format!(
-                "topic {name} is not part of this mirror; if its clients use the source, first \
-                 run truemirror start --mirror {mirror} --topics {name}"
-            ));
+        if let Some(topic) = named.find(|name| self.topic(mirror, name).is_none()) {
+            return Err(SwitchRefusal::UnknownTopic {
+                mirror: Arc::clone(mirror),
+                topic: Arc::clone(topic),
+            });
         }
-        let mut selected = Selected::default();
-        for (name, _) in self.shard.topics_of(mirror) {
-            match self
-                .topic(mirror, name)
-                .filter(|_| is_meant(name) && !self.has_ended(mirror, name))
-            {
-                Some(topic) if topic.desired == DesiredState::Stopped => {
-                    selected.stopped.push(Arc::clone(name));
-                }
-                Some(_) => selected.topics.push(Arc::clone(name)),
-                None => {}
-            }
-        }
+
+        let mut selected = self.select_for_switch(mirror, is_meant);
         let last = self.switch(mirror);
         if let Some(running) = last.filter(|last| !last.step.is_over()) {
-            let theirs = &running.options;
-            if (&theirs.names, &theirs.patterns) != (&options.names, &options.patterns) {
-                return Err(
-                    "a switch of other topics runs; wait for its end, which truemirror describe \
-                     shows"
-                        .to_owned(),
-                );
+            let has_same_topics = running.options.names == options.names
+                && running.options.patterns == options.patterns;
+            if !has_same_topics {
+                return Err(SwitchRefusal::OtherSwitchRuns);
             }
             selected.id = running.id;
             selected.was_running = true;
             return Ok(selected);
         }
-        let names = selected.topics.iter().map(|name| name.len());
-        if names.sum::<usize>() > NAME_BYTES {
-            return Err(
-                "too many topics for one switch; switch them in parts with --topics".to_owned(),
-            );
+
+        let name_bytes: usize = selected.topics.iter().map(|name| name.len()).sum();
+        if name_bytes > NAME_BYTES {
+            return Err(SwitchRefusal::TooManyTopics);
         }
+
         if !dry_run && !selected.topics.is_empty() {
             selected.id = last.map_or(0, |last| last.id).saturating_add(1);
             let value = SwitchValue {
@@ -93,6 +93,29 @@ impl Draft<'_> {
         Ok(selected)
     }
 
+    fn select_for_switch(
+        &self,
+        mirror: &Arc<str>,
+        is_meant: impl Fn(&Arc<str>) -> bool,
+    ) -> Selected {
+        let mut selected = Selected::default();
+        for (name, _) in self.shard.topics_of(mirror) {
+            let Some(topic) = self.topic(mirror, name) else {
+                continue;
+            };
+            if !is_meant(name) || self.has_ended(mirror, name) {
+                continue;
+            }
+
+            if topic.desired == DesiredState::Stopped {
+                selected.stopped.push(Arc::clone(name));
+            } else {
+                selected.topics.push(Arc::clone(name));
+            }
+        }
+        selected
+    }
+
     /// Writes the record of a switch that is still at the step `from`. False if it is not.
     #[doc(hidden)]
     pub fn advance_switch(
@@ -101,8 +124,9 @@ impl Draft<'_> {
         from: SwitchStep,
         value: SwitchValue,
     ) -> bool {
-        let known = self.switch(mirror);
-        let is_current = known.is_some_and(|known| (known.id, known.step) == (value.id, from));
+        let recorded = self.switch(mirror);
+        let is_current =
+            recorded.is_some_and(|recorded| (recorded.id, recorded.step) == (value.id, from));
         if is_current {
             self.put_switch(mirror, value);
         }
@@ -127,6 +151,7 @@ impl Draft<'_> {
             |name: &Arc<str>| self.topic(mirror, name).is_some_and(TopicValue::is_copied);
         let may_stop = from == SwitchStep::Stop
             || (from < SwitchStep::Stop && value.topics.iter().all(is_copied));
+
         let topics: Vec<_> = value
             .topics
             .iter()
@@ -143,9 +168,9 @@ impl Draft<'_> {
     }
 
     fn put_switch(&mut self, mirror: &Arc<str>, value: SwitchValue) {
-        if let Some(mut known) = self.mirror(mirror).cloned() {
-            known.switch = Some(Arc::new(value));
-            self.put_mirror(mirror, known);
+        if let Some(mut record) = self.mirror(mirror).cloned() {
+            record.switch = Some(Arc::new(value));
+            self.put_mirror(mirror, record);
         }
     }
 }

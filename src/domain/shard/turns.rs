@@ -22,8 +22,11 @@ impl Draft<'_> {
     /// forgets it, or is deleted.
     #[doc(hidden)]
     pub fn claim_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
-        self.mirror(mirror)
-            .filter(|one| !one.deleting && !self.has_ended(mirror, topic))?;
+        let is_active = self.mirror(mirror).is_some_and(|record| !record.deleting);
+        if !is_active || self.has_ended(mirror, topic) {
+            return None;
+        }
+
         match self.topic(mirror, topic).map(TopicValue::is_unfinished) {
             Some(true) => return None,
             Some(false) => self.update_topic(mirror, topic, |new| {
@@ -115,8 +118,9 @@ impl Draft<'_> {
             Ok(_) | Err(Refusal::UnknownTopic) => {}
             Err(refusal) => return Err(refusal),
         }
-        let own = self.topic(mirror, topic).filter(|old| old.is_unfinished());
-        let Some(turn) = own.map(|old| old.turn) else {
+
+        let unfinished = self.topic(mirror, topic).filter(|old| old.is_unfinished());
+        let Some(turn) = unfinished.map(|old| old.turn) else {
             return Ok(false);
         };
         if !dry_run {
@@ -145,7 +149,9 @@ impl Draft<'_> {
         topic: &Arc<str>,
         seen: TopicValue,
     ) -> bool {
-        let has_pair = self.mirror(mirror).is_some_and(|one| one.pair.is_some());
+        let has_pair = self
+            .mirror(mirror)
+            .is_some_and(|record| record.pair.is_some());
         let is_over = self
             .topic(mirror, topic)
             .is_some_and(|old| !old.is_unfinished());

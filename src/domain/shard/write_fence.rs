@@ -53,9 +53,15 @@ impl FenceChange {
                 fences.denied.sort();
                 fences.denied.dedup();
             }
-            Self::Replaced => topic.write_fences.denied.retain(|one| &**one != EVERYBODY),
+            Self::Replaced => topic
+                .write_fences
+                .denied
+                .retain(|principal| &**principal != EVERYBODY),
             Self::Deny(_, principals) => topic.write_fences.denied = principals,
-            Self::Removed(gone) => topic.write_fences.denied.retain(|one| !gone.contains(one)),
+            Self::Removed(gone) => topic
+                .write_fences
+                .denied
+                .retain(|principal| !gone.contains(principal)),
             Self::Lifted => topic.write_fences.denied.clear(),
         }
         true

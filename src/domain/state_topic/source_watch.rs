@@ -97,7 +97,7 @@ impl SourceWatch {
     /// The alarm of this watch, if it has one.
     #[doc(hidden)]
     pub fn late_writes(&self) -> Option<LateWrites> {
-        let records = self.partitions.iter().map(|one| one.records);
+        let records = self.partitions.iter().map(|partition| partition.records);
         let records = records.fold(0, i64::saturating_add);
         (records > 0).then(|| LateWrites {
             records,

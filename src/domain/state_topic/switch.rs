@@ -132,8 +132,8 @@ impl SwitchValue {
     /// The time of all steps.
     #[doc(hidden)]
     pub fn time(&self) -> Duration {
-        let all = self.took.iter().copied();
-        all.fold(Duration::ZERO, Duration::saturating_add)
+        let times = self.took.iter().copied();
+        times.fold(Duration::ZERO, Duration::saturating_add)
     }
 
     /// Adds time to the current step.

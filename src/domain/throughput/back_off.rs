@@ -77,8 +77,9 @@ impl BackOff {
 
     /// Notes the time that a probe took.
     pub fn probed(&mut self, took: Duration) {
-        let round_trip = self.round_trip.map_or(took, |known| known.min(took));
+        let round_trip = self.round_trip.map_or(took, |quickest| quickest.min(took));
         self.round_trip = Some(round_trip);
+
         let is_late = took > round_trip.saturating_mul(2).saturating_add(TOLERANCE);
         self.strain = match self.producers {
             Producers::Absent => 0,
@@ -117,13 +118,16 @@ impl BackOff {
 
     /// The bytes of backlog for the next request; 0 if the backlog must wait.
     pub fn request_bytes(&self, now: Duration) -> usize {
-        let (requests, bytes) = match self.is_active() {
-            true => (1, SMALL_REQUEST_BYTES),
-            false => (REQUESTS, REQUEST_BYTES),
+        let (requests, bytes) = if self.is_active() {
+            (1, SMALL_REQUEST_BYTES)
+        } else {
+            (REQUESTS, REQUEST_BYTES)
         };
+
         // Bytes on their way to a distant broker are no load for it.
         let distance = self.round_trip.unwrap_or_default().as_millis() / 4;
         let bytes = bytes * (1 + usize::try_from(distance.min(7)).unwrap_or(0));
+
         let has_room = self.in_flight_bytes < requests * bytes - bytes / 2;
         if has_room && now >= self.free_at {
             bytes
@@ -144,6 +148,7 @@ impl BackOff {
         if bytes == 0 || !self.is_active() {
             return None;
         }
+
         let worked = took.saturating_sub(self.round_trip.unwrap_or_default());
         let pause = (worked.saturating_mul(self.strain) / MOST_STRAIN / 2).min(LONGEST_PAUSE);
         let pause = pause.saturating_add(std::mem::take(&mut self.owed));
@@ -153,6 +158,7 @@ impl BackOff {
             }
             return None;
         }
+
         self.free_at = now.saturating_add(pause);
         Some(pause)
     }

@@ -44,7 +44,7 @@ pub struct Requests {
 impl Distance {
     /// Notes the time of any request. The shortest time is the round trip.
     pub fn measured(&mut self, took: Duration) {
-        self.round_trip = Some(self.round_trip.map_or(took, |known| known.min(took)));
+        self.round_trip = Some(self.round_trip.map_or(took, |shortest| shortest.min(took)));
     }
 
     /// Notes a response with records, and the size of its largest batch.
@@ -55,6 +55,7 @@ impl Distance {
         if took > aim || carried > self.transfer_bytes {
             self.transfer_bytes = carried;
         }
+
         self.batch_bytes = batch_bytes.max(self.batch_bytes - self.batch_bytes / 8);
     }
 
@@ -82,9 +83,11 @@ impl Distance {
         let round_trip = millis(self.round_trip.unwrap_or_default());
         let in_flight = round_trip.saturating_mul(BYTES_PER_MILLISECOND);
         let in_flight = in_flight.max(NEARBY_BYTES).min(memory_bytes);
+
         let least = LEAST_BYTES.max(self.batch_bytes);
         let count = (round_trip / 2).clamp(NEARBY_REQUESTS, MOST_REQUESTS);
         let count = count.min(partitions).min(in_flight / least).max(1);
+
         // A single partition fetches its next response while its last response is appended.
         let bytes = (in_flight / count.max(2)).min(self.transfer_bytes);
         Requests {

@@ -20,13 +20,12 @@ impl Rates {
     /// `None` if the destination keeps up with `holes` in each `time`.
     pub fn if_behind(holes: u64, time: Duration, hole_time: Duration) -> Option<Self> {
         let per_second = |count: u64, time: Duration| {
-            u64::try_from(
-                u128::from(count)
-                    .saturating_mul(1_000_000)
-                    .checked_div(time.as_micros())?,
-            )
-            .ok()
+            let rate = u128::from(count)
+                .saturating_mul(1_000_000)
+                .checked_div(time.as_micros())?;
+            u64::try_from(rate).ok()
         };
+
         let source = per_second(holes, time)?;
         let destination = per_second(1, hole_time)?;
         (source > destination).then_some(Self {
@@ -71,11 +70,24 @@ impl Rates {
 pub struct HolePace {
     hole_time: Duration,
     sent_at: Option<Duration>,
-    /// The start of the window, and the end of the source at that time.
-    window: Option<(Duration, i64)>,
-    /// The length of the last window, and its new offsets.
-    growth: (Duration, u64),
+    window: Option<Window>,
+    last_growth: Growth,
     source_end: i64,
+}
+
+/// The time in which the growth of the source is being measured.
+#[derive(Clone, Copy, Debug)]
+struct Window {
+    began_at: Duration,
+    /// The end of the source at that time.
+    source_end: i64,
+}
+
+/// The offsets that the source has got in a window.
+#[derive(Clone, Copy, Debug, Default)]
+struct Growth {
+    time: Duration,
+    offsets: u64,
 }
 
 impl Default for HolePace {
@@ -84,7 +96,7 @@ impl Default for HolePace {
             hole_time: HOLE_TIME,
             sent_at: None,
             window: None,
-            growth: (Duration::ZERO, 0),
+            last_growth: Growth::default(),
             source_end: 0,
         }
     }
@@ -106,21 +118,26 @@ impl HolePace {
                 .min(self.hole_time.max(HOLE_TIME).saturating_mul(4));
             self.hole_time = self.hole_time.saturating_mul(31).saturating_add(sample) / 32;
         }
-        let (start, offset) = *self.window.get_or_insert((now, source_end));
+
+        let new_window = Window {
+            began_at: now,
+            source_end,
+        };
+        let window = *self.window.get_or_insert(new_window);
+        let time = now.saturating_sub(window.began_at);
+
         // The end of the source can be seconds old, so a window waits for a new end.
-        let is_new = std::mem::replace(&mut self.source_end, source_end) != source_end;
-        let is_over = now.saturating_sub(start)
-            >= if is_new {
-                WINDOW
-            } else {
-                WINDOW.saturating_mul(2)
-            };
+        let is_new_end = std::mem::replace(&mut self.source_end, source_end) != source_end;
+        let window_length = if is_new_end {
+            WINDOW
+        } else {
+            WINDOW.saturating_mul(2)
+        };
+        let is_over = time >= window_length;
         if is_over {
-            self.growth = (
-                now.saturating_sub(start),
-                source_end.saturating_sub(offset).try_into().unwrap_or(0),
-            );
-            self.window = Some((now, source_end));
+            let offsets = u64::try_from(source_end.saturating_sub(window.source_end)).unwrap_or(0);
+            self.last_growth = Growth { time, offsets };
+            self.window = Some(new_window);
         }
         is_over
     }
@@ -133,14 +150,14 @@ impl HolePace {
 
     /// The rates, if the partition falls behind. Its `lag` has the holes of `stretch`.
     pub fn behind(&self, stretch: Stretch, lag: u64) -> Option<Rates> {
-        let (time, offsets) = self.growth;
-        Rates::if_behind(
-            offsets.saturating_mul(stretch.holes).checked_div(lag)?,
-            time,
-            self.hole_time,
-        )
-        .filter(|_| self.time_for(stretch) > WINDOW)
-        .map(|rates| rates.of_markers(stretch.missing, stretch.holes))
+        if self.time_for(stretch) <= WINDOW {
+            return None;
+        }
+
+        let Growth { time, offsets } = self.last_growth;
+        let new_holes = offsets.saturating_mul(stretch.holes).checked_div(lag)?;
+        let rates = Rates::if_behind(new_holes, time, self.hole_time)?;
+        Some(rates.of_markers(stretch.missing, stretch.holes))
     }
 }
 

@@ -29,9 +29,10 @@ pub fn joins(facts: &Facts) -> bool {
         |time: Duration, count| time.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));
     let workers_are_faster =
         times(facts.batch_cost, facts.brokers) <= times(BROKER_BATCH, facts.workers);
+
     // Slower workers still help, as long as no broker waits for them.
     let has_cpu_to_spare = facts.is_destination_busy && facts.jobs < facts.workers;
-    facts.has_backlog && workers_are_faster || has_cpu_to_spare
+    (facts.has_backlog && workers_are_faster) || has_cpu_to_spare
 }
 
 /// The CPU time for joining a batch, over the last jobs. Zero before the first job.

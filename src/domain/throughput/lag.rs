@@ -43,15 +43,14 @@ impl<T: Copy + Ord> UpToDate<T> {
             self.waits_for = None;
             return;
         }
-        match self.waits_for {
-            Some((offset, _)) if !has(offset) => {}
-            arrived => {
-                if let Some((_, heard_at)) = arrived {
-                    self.at = self.at.max(heard_at);
-                }
-                self.waits_for = Some((source_last_stable_offset, heard_at));
+
+        if let Some((awaited_offset, awaited_at)) = self.waits_for {
+            if !has(awaited_offset) {
+                return;
             }
+            self.at = self.at.max(awaited_at);
         }
+        self.waits_for = Some((source_last_stable_offset, heard_at));
     }
 }
 

@@ -34,18 +34,20 @@ pub fn memory_need(round_trip: Duration, limit_bytes: usize, mirrors: usize) -> 
     if round_trip < DISTANT || in_flight_bytes >= wanted_bytes {
         return None;
     }
+
     let share_bytes = wanted_bytes.div_ceil(BACKLOG_SIXTEENTHS).saturating_mul(16);
     let steps = share_bytes.saturating_mul(mirrors).div_ceil(STEP_BYTES);
     let needed = size(steps.saturating_mul(STEP_BYTES));
+
     let bytes_per_second = (in_flight_bytes / millis).saturating_mul(1_000);
-    let shared = match mirrors {
+    let for_mirrors = match mirrors {
         1 => String::new(),
         _ => format!(" for {mirrors} mirrors"),
     };
     Some(MemoryNeed {
         bytes_per_second,
         found: format!(
-            "limits.memory = \"{}\"{shared} keeps a backlog below {} MB/s at a round trip of \
+            "limits.memory = \"{}\"{for_mirrors} keeps a backlog below {} MB/s at a round trip of \
              {millis} ms to the source",
             size(limit_bytes),
             bytes_per_second.div_ceil(1_000_000),
@@ -56,9 +58,10 @@ pub fn memory_need(round_trip: Duration, limit_bytes: usize, mirrors: usize) -> 
 
 /// A size as the configuration takes it.
 fn size(bytes: usize) -> String {
-    match bytes.is_multiple_of(MIB) {
-        true => format!("{}MiB", bytes / MIB),
-        false => format!("{bytes}B"),
+    if bytes.is_multiple_of(MIB) {
+        format!("{}MiB", bytes / MIB)
+    } else {
+        format!("{bytes}B")
     }
 }
 

@@ -52,13 +52,13 @@ impl Looks {
 
     /// Notes the sum of the high watermarks, and whether it covers all partitions.
     pub fn ended(&mut self, end: i64, is_complete: bool, now: Duration) {
-        let (found, pause) = match self.end.replace(end) {
+        let (producers, pause) = match self.end.replace(end) {
             None => (Producers::Possible, SECOND_CHECK_AFTER),
             Some(before) if before != end => (Producers::Present, SHARED_CHECK_EVERY),
             Some(_) if is_complete => (Producers::Absent, CHECK_EVERY),
             Some(_) => (Producers::Possible, CHECK_EVERY),
         };
-        self.found = found;
+        self.found = producers;
         self.check_at = now.saturating_add(pause);
     }
 
@@ -101,6 +101,7 @@ impl OtherProducers {
             self.right_check_at = now.saturating_add(CHECK_EVERY);
             return false;
         };
+
         self.right_check_at = now.saturating_add(RIGHT_CHECK_EVERY);
         let before = self.sees_all_topics.replace(sees_all_topics);
         !sees_all_topics && before != Some(false)
@@ -113,6 +114,7 @@ impl OtherProducers {
             Some(true) => Producers::Absent,
             Some(false) | None => Producers::Possible,
         };
+
         for leader in leaders {
             match self.looks.get(&leader).map(Looks::found) {
                 Some(Producers::Absent) => {}

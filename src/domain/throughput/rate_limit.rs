@@ -40,6 +40,7 @@ impl Pace {
         let Some(limit) = self.bytes_per_second else {
             return;
         };
+
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         let nanos = bytes.saturating_mul(1_000_000_000) / u64::try_from(limit.max(1)).unwrap_or(1);
         let time = Duration::from_nanos(nanos);
