@@ -269,7 +269,7 @@ decisions! {
     fn begin_switch(
         draft, mirror: &Arc<str>, options: SwitchOptions, is_meant: impl Fn(&Arc<str>) -> bool + Send + 'static, dry_run: bool
     ) -> Result<Selected, String> {
-        draft.begin_switch(mirror, options, is_meant, dry_run)
+        draft.begin_switch(mirror, options, is_meant, dry_run).map_err(|refusal| refusal.to_string())
     }
 
     /// See `Draft::advance_switch`.

@@ -94,9 +94,9 @@ pub struct RecordedPartition {
 impl RecordedMirror {
     /// The common desired state of all topics; `None` if they differ or there are no topics.
     pub fn desired(&self) -> Option<DesiredState> {
-        let mut all = self.topics.values();
-        let first = all.next()?;
-        all.all(|desired| desired == first).then_some(*first)
+        let mut states = self.topics.values();
+        let first = states.next()?;
+        states.all(|desired| desired == first).then_some(*first)
     }
 }
 

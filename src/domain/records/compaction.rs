@@ -70,12 +70,12 @@ pub struct CompactionNotes {
 impl CompactionNotes {
     /// Below this offset a cleaner may have removed records from either log of the partition. 0 if
     /// the topic was never seen compacted.
-    pub fn compacted_below(&self, partition: i32, shared: Shared) -> i64 {
+    pub fn compacted_below(&self, partition: i32, common: Shared) -> i64 {
         // A stopped or deleted mirror does not close its note. So that note counts only for the
-        // offsets of earlier rounds.
-        let of_earlier_rounds = match (shared.running(), shared.fact) {
+        // offsets of earlier turns.
+        let end_of_earlier_turns = match (common.running(), common.fact) {
             (Some(running), _) => running.written_from,
-            (None, Some(stopped)) => stopped.history.log_end.unwrap_or(shared.below),
+            (None, Some(stopped)) => stopped.history.log_end.unwrap_or(common.below),
             (None, None) => 0,
         };
 
@@ -84,7 +84,7 @@ impl CompactionNotes {
             .iter()
             .map(|note| note.end(partition).unwrap_or(ALL_OFFSETS));
         let others = self.others.iter();
-        let others = others.map(|note| note.end(partition).unwrap_or(of_earlier_rounds));
+        let others = others.map(|note| note.end(partition).unwrap_or(end_of_earlier_turns));
         own.chain(others).max().unwrap_or(0)
     }
 }

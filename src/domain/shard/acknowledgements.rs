@@ -13,12 +13,11 @@ impl Draft<'_> {
     pub fn acknowledge(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.acknowledge_late_writes(mirror, topic);
         self.remove_note(NoteKind::FenceRemoved.of(mirror, topic));
-        let is_stopped = self
-            .topic(mirror, topic)
-            .is_some_and(|one| one.desired == DesiredState::Stopped);
-        if is_rescue_topic(topic)
-            || (is_stopped && self.note(&NoteKind::FirstEnds.of(mirror, topic)).is_some())
-        {
+
+        let record = self.topic(mirror, topic);
+        let is_stopped = record.is_some_and(|record| record.desired == DesiredState::Stopped);
+        let has_first_ends = self.note(&NoteKind::FirstEnds.of(mirror, topic)).is_some();
+        if is_rescue_topic(topic) || (is_stopped && has_first_ends) {
             self.set_note(mirror, topic, Note::Acknowledged);
         }
     }
@@ -27,12 +26,10 @@ impl Draft<'_> {
     /// with the old cluster.
     #[doc(hidden)]
     pub fn end_stopped_topics(&mut self, mirror: &Arc<str>) {
-        for (topic, _) in self
-            .all_topics(mirror)
-            .iter()
-            .filter(|(_, one)| !one.is_unfinished())
-        {
-            self.set_note(mirror, topic, Note::Ended);
+        for (topic, record) in &self.all_topics(mirror) {
+            if !record.is_unfinished() {
+                self.set_note(mirror, topic, Note::Ended);
+            }
         }
     }
 }

@@ -19,6 +19,7 @@ pub struct Draft<'s> {
     records: Vec<StateRecord>,
     pub(super) notes: BTreeMap<NoteKey, Option<Note>>,
     pub(super) commands: BTreeMap<CommandsKey, Option<Commands>>,
+    /// For each key, the index of its last record in `records`.
     pub(super) latest: HashMap<StateKey, usize>,
 }
 
@@ -46,6 +47,7 @@ impl<'s> Draft<'s> {
             .commands
             .into_iter()
             .map(|(key, commands)| ShardRecord::Commands(key, commands));
+
         let is_removal = |record: &ShardRecord| {
             matches!(
                 record,
@@ -69,7 +71,11 @@ impl<'s> Draft<'s> {
     }
 
     pub(super) fn get(&self, key: &StateKey) -> Option<&StateValue> {
-        match self.latest.get(key).and_then(|at| self.records.get(*at)) {
+        match self
+            .latest
+            .get(key)
+            .and_then(|index| self.records.get(*index))
+        {
             Some(record) => record.value.as_ref(),
             None => self.shard.get(key),
         }

@@ -42,7 +42,7 @@ impl Draft<'_> {
     /// # Errors
     /// [`Refusal::UnknownMirror`], [`Refusal::NotEmpty`].
     pub fn delete_mirror(&mut self, mirror: &Arc<str>, dry_run: bool) -> Result<(), Refusal> {
-        let mut known = self.mirror(mirror).cloned().ok_or(Refusal::UnknownMirror)?;
+        let mut record = self.mirror(mirror).cloned().ok_or(Refusal::UnknownMirror)?;
         for key in self.keys_of(mirror) {
             // The record has the values to set back, so it must stay until the stop is complete.
             if let StateKey::Topic { topic, .. } = key
@@ -53,9 +53,10 @@ impl Draft<'_> {
                 return Err(Refusal::NotEmpty(topic));
             }
         }
-        if !known.deleting && !dry_run {
-            known.deleting = true;
-            self.put_mirror(mirror, known);
+
+        if !record.deleting && !dry_run {
+            record.deleting = true;
+            self.put_mirror(mirror, record);
         }
         Ok(())
     }
@@ -65,32 +66,9 @@ impl Draft<'_> {
     pub fn forget_mirror(&mut self, mirror: &Arc<str>) {
         self.remove_notes(|key| key.mirror == *mirror && !key.kind.outlives_mirror());
         self.remove_commands(mirror);
+
         let keys = self.keys_of(mirror);
-        let mut stopped: BTreeMap<&Arc<str>, StoppedTopicValue> = BTreeMap::new();
-        for key in &keys {
-            let (topic, topic_id, history) = match (key, self.get(key)) {
-                (StateKey::Topic { topic, .. }, Some(StateValue::Topic(known)))
-                    if known.desired == DesiredState::Stopped =>
-                {
-                    (topic, known.destination_topic_id, None)
-                }
-                (StateKey::History(one), Some(StateValue::History(history)))
-                    if history.log_end.is_some() =>
-                {
-                    let topic = &one.partition.topic;
-                    let index = one.partition.partition;
-                    (topic, history.destination_topic_id, Some((index, *history)))
-                }
-                _ => continue,
-            };
-            let value = stopped.entry(topic).or_insert_with(|| StoppedTopicValue {
-                mirror: Arc::clone(mirror),
-                destination_topic_id: topic_id,
-                histories: Vec::new(),
-            });
-            value.histories.extend(history);
-        }
-        for (topic, mut value) in stopped {
+        for (topic, mut value) in self.stopped_topics(mirror, &keys) {
             let topic = Arc::clone(topic);
             let key = StateKey::StoppedTopic { topic };
             if let Some(StateValue::StoppedTopic(before)) = self.get(&key)
@@ -100,11 +78,48 @@ impl Draft<'_> {
             }
             self.put(key, Some(StateValue::StoppedTopic(value)));
         }
+
         for key in keys {
             if self.get(&key).is_some() {
                 self.put(key, None);
             }
         }
+    }
+
+    /// The records to keep about the stopped topics among these `keys` of a mirror.
+    fn stopped_topics<'k>(
+        &self,
+        mirror: &Arc<str>,
+        keys: &'k BTreeSet<StateKey>,
+    ) -> BTreeMap<&'k Arc<str>, StoppedTopicValue> {
+        let new_value = |destination_topic_id| StoppedTopicValue {
+            mirror: Arc::clone(mirror),
+            destination_topic_id,
+            histories: Vec::new(),
+        };
+
+        let mut stopped = BTreeMap::new();
+        for key in keys {
+            match (key, self.get(key)) {
+                (StateKey::Topic { topic, .. }, Some(StateValue::Topic(record)))
+                    if record.desired == DesiredState::Stopped =>
+                {
+                    stopped
+                        .entry(topic)
+                        .or_insert_with(|| new_value(record.destination_topic_id));
+                }
+                (StateKey::History(key), Some(StateValue::History(history)))
+                    if history.log_end.is_some() =>
+                {
+                    let value = stopped
+                        .entry(&key.partition.topic)
+                        .or_insert_with(|| new_value(history.destination_topic_id));
+                    value.histories.push((key.partition.partition, *history));
+                }
+                _ => {}
+            }
+        }
+        stopped
     }
 
     pub(super) fn put_mirror(&mut self, mirror: &Arc<str>, mut value: MirrorValue) {
@@ -115,17 +130,19 @@ impl Draft<'_> {
 
     /// The keys of a mirror in the log and in this draft, including keys that the draft removes.
     fn keys_of(&self, mirror: &Arc<str>) -> BTreeSet<StateKey> {
-        let all = self.shard.values.keys().chain(self.latest.keys());
-        all.filter(|key| key.mirror() == Some(mirror))
+        let keys = self.shard.values.keys().chain(self.latest.keys());
+        keys.filter(|key| key.mirror() == Some(mirror))
             .cloned()
             .collect()
     }
 }
 
-/// The newest round of each partition and source topic.
+/// The newest turn of each partition and source topic.
 fn newest<'h>(histories: impl Iterator<Item = &'h (i32, History)>) -> Vec<(i32, History)> {
-    let mut all: Vec<_> = histories.copied().collect();
-    all.sort_by_key(|(index, one)| (*index, one.source_topic_id.0, Reverse(one.round)));
-    all.dedup_by_key(|(index, one)| (*index, one.source_topic_id));
-    all
+    let mut sorted: Vec<_> = histories.copied().collect();
+    sorted.sort_by_key(|(index, history)| {
+        (*index, history.source_topic_id.0, Reverse(history.round))
+    });
+    sorted.dedup_by_key(|(index, history)| (*index, history.source_topic_id));
+    sorted
 }

@@ -32,7 +32,7 @@ pub use partitions::{PartitionWrite, last_mirror};
 pub use promotions::Command;
 pub use refusal::Refusal;
 pub use stops::StopOptions;
-pub use switches::Selected;
+pub use switches::{Selected, SwitchRefusal};
 pub use topics::TopicChange;
 pub use write_fence::FenceChange;
 
@@ -86,12 +86,14 @@ impl Shard {
             self.overtaken.remove(&record.key);
             return;
         };
+
         let known = self.values.get(&record.key);
         let known_epoch = known.and_then(|stored| stored.value.state_epoch());
         if value.state_epoch() < known_epoch {
             self.overtaken.insert(record.key);
             return;
         }
+
         self.overtaken.remove(&record.key);
         self.values
             .insert(record.key, Box::new(Stored { value, offset }));
@@ -118,12 +120,17 @@ impl Shard {
     }
 
     /// The topics of a mirror that have a record.
-    pub fn topics_of(&self, of: &Arc<str>) -> impl Iterator<Item = (&Arc<str>, &TopicValue)> {
-        let first = topic_key(of, &"".into());
+    pub fn topics_of(
+        &self,
+        mirror_name: &Arc<str>,
+    ) -> impl Iterator<Item = (&Arc<str>, &TopicValue)> {
+        let first = topic_key(mirror_name, &"".into());
         self.values
             .range(first..)
             .map_while(move |(key, stored)| match (key, &stored.value) {
-                (StateKey::Topic { mirror, topic }, StateValue::Topic(value)) if mirror == of => {
+                (StateKey::Topic { mirror, topic }, StateValue::Topic(value))
+                    if mirror == mirror_name =>
+                {
                     Some((topic, value))
                 }
                 _ => None,
@@ -133,16 +140,18 @@ impl Shard {
     /// The partitions of a mirror that have a record.
     pub fn partitions_of(
         &self,
-        of: &Arc<str>,
+        mirror_name: &Arc<str>,
     ) -> impl Iterator<Item = (&MirrorPartition, &PartitionValue)> {
         let first = StateKey::Partition(MirrorPartition {
-            mirror: Arc::clone(of),
+            mirror: Arc::clone(mirror_name),
             partition: TopicPartition::new("", i32::MIN),
         });
         self.values
             .range(first..)
             .map_while(move |(key, stored)| match (key, &stored.value) {
-                (StateKey::Partition(key), StateValue::Partition(value)) if key.mirror == *of => {
+                (StateKey::Partition(key), StateValue::Partition(value))
+                    if key.mirror == *mirror_name =>
+                {
                     Some((key, value))
                 }
                 _ => None,
@@ -194,6 +203,7 @@ impl Shard {
         if self.is_taken_over() {
             return Vec::new();
         }
+
         let lost = remembered.iter().filter(|(key, value)| {
             let known = self.get(key);
             **key != StateKey::Coordinator

@@ -54,11 +54,11 @@ impl Draft<'_> {
         options: StopOptions,
         command: Option<&Command>,
     ) -> Vec<Result<(), Refusal>> {
-        let each = topics.iter().map(|(topic, addition)| match command {
+        let stops = topics.iter().map(|(topic, addition)| match command {
             Some(command) => self.promote_topic(mirror, topic, *addition, options, command),
             None => self.stop_topic(mirror, topic, *addition, options),
         });
-        let outcomes = each.collect();
+        let outcomes = stops.collect();
 
         if let Some(command) = command.filter(|command| command.is_for_all)
             && !options.dry_run
@@ -174,10 +174,8 @@ impl Draft<'_> {
                 is_for_all: false,
                 raise_epochs: false,
             };
-            if self
-                .promote_topic(mirror, topic, None, options, command)
-                .is_ok()
-            {
+            let outcome = self.promote_topic(mirror, topic, None, options, command);
+            if outcome.is_ok() {
                 // The operator has set the configs, and the groups belong to the clients. Only the
                 // ACLs of the mirror are left to remove.
                 self.update_topic(mirror, topic, |new| {

@@ -50,6 +50,7 @@ impl Draft<'_> {
         if desired == old.desired {
             return Ok(false);
         }
+
         self.update_topic(mirror, topic, |new| {
             new.desired = desired;
             // A start is a new turn, which only a mirror with a pair counts.
@@ -76,15 +77,17 @@ impl Draft<'_> {
         seen_offset: Option<i64>,
     ) -> Result<DesiredState, Refusal> {
         let key = topic_key(mirror, topic);
-        let known = self.topic(mirror, topic);
+        let record = self.topic(mirror, topic);
         let is_gone = match self.mirror(mirror) {
             Some(mirror) => mirror.deleting,
-            None => known.is_none(),
+            None => record.is_none(),
         };
         if change == TopicChange::Start && is_gone {
             return Err(Refusal::NotBegun);
         }
-        let old = known.ok_or(Refusal::UnknownTopic)?;
+
+        let old = record.ok_or(Refusal::UnknownTopic)?;
+        // A record of this draft is later than every offset that a request can have seen.
         let written_at = if self.latest.contains_key(&key) {
             Some(i64::MAX)
         } else {
@@ -95,6 +98,7 @@ impl Draft<'_> {
         {
             return Err(Refusal::Overtaken);
         }
+
         match (change, old.desired) {
             (TopicChange::Start, DesiredState::Paused) => Err(Refusal::NotStopped),
             (TopicChange::Pause, DesiredState::Stopped) => Err(Refusal::BeingStopped),
@@ -115,9 +119,12 @@ impl Draft<'_> {
             old.destination_topic_id == seen.destination_topic_id
                 && !old.restored_configs.is_empty()
         });
-        if let Some(old) = held.filter(|_| !seen.was_with_clients()) {
+        if !seen.was_with_clients()
+            && let Some(old) = held
+        {
             cleaning::keep(&old.restored_configs, &mut seen.restored_configs);
         }
+
         let new = TopicValue {
             first_partitions: held
                 .and_then(|old| old.first_partitions)
@@ -140,6 +147,7 @@ impl Draft<'_> {
                 .unwrap_or(seen.destination_topic_id),
             ..seen
         };
+
         if old == Some(&new) {
             return;
         }
@@ -203,21 +211,34 @@ impl Draft<'_> {
         if recreating && old.desired != DesiredState::Mirroring {
             return false;
         }
+
         let marked = recreating.then_some(destination_topic_id);
-        let is_open = old.rescue_is_open && old.destination_topic_id == destination_topic_id;
-        let begins = recreating && old.recreating != marked && !is_open;
+        let is_same_topic = old.destination_topic_id == destination_topic_id;
+        let rescue_is_open = old.rescue_is_open && is_same_topic;
+        let begins_recreation = recreating && old.recreating != marked && !rescue_is_open;
+        // The rescue topic of an earlier recreation has other records.
+        let rescue_topic = if begins_recreation {
+            None
+        } else {
+            old.rescue_topic.clone()
+        };
+        let first_partitions = if is_same_topic {
+            old.first_partitions
+        } else {
+            None
+        };
+
         let new = TopicValue {
             source_topic_id,
             destination_topic_id,
             recreating: marked,
-            // The rescue topic of an earlier recreation has other records.
-            rescue_topic: old.rescue_topic.clone().filter(|_| !begins),
-            rescue_is_open: is_open,
-            first_partitions: old
-                .first_partitions
-                .filter(|_| old.destination_topic_id == destination_topic_id),
+            rescue_topic,
+            rescue_is_open,
+            first_partitions,
+
             ..old.clone()
         };
+
         if new != old {
             self.put_topic(mirror, topic, new);
         }
@@ -269,12 +290,13 @@ impl Draft<'_> {
         if value.desired != DesiredState::Stopped {
             value.source_watch = None;
         }
-        let is_stopped = |one: &TopicValue| one.desired == DesiredState::Stopped;
-        if self
+
+        let is_stopped = value.desired == DesiredState::Stopped;
+        let was_stopped = self
             .topic(mirror, topic)
-            .is_some_and(|old| is_stopped(old) != is_stopped(&value))
-        {
-            self.outdate_notes(mirror, topic, is_stopped(&value));
+            .map(|old| old.desired == DesiredState::Stopped);
+        if was_stopped == Some(!is_stopped) {
+            self.outdate_notes(mirror, topic, is_stopped);
         }
         self.put(topic_key(mirror, topic), Some(StateValue::Topic(value)));
     }

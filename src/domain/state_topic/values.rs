@@ -35,14 +35,16 @@ const MORE_CONFIGS: [(&str, &str); 2] = [
 
 /// All configs of a new state topic.
 pub fn new_configs() -> Vec<(Arc<str>, Arc<str>)> {
-    let all = CONFIGS.into_iter().chain(MORE_CONFIGS);
-    all.map(|(key, value)| (key.into(), value.into())).collect()
+    let configs = CONFIGS.into_iter().chain(MORE_CONFIGS);
+    configs
+        .map(|(key, value)| (key.into(), value.into()))
+        .collect()
 }
 
-/// The replication factor of a new state topic: `wanted`, but at most the number of brokers.
-pub fn new_replicas(wanted: i16, brokers: usize) -> i16 {
+/// The replication factor of a new state topic: `configured`, but at most the number of brokers.
+pub fn new_replicas(configured: i16, brokers: usize) -> i16 {
     let brokers = i16::try_from(brokers).unwrap_or(i16::MAX);
-    wanted.min(brokers).max(1)
+    configured.min(brokers).max(1)
 }
 
 /// Configs of an existing topic that do not fit the state topic: key, required value and found
@@ -50,9 +52,9 @@ pub fn new_replicas(wanted: i16, brokers: usize) -> i16 {
 pub fn unfit_configs(
     value: impl Fn(&str) -> Option<Arc<str>>,
 ) -> Vec<(&'static str, &'static str, Arc<str>)> {
-    let unfit = CONFIGS.into_iter().filter_map(|(key, wanted)| {
-        let found = value(key).filter(|found| &**found != wanted)?;
-        Some((key, wanted, found))
+    let unfit = CONFIGS.into_iter().filter_map(|(key, required)| {
+        let actual = value(key).filter(|actual| &**actual != required)?;
+        Some((key, required, actual))
     });
     unfit.collect()
 }
@@ -115,7 +117,7 @@ pub enum StateKey {
         /// The subject of the record.
         key: GroupKey,
     },
-    /// Type 7: the last round of a partition.
+    /// Type 7: the last turn of a partition.
     History(MirrorPartition),
     /// Type 5: an ACL that a mirror has created at the destination, or is about to create.
     CopiedAcl {
@@ -131,8 +133,8 @@ impl StateKey {
     pub fn mirror(&self) -> Option<&Arc<str>> {
         match self {
             Self::Coordinator | Self::StoppedTopic { .. } => None,
-            Self::LastMirrorEpochs(one) | Self::Partition(one) | Self::History(one) => {
-                Some(&one.mirror)
+            Self::LastMirrorEpochs(key) | Self::Partition(key) | Self::History(key) => {
+                Some(&key.mirror)
             }
             Self::Topic { mirror, .. }
             | Self::Mirror { mirror }
@@ -234,6 +236,7 @@ impl DataLoss {
                  longer than delete.retention.ms of the source"
             )
         });
+
         let message: Vec<String> = gap.into_iter().chain(uncertain).collect();
         (!message.is_empty()).then(|| {
             format!(
@@ -483,7 +486,7 @@ pub struct StoppedTopicValue {
     pub mirror: Arc<str>,
     /// The destination topic's id; all zero if it is not known.
     pub destination_topic_id: TopicId,
-    /// The last rounds of the partitions whose records were in this state partition, by index.
+    /// The last turns of the partitions whose records were in this state partition, by index.
     pub histories: Vec<(i32, History)>,
 }
 
