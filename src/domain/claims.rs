@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::access::acls::{AclChanges, AclRule};
 use crate::access::quotas::{QuotaEntity, QuotaValue, Quotas};
-use crate::topics::desired::{Values, Wanted};
+use crate::topics::desired::{ConfigChange, Values};
 
 /// The ACLs that the other mirrors have recorded.
 #[derive(Clone, Debug, Default)]
@@ -60,7 +60,7 @@ impl GroupConfigClaims {
 
     /// False for a change that another mirror would undo. `here` has the configs of the group at
     /// the destination.
-    pub fn allows(&self, group: &str, change: &Wanted, here: &Values) -> bool {
+    pub fn allows(&self, group: &str, change: &ConfigChange, here: &Values) -> bool {
         let (key, value) = change;
         if value.is_none() {
             return !self.has(group, key);

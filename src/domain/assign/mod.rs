@@ -290,7 +290,7 @@ fn with_claims<'a>(members: &[&Member], work: Vec<&'a Work>) -> Vec<Slot<'a>> {
 }
 
 /// Gives every slot a target among `members`, which come with their indexes.
-fn index(members: &[(usize, &Member)], slots: Vec<&mut Slot<'_>>) {
+fn place(members: &[(usize, &Member)], slots: Vec<&mut Slot<'_>>) {
     let mut members_by_broker: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
     for (index, member) in members {
         if let Some(broker) = member.broker_id {

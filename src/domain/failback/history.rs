@@ -13,9 +13,9 @@
 //! Most stops write no control record, so `copied_end` equals `log_end`.
 
 use crate::failback::recreate::OnDivergence;
-use crate::records::align::Shared;
-pub use crate::state_topic::round::{Author, Fact, History};
+use crate::records::align::CommonRecords;
 use crate::state_topic::state::PartitionState;
+pub use crate::state_topic::turn::{Author, AuthoredTurn, History};
 use crate::state_topic::values::{LastMirrorEpochsValue, PartitionValue};
 use crate::types::{LeaderEpoch, TopicId};
 
@@ -33,11 +33,12 @@ impl History {
     }
 }
 
-impl Shared {
+impl CommonRecords {
     /// Takes the newest of these turns. Two turns have the same number if a mirror could not read
     /// the other state topic.
-    pub fn of(facts: impl IntoIterator<Item = Fact>) -> Self {
-        let order = |fact: &Fact| (fact.history.round, fact.goes_on(), fact.history.copied_end);
+    pub fn of(facts: impl IntoIterator<Item = AuthoredTurn>) -> Self {
+        let order =
+            |fact: &AuthoredTurn| (fact.history.round, fact.goes_on(), fact.history.copied_end);
         let fact = facts.into_iter().max_by_key(order);
 
         Self {
@@ -65,7 +66,9 @@ impl Shared {
 
     /// The turn of this mirror, if it is the newest and was not stopped.
     pub fn running(self) -> Option<History> {
-        self.fact.filter(Fact::goes_on).map(|fact| fact.history)
+        self.fact
+            .filter(AuthoredTurn::goes_on)
+            .map(|fact| fact.history)
     }
 
     /// The destination's log may start up to this offset, although the source's starts lower. The
@@ -91,7 +94,7 @@ impl Shared {
     /// True if a control record at `offset`, in the log that the turn wrote, is no copy. So the
     /// other log may have a record there.
     pub fn is_of_stop(self, offset: i64) -> bool {
-        self.fact.is_some_and(|Fact { history, .. }| {
+        self.fact.is_some_and(|AuthoredTurn { history, .. }| {
             (history.copied_end..history.log_end.unwrap_or(history.written_from)).contains(&offset)
         })
     }
@@ -121,7 +124,7 @@ impl Shared {
 /// The partitions of a topic that were stopped at the destination, with their log ends at that
 /// time. `None` if the policy removes the control records of a stop at once: a later deletion would
 /// come without a warning.
-pub fn stopped_ends(topic: &[Shared], policy: OnDivergence) -> Option<Vec<(i32, i64)>> {
+pub fn stopped_ends(topic: &[CommonRecords], policy: OnDivergence) -> Option<Vec<(i32, i64)>> {
     if policy != OnDivergence::Fail {
         return None;
     }
@@ -144,7 +147,7 @@ pub fn behind_stop(offset: i64) -> String {
 
 /// How far the owner of a partition knows both logs to be equal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct OwnRound {
+pub struct OwnTurn {
     /// The turn as it stands. `None` until this owner has compared both logs.
     turn: Option<History>,
     /// Later offsets are no copies, or not all of them.
@@ -153,13 +156,13 @@ pub struct OwnRound {
     end_before_stop: Option<i64>,
 }
 
-impl OwnRound {
+impl OwnTurn {
     /// Both logs were compared. `ends` has the offset below which they are equal, and the end of
     /// the destination's log.
     pub fn compared(
         &mut self,
         ids: (TopicId, TopicId),
-        common: Shared,
+        common: CommonRecords,
         ends: (i64, i64),
         source_epoch: LeaderEpoch,
     ) {
@@ -270,6 +273,9 @@ impl OwnRound {
     }
 }
 
+// Until all callers have the new name.
+pub use self::{AuthoredTurn as Fact, OwnTurn as OwnRound};
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -288,13 +294,13 @@ mod tests {
         }
     }
 
-    fn after(author: Author, history: History) -> Shared {
-        Shared::of([Fact { history, author }])
+    fn after(author: Author, history: History) -> CommonRecords {
+        CommonRecords::of([AuthoredTurn { history, author }])
     }
 
     #[test]
     fn the_newest_round_counts_although_an_older_one_went_further() {
-        let fact = |author, round, copied_end, log_end| Fact {
+        let fact = |author, round, copied_end, log_end| AuthoredTurn {
             history: history(round, 0, copied_end, log_end),
             author,
         };
@@ -305,7 +311,7 @@ mod tests {
             (fact(Author::Another, 3, 20, Some(20)), 20, false),
             (fact(Author::Reverse, 1, 2_000, Some(2_001)), 2_000, true),
         ] {
-            let shared = Shared::of([first, second]);
+            let shared = CommonRecords::of([first, second]);
             assert_eq!(
                 (shared.below, shared.from_destination),
                 (below, from_destination)
@@ -316,11 +322,11 @@ mod tests {
     #[test]
     fn only_an_ordinary_topic_has_its_own_retention_and_transactions() {
         for (shared, removable_below, clients_below) in [
-            (Shared::default(), 0, 0),
+            (CommonRecords::default(), 0, 0),
             (
-                Shared {
+                CommonRecords {
                     adopted_below: Some(7),
-                    ..Shared::default()
+                    ..CommonRecords::default()
                 },
                 0,
                 7,
@@ -348,8 +354,8 @@ mod tests {
 
     #[test]
     fn a_round_that_copies_nothing_keeps_the_epoch_of_its_comparison() {
-        let mut own = OwnRound::default();
-        own.compared(IDS, Shared::default(), (50, 50), EPOCH);
+        let mut own = OwnTurn::default();
+        own.compared(IDS, CommonRecords::default(), (50, 50), EPOCH);
         own.acknowledged(50, LeaderEpoch::NONE);
         let stopped = own.stopped(IDS, None, true, 50);
         assert_eq!(stopped, history(1, 50, 50, Some(50)));
@@ -372,12 +378,12 @@ mod tests {
 
     #[test]
     fn a_round_ends_with_the_last_copied_offset() {
-        let mut own = OwnRound::default();
+        let mut own = OwnTurn::default();
         let before = after(Author::Reverse, history(4, 0, 10, Some(11)));
         own.compared(IDS, before, (10, 10), LeaderEpoch(1));
         own.acknowledged(30, EPOCH);
         // A resume stays in its turn.
-        let before = Shared {
+        let before = CommonRecords {
             adopted_below: Some(10),
             ..before
         };
@@ -418,7 +424,7 @@ mod tests {
             ),
             (None, false, nothing),
         ] {
-            let mut own = OwnRound::default();
+            let mut own = OwnTurn::default();
             own.found_end(90);
             assert_eq!(own.stopped(IDS, recorded, was_copying, 91), wanted);
         }

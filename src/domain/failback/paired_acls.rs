@@ -121,7 +121,10 @@ mod tests {
                 let [source, destination, theirs] =
                     facts.map(|has| BTreeSet::from_iter(has.then(|| example_rule(name))));
                 let pair = PairedAcls {
-                    sides: [["ours".into()].into(), ["theirs".into()].into()],
+                    active_topics: BySide {
+                        source: ["ours".into()].into(),
+                        destination: ["theirs".into()].into(),
+                    },
                     theirs,
                 };
                 let AclChanges {

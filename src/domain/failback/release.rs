@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use crate::topics::desired::{Values, Wanted};
+use crate::topics::desired::{ConfigChange, Values};
 
 /// The three configs whose loss is the sign of a release, with their held values.
 const SIGNS: [(&str, &str); 3] = [
@@ -30,7 +30,7 @@ pub fn missing_signs(own: &Values) -> impl Iterator<Item = (Arc<str>, Arc<str>)>
 
 /// True if a copy that had the signs has lost them. `restored` are the values that a stop would
 /// give it. The procedure sets these values too, so a sign with such a value says nothing.
-pub fn is_released(own: &Values, restored: &[Wanted]) -> bool {
+pub fn is_released(own: &Values, restored: &[ConfigChange]) -> bool {
     let is_restored = |key: &str, value: &str| {
         restored.iter().any(|(restored_key, restored_value)| {
             **restored_key == *key && restored_value.as_deref() == Some(value)
@@ -68,7 +68,7 @@ mod tests {
                 .iter()
                 .map(|(key, value)| ((*key).into(), (*value).into()))
                 .collect();
-            let restored: Vec<Wanted> = restored
+            let restored: Vec<ConfigChange> = restored
                 .iter()
                 .map(|(key, value)| ((*key).into(), Some((*value).into())))
                 .collect();

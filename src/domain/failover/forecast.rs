@@ -65,12 +65,12 @@ pub struct Loss {
     pub waiting_since_ms: Option<i64>,
     /// The open transactions; `None` if unknown. Their own records are not part of `records`:
     /// nobody has committed them.
-    pub open: Option<Vec<Open>>,
+    pub open: Option<Vec<UncommittedTransaction>>,
 }
 
 /// An open transaction in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Open {
+pub struct UncommittedTransaction {
     /// Its producer.
     pub producer_id: ProducerId,
     /// Its first offset in the partition.
@@ -243,10 +243,10 @@ impl Tail {
 
     /// The result at the high watermark. Transactions without an end are open.
     pub fn end(self) -> Loss {
-        let mut transactions: Vec<Open> = self
+        let mut transactions: Vec<UncommittedTransaction> = self
             .undecided
             .into_iter()
-            .map(|(producer_id, undecided)| Open {
+            .map(|(producer_id, undecided)| UncommittedTransaction {
                 producer_id,
                 start_offset: undecided.start_offset,
                 records: Some(undecided.records),
@@ -261,6 +261,9 @@ impl Tail {
         }
     }
 }
+
+// Until all callers have the new name.
+pub use self::UncommittedTransaction as Open;
 
 #[cfg(test)]
 mod tests {
@@ -310,7 +313,7 @@ mod tests {
         let loss = tail.end();
         assert_eq!(loss.records, Count::exactly(5 + 9 + 7 + 3));
         assert_eq!(loss.waiting_since_ms, Some(1_032));
-        let open = Open {
+        let open = UncommittedTransaction {
             producer_id: ProducerId(3),
             start_offset: 30,
             records: Some(3),

@@ -9,11 +9,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::append::is_of_truemirror;
-use crate::state_topic::round::{Author, Fact};
 use crate::state_topic::source_watch::{LateProducer, SourceWatch, WatchedPartition};
 use crate::state_topic::state::PartitionState;
+use crate::state_topic::turn::{Author, AuthoredTurn};
 use crate::state_topic::values::PartitionValue;
-use crate::topics::desired::{TopicIdentity, sight};
+use crate::topics::desired::{TopicIdentity, compare_topic_ids};
 use crate::types::{ProducerId, TopicId};
 
 /// How long a watch lasts.
@@ -43,7 +43,7 @@ pub fn aged(recorded: Option<&SourceWatch>, now_ms: i64, watched: Duration) -> S
 /// or a new topic came after the stop.
 pub fn listed(watch: &mut SourceWatch, topic_id: TopicId, partitions: usize) {
     let is_first = watch.partitions.is_empty();
-    if sight(watch.topic_id, Some(topic_id), 0) != TopicIdentity::Same {
+    if compare_topic_ids(watch.topic_id, Some(topic_id), 0) != TopicIdentity::Same {
         watch.partitions.clear();
     }
     watch.topic_id = topic_id;
@@ -87,8 +87,8 @@ pub enum Successor {
 impl Successor {
     /// `newest` is the newest turn in both state topics. `state` is the partition in the state
     /// topic of the source.
-    pub fn of(newest: Option<Fact>, state: Option<&PartitionValue>) -> Self {
-        let Some(Fact { history, author }) = newest else {
+    pub fn of(newest: Option<AuthoredTurn>, state: Option<&PartitionValue>) -> Self {
+        let Some(AuthoredTurn { history, author }) = newest else {
             return Self::Unseen;
         };
 
@@ -261,7 +261,7 @@ pub fn add_producers(watch: &mut SourceWatch, sample: &Sample) -> Vec<ProducerId
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state_topic::round::History;
+    use crate::state_topic::turn::History;
 
     const OURS: i64 = 1 << 62;
     const DAY_MS: i64 = 86_400_000;
@@ -353,7 +353,7 @@ mod tests {
                 ..PartitionValue::default()
             };
             assert_eq!(
-                Successor::of(Some(Fact { history, author }), Some(&value)),
+                Successor::of(Some(AuthoredTurn { history, author }), Some(&value)),
                 expected
             );
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::topics::desired::{Values, Wanted};
+use crate::topics::desired::{ConfigChange, Values};
 
 /// The kind of a group, for the sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ pub fn config_changes(
     source: &Values,
     destination: &Values,
     copied: &BTreeSet<Arc<str>>,
-) -> Vec<Wanted> {
+) -> Vec<ConfigChange> {
     let to_set = source
         .iter()
         .filter(|(key, value)| destination.get(*key) != Some(value))

@@ -662,8 +662,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Run<T> {
         batch.max_timestamp >= *self.rolling_time.get_or_insert(later)
     }
 
-    /// Returns `when_clean` once no replica has a filler. Only a stop gives up a replica that is not in
-    /// sync, because clients wait for it.
+    /// Returns `when_clean` once no replica has a filler. Only a stop gives up a replica that is
+    /// not in sync, because clients wait for it.
     fn clean(&mut self, end: i64, when_clean: BulkTask, inputs: &BulkInputs<'_, T>) -> BulkTask {
         let awaits_replica = match self.work {
             Work::Stops => self.awaits_replica(inputs.now),

@@ -41,7 +41,7 @@ pub use progress::{Motion, Progress};
 pub use reading::Reading;
 pub use recorded::{Desired, Recorded, write_state};
 pub use state::{After, Inputs, Next, State};
-pub use stop::{CatchUp, Goal, Stop, StopInputs, Task, TimePoint, TimePoint as Moment};
+pub use stop::{CatchUp, Goal, Stop, StopInputs, Task, TimePoint};
 pub use takeover_failures::{TakeoverFailures, TakeoverResult};
 pub use undecided::{Hidden, Transactions, Undecided};
 pub use waits::{HeldBack, Incomparable, Trim};

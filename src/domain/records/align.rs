@@ -6,7 +6,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::reasons::Code;
-use crate::state_topic::round::Fact;
+use crate::state_topic::turn::AuthoredTurn;
 use crate::types::ProducerId;
 
 /// Number of offsets to compare at the end of a destination log when a partition resumes.
@@ -30,19 +30,19 @@ pub struct Ends {
 /// Records that both logs have, because truemirror copied one log from the other before. They are
 /// not compared again, except for the last [`COMPARED_OFFSETS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Shared {
+pub struct CommonRecords {
     /// Both logs have the same records below this offset; 0 if unknown.
     pub below: i64,
     /// The newest turn copied the destination to the source.
     pub from_destination: bool,
     /// The newest turn between both topics. See [`history`](crate::failback::history).
-    pub fact: Option<Fact>,
+    pub fact: Option<AuthoredTurn>,
     /// The mirror has compared the destination's log up to this offset, and is its only writer from
     /// there on.
     pub adopted_below: Option<i64>,
 }
 
-impl Shared {
+impl CommonRecords {
     /// The ends without the first records of the source, if only the destination's own retention
     /// has removed them.
     pub fn without_removed(self, ends: Ends) -> Ends {
@@ -240,7 +240,7 @@ impl AlignFailure {
 
 /// Judges the ends of both logs. `ahead_by` is the producer of the destination's batch at the
 /// source's end, if the destination is ahead.
-pub fn first_look(ends: &Ends, ahead_by: ProducerId) -> InitialCheck {
+pub fn judge_ends(ends: &Ends, ahead_by: ProducerId) -> InitialCheck {
     let Ends {
         source_log_start_offset: source_start,
         source_log_end_offset: source_end,
@@ -336,6 +336,9 @@ impl Ownership {
     }
 }
 
+// Until all callers have the new name.
+pub use self::{CommonRecords as Shared, judge_ends as first_look};
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -416,7 +419,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                first_look(&ends(source, destination), THEIRS),
+                judge_ends(&ends(source, destination), THEIRS),
                 verdict,
                 "{source:?} {destination:?}"
             );
@@ -425,10 +428,10 @@ mod tests {
 
     #[test]
     fn records_copied_before_are_not_compared_again() {
-        let shared = |below, from_destination| Shared {
+        let shared = |below, from_destination| CommonRecords {
             below,
             from_destination,
-            ..Shared::default()
+            ..CommonRecords::default()
         };
         // (shared below, first offset, end, first compared offset)
         for (below, from, end, wanted) in [
@@ -442,10 +445,11 @@ mod tests {
         }
         // The destination begins at 20, the source at 0.
         let removed = ends((0, 100), (20, 40));
-        let begins = |shared: Shared| shared.without_removed(removed).source_log_start_offset;
+        let begins =
+            |shared: CommonRecords| shared.without_removed(removed).source_log_start_offset;
         assert_eq!(begins(shared(30, true)), 20);
         assert_eq!(begins(shared(10, true)), 0);
-        assert_eq!(begins(Shared::default()), 0);
+        assert_eq!(begins(CommonRecords::default()), 0);
     }
 
     #[test]
@@ -457,7 +461,7 @@ mod tests {
         let undecided = AlignFailure::Undecided {
             last_stable_offset: 5,
         };
-        assert_eq!(first_look(&open, THEIRS), InitialCheck::Stop(undecided));
+        assert_eq!(judge_ends(&open, THEIRS), InitialCheck::Stop(undecided));
     }
 
     #[test]

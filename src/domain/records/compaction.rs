@@ -5,7 +5,7 @@
 //! note remembers the earlier one. The note is *open* while the topic is compacted. After the
 //! change it is *closed*: it has the ends of the source's partitions at that time.
 
-use super::align::Shared;
+use super::align::CommonRecords;
 use crate::side::BySide;
 use crate::state_topic::group_records::Ends;
 use crate::state_topic::short_id::ShortId;
@@ -70,7 +70,7 @@ pub struct CompactionNotes {
 impl CompactionNotes {
     /// Below this offset a cleaner may have removed records from either log of the partition. 0 if
     /// the topic was never seen compacted.
-    pub fn compacted_below(&self, partition: i32, common: Shared) -> i64 {
+    pub fn compacted_below(&self, partition: i32, common: CommonRecords) -> i64 {
         // A stopped or deleted mirror does not close its note. So that note counts only for the
         // offsets of earlier turns.
         let end_of_earlier_turns = match (common.running(), common.fact) {
@@ -92,7 +92,7 @@ impl CompactionNotes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state_topic::round::{Author, Fact, History};
+    use crate::state_topic::turn::{Author, AuthoredTurn, History};
 
     const A: TopicId = TopicId([1; 16]);
     const B: TopicId = TopicId([2; 16]);
@@ -134,7 +134,7 @@ mod tests {
                 log_end,
                 ..History::unknown((A, B))
             };
-            Shared::of([Fact { history, author }])
+            CommonRecords::of([AuthoredTurn { history, author }])
         };
         let running = round(Author::Itself, None);
         let returning = round(Author::Reverse, Some(101));
@@ -181,7 +181,7 @@ mod tests {
                 None,
                 Some(&open),
                 0,
-                Shared::default(),
+                CommonRecords::default(),
                 0,
             ),
         ] {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Draft;
 use crate::topics::cleaning;
-use crate::topics::desired::{Values, Wanted};
+use crate::topics::desired::{ConfigChange, Values};
 use crate::types::TopicId;
 
 impl Draft<'_> {
@@ -18,7 +18,7 @@ impl Draft<'_> {
         topic: &Arc<str>,
         destination_topic_id: TopicId,
         own: &Values,
-    ) -> Option<Vec<Wanted>> {
+    ) -> Option<Vec<ConfigChange>> {
         let record = self.topic(mirror, topic).filter(|record| {
             record.destination_topic_id == destination_topic_id
                 && record.recreating.is_none()

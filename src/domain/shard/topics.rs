@@ -7,7 +7,7 @@ use crate::state_topic::notes::NoteKind;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Raise, StateKey, StateValue, TopicValue};
 use crate::topics::cleaning;
-use crate::topics::desired::Wanted;
+use crate::topics::desired::ConfigChange;
 use crate::types::TopicId;
 
 pub(super) fn topic_key(mirror: &Arc<str>, topic: &Arc<str>) -> StateKey {
@@ -184,7 +184,7 @@ impl Draft<'_> {
         &mut self,
         mirror: &Arc<str>,
         topic: &Arc<str>,
-        mut restored_configs: Vec<Wanted>,
+        mut restored_configs: Vec<ConfigChange>,
     ) -> bool {
         let is_held = self.topic(mirror, topic).is_some_and(TopicValue::is_held);
         if is_held {

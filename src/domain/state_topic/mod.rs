@@ -5,11 +5,14 @@ pub mod group_records;
 pub mod late_start;
 pub mod leader_epochs;
 pub mod notes;
-pub mod round;
 pub mod route;
 pub mod shard_record;
 pub mod short_id;
 pub mod source_watch;
 pub mod state;
 pub mod switch;
+pub mod turn;
 pub mod values;
+
+// Until all callers have the new name.
+pub use self::turn as round;

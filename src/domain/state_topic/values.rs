@@ -12,12 +12,12 @@ use crate::fill::FillStage;
 use crate::reasons::Code;
 pub use crate::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
 pub use crate::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
-use crate::state_topic::round::History;
 pub use crate::state_topic::source_watch::{
     LateProducer, LateWrites, SourceWatch, WatchedPartition,
 };
 use crate::state_topic::state::{DesiredState, PartitionState};
 pub use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
+use crate::state_topic::turn::History;
 use crate::types::{LeaderEpoch, TopicId, TopicPartition};
 
 /// Required configs of the state topic.

@@ -12,8 +12,9 @@
 //!
 //! truemirror follows the leader from the end of the log. As the leader it has a [`CutLog`], which
 //! ends where the followers must end, or a `ServedLog`, which has only copies of the source's
-//! records. So it can lose nothing, and the real brokers can always go on without it. Each [`Step`]
-//! follows from what the cluster shows now. A process that continues after a crash needs no memory.
+//! records. So it can lose nothing, and the real brokers can always go on without it. Each
+//! [`TakeoverStep`] follows from what the cluster shows now. A process that continues after a crash
+//! needs no memory.
 
 mod cut_log;
 mod placement;
@@ -27,5 +28,8 @@ mod model;
 pub use self::cut_log::{CutLog, FollowerRequest, FollowerResponse};
 pub use self::placement::{RealBroker, is_added, is_stray, largest_rack, obeys_cordon, without_us};
 pub use self::served_log::{Demand, Served, ServedLog, Unserved};
-pub use self::steps::{AbortReason, Aim, Shown, Step, next, without_isr};
+pub use self::steps::{AbortReason, Aim, ShownReplicas, TakeoverStep, next, without_isr};
 pub use self::uploads::{Tiering, Uncuttable, Uploads};
+
+// Until all callers have the new name.
+pub use self::steps::{ShownReplicas as Shown, TakeoverStep as Step};

@@ -496,7 +496,7 @@ impl<C: Change> World<C> {
         });
         let late = if stormy { self.rng.below(4) } else { 0 };
         let view = self.shown[(late as usize).min(self.shown.len() - 1)].clone();
-        let shown = Shown {
+        let shown = ShownReplicas {
             replicas: &view.replicas,
             isr: &view.isr,
         };
@@ -508,8 +508,8 @@ impl<C: Change> World<C> {
         let step = next(US, process.is_fenced, shown, aim);
         self.story.push(format!("{aim:?} {view:?}: {step:?}"));
         match step {
-            Step::Incomplete(_) => {}
-            Step::Done => {
+            TakeoverStep::Incomplete(_) => {}
+            TakeoverStep::Done => {
                 process.is_fenced = true;
                 self.controller.goes_away(US);
                 let is_whole = self.controller.view.isr.len() == 3;
@@ -518,27 +518,27 @@ impl<C: Change> World<C> {
                     process.returns = !self.change.begin(LeaderEpoch(self.controller.epoch));
                 }
             }
-            Step::GiveUp(_) => process.returns = true,
-            Step::Assign(replicas) => {
+            TakeoverStep::GiveUp(_) => process.returns = true,
+            TakeoverStep::Assign(replicas) => {
                 assert!(process.is_fenced);
                 self.controller.assign(replicas);
             }
-            Step::Unfence => {
+            TakeoverStep::Unfence => {
                 process.is_fenced = false;
                 self.controller.comes_back(US);
             }
-            Step::Fence => {
+            TakeoverStep::Fence => {
                 process.is_fenced = true;
                 self.controller.goes_away(US);
             }
-            Step::Follow => {
+            TakeoverStep::Follow => {
                 let controller = &mut self.controller;
                 let follows = controller.leader.is_some_and(|leader| leader != US);
                 if follows && !controller.away.contains(&US) {
                     controller.in_sync(US);
                 }
             }
-            Step::Lead => {
+            TakeoverStep::Lead => {
                 let controller = &mut self.controller;
                 let first = controller.view.replicas.first().copied();
                 if first == Some(US) && controller.view.isr.contains(&US) {
@@ -546,17 +546,17 @@ impl<C: Change> World<C> {
                 }
                 process.returns = self.change.has_ended();
             }
-            Step::Return(real) => {
+            TakeoverStep::Return(real) => {
                 self.change.close();
                 self.controller.assign(real);
             }
-            Step::Cancel(real) => {
+            TakeoverStep::Cancel(real) => {
                 self.change.close();
                 if !self.controller.cancel() {
                     self.controller.assign(real);
                 }
             }
-            Step::Revive => {
+            TakeoverStep::Revive => {
                 let controller = &mut self.controller;
                 if controller.leader.is_none() {
                     let alive = REAL.into_iter().find(|id| !controller.away.contains(id));

@@ -7,7 +7,7 @@ use crate::types::BrokerId;
 
 /// The replicas of a partition, as the cluster shows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shown<'a> {
+pub struct ShownReplicas<'a> {
     /// The brokers that have a replica, the preferred leader first.
     pub replicas: &'a [BrokerId],
     /// The replicas that are in sync.
@@ -26,7 +26,7 @@ pub enum Aim {
 
 /// What a takeover does next with a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum TakeoverStep {
     /// Make these brokers the replicas. truemirror is the first, and is fenced: Kafka adds no
     /// cordoned broker, and an unfenced one would lead new partitions.
     Assign(Vec<BrokerId>),
@@ -71,7 +71,7 @@ pub enum AbortReason {
 }
 
 /// The next step for a partition. `own_id` is truemirror's broker id.
-pub fn next(own_id: BrokerId, is_fenced: bool, shown: Shown<'_>, aim: Aim) -> Step {
+pub fn next(own_id: BrokerId, is_fenced: bool, shown: ShownReplicas<'_>, aim: Aim) -> TakeoverStep {
     let mut real_replicas = shown.replicas.to_vec();
     real_replicas.retain(|id| *id != own_id);
     let is_replica = shown.replicas.contains(&own_id);
@@ -86,24 +86,27 @@ pub fn next(own_id: BrokerId, is_fenced: bool, shown: Shown<'_>, aim: Aim) -> St
     if aim == Aim::Cut
         && let Some(broker) = out_of_sync
     {
-        return Step::GiveUp(AbortReason::NotInSync { broker });
+        return TakeoverStep::GiveUp(AbortReason::NotInSync { broker });
     }
 
     match aim {
-        Aim::Return if !is_replica => Step::Done,
-        Aim::Return if out_of_sync.is_some() && !is_fenced => Step::Fence,
-        Aim::Return if is_in_sync && !has_real_in_sync => Step::Revive,
-        Aim::Return if is_in_sync => Step::Return(real_replicas),
-        Aim::Return => out_of_sync.map_or(Step::Cancel(real_replicas), Step::Incomplete),
+        Aim::Return if !is_replica => TakeoverStep::Done,
+        Aim::Return if out_of_sync.is_some() && !is_fenced => TakeoverStep::Fence,
+        Aim::Return if is_in_sync && !has_real_in_sync => TakeoverStep::Revive,
+        Aim::Return if is_in_sync => TakeoverStep::Return(real_replicas),
+        Aim::Return => out_of_sync.map_or(
+            TakeoverStep::Cancel(real_replicas),
+            TakeoverStep::Incomplete,
+        ),
 
         Aim::Cut if !is_replica && is_fenced => {
             real_replicas.insert(0, own_id);
-            Step::Assign(real_replicas)
+            TakeoverStep::Assign(real_replicas)
         }
-        Aim::Cut if !is_replica => Step::GiveUp(AbortReason::Removed),
-        Aim::Cut if is_fenced => Step::Unfence,
-        Aim::Cut if !is_in_sync => Step::Follow,
-        Aim::Cut => Step::Lead,
+        Aim::Cut if !is_replica => TakeoverStep::GiveUp(AbortReason::Removed),
+        Aim::Cut if is_fenced => TakeoverStep::Unfence,
+        Aim::Cut if !is_in_sync => TakeoverStep::Follow,
+        Aim::Cut => TakeoverStep::Lead,
     }
 }
 
@@ -114,15 +117,17 @@ pub fn without_isr(
     own_id: BrokerId,
     eligible: &[BrokerId],
     last_known: &[BrokerId],
-) -> Option<Step> {
+) -> Option<TakeoverStep> {
     let with_all_records = if eligible.is_empty() {
         last_known
     } else {
         eligible
     };
     match with_all_records.iter().find(|id| **id != own_id) {
-        Some(broker) => Some(Step::Incomplete(*broker)),
-        None => with_all_records.contains(&own_id).then_some(Step::Revive),
+        Some(broker) => Some(TakeoverStep::Incomplete(*broker)),
+        None => with_all_records
+            .contains(&own_id)
+            .then_some(TakeoverStep::Revive),
     }
 }
 
@@ -131,7 +136,7 @@ mod tests {
     use super::*;
 
     /// Fenced, replicas, in sync, aim, step.
-    type Row = (bool, &'static [i32], &'static [i32], Aim, Step);
+    type Row = (bool, &'static [i32], &'static [i32], Aim, TakeoverStep);
 
     fn ids(ids: &[i32]) -> Vec<BrokerId> {
         ids.iter().copied().map(BrokerId).collect()
@@ -141,7 +146,7 @@ mod tests {
     fn the_table_of_steps() {
         use Aim::{Cut, Return};
         let out_of_sync = |id| {
-            Step::GiveUp(AbortReason::NotInSync {
+            TakeoverStep::GiveUp(AbortReason::NotInSync {
                 broker: BrokerId(id),
             })
         };
@@ -152,29 +157,35 @@ mod tests {
                 &[1, 2, 3],
                 &[1, 2, 3],
                 Cut,
-                Step::Assign(ids(&[9, 1, 2, 3])),
+                TakeoverStep::Assign(ids(&[9, 1, 2, 3])),
             ),
-            (true, &[9, 1, 2, 3], &[1, 2, 3], Cut, Step::Unfence),
-            (false, &[9, 1, 2, 3], &[1, 2, 3], Cut, Step::Follow),
-            (false, &[9, 1, 2, 3], &[1, 2, 3, 9], Cut, Step::Lead),
+            (true, &[9, 1, 2, 3], &[1, 2, 3], Cut, TakeoverStep::Unfence),
+            (false, &[9, 1, 2, 3], &[1, 2, 3], Cut, TakeoverStep::Follow),
+            (false, &[9, 1, 2, 3], &[1, 2, 3, 9], Cut, TakeoverStep::Lead),
             (
                 false,
                 &[9, 1, 2, 3],
                 &[3, 9, 1, 2],
                 Return,
-                Step::Return(real_replicas()),
+                TakeoverStep::Return(real_replicas()),
             ),
-            (false, &[1, 2, 3], &[1, 2, 3], Return, Step::Done),
+            (false, &[1, 2, 3], &[1, 2, 3], Return, TakeoverStep::Done),
             // A broker is away.
             (true, &[1, 2, 3], &[1, 3], Cut, out_of_sync(2)),
             (false, &[9, 1, 2, 3], &[9, 2, 3], Cut, out_of_sync(1)),
-            (false, &[9, 1, 2, 3], &[9, 2, 3], Return, Step::Fence),
+            (
+                false,
+                &[9, 1, 2, 3],
+                &[9, 2, 3],
+                Return,
+                TakeoverStep::Fence,
+            ),
             (
                 true,
                 &[9, 1, 2, 3],
                 &[2, 3],
                 Return,
-                Step::Incomplete(BrokerId(1)),
+                TakeoverStep::Incomplete(BrokerId(1)),
             ),
             // Somebody else has removed us. While unfenced we never add ourselves.
             (
@@ -182,7 +193,7 @@ mod tests {
                 &[1, 2, 3],
                 &[1, 2, 3],
                 Cut,
-                Step::GiveUp(AbortReason::Removed),
+                TakeoverStep::GiveUp(AbortReason::Removed),
             ),
             // After a crash, in each state.
             (
@@ -190,30 +201,30 @@ mod tests {
                 &[9, 1, 2, 3],
                 &[1, 2, 3],
                 Return,
-                Step::Cancel(real_replicas()),
+                TakeoverStep::Cancel(real_replicas()),
             ),
             (
                 true,
                 &[9, 1, 2, 3],
                 &[9, 1, 2, 3],
                 Return,
-                Step::Return(real_replicas()),
+                TakeoverStep::Return(real_replicas()),
             ),
-            (true, &[9, 1, 2, 3], &[9], Return, Step::Revive),
+            (true, &[9, 1, 2, 3], &[9], Return, TakeoverStep::Revive),
             (
                 true,
                 &[9, 1, 2, 3],
                 &[],
                 Return,
-                Step::Incomplete(BrokerId(1)),
+                TakeoverStep::Incomplete(BrokerId(1)),
             ),
-            (false, &[9, 1, 2, 3], &[9], Return, Step::Fence),
-            (true, &[1, 2, 3], &[1], Return, Step::Done),
+            (false, &[9, 1, 2, 3], &[9], Return, TakeoverStep::Fence),
+            (true, &[1, 2, 3], &[1], Return, TakeoverStep::Done),
         ];
         for (fenced, replicas, isr, aim, step) in table {
             let replicas = ids(replicas);
             let isr = ids(isr);
-            let shown = Shown {
+            let shown = ShownReplicas {
                 replicas: &replicas,
                 isr: &isr,
             };
@@ -224,13 +235,13 @@ mod tests {
 
     #[test]
     fn an_unclean_election_needs_truemirror_as_the_only_complete_replica() {
-        let waits = Some(Step::Incomplete(BrokerId(2)));
+        let waits = Some(TakeoverStep::Incomplete(BrokerId(2)));
         let table: [(&[i32], &[i32], _); 6] = [
             (&[2], &[2], waits.clone()),
             (&[9, 2], &[9], waits.clone()),
             (&[], &[2], waits),
-            (&[9], &[9], Some(Step::Revive)),
-            (&[], &[9], Some(Step::Revive)),
+            (&[9], &[9], Some(TakeoverStep::Revive)),
+            (&[], &[9], Some(TakeoverStep::Revive)),
             (&[], &[], None),
         ];
         for (eligible, last_known, step) in table {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::fill::FillStage;
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::PartitionValue;
-use crate::topics::desired::{HeldRule, Values, Wanted};
+use crate::topics::desired::{ConfigChange, HeldRule, Values};
 
 pub const POLICY: &str = "cleanup.policy";
 const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
@@ -129,11 +129,11 @@ pub fn topic_stage<'p>(
 }
 
 /// True if a topic with these values to restore may have the configs of a stage.
-pub fn is_recorded(restored: &[Wanted]) -> bool {
+pub fn is_recorded(restored: &[ConfigChange]) -> bool {
     ADDED_KEYS.iter().all(|key| has_key(restored, key))
 }
 
-fn has_key(restored: &[Wanted], key: &str) -> bool {
+fn has_key(restored: &[ConfigChange], key: &str) -> bool {
     restored
         .iter()
         .any(|(recorded_key, _)| **recorded_key == *key)
@@ -141,19 +141,19 @@ fn has_key(restored: &[Wanted], key: &str) -> bool {
 
 /// Gives the values of a source topic the policy that it has after its bulk fill. No mirror copies
 /// the topic before.
-pub fn undo_filling(in_force: &mut Values, restored: &[Wanted]) {
+pub fn undo_filling(in_force: &mut Values, restored: &[ConfigChange]) {
     if is_recorded(restored) && is_in_force(FillStage::Filling, in_force) {
         in_force.insert(POLICY.into(), COMPACTED.into());
     }
 }
 
 /// True for a config that only `sync::configs::bulk_fill` may change now.
-pub fn is_reserved(restored: &[Wanted], key: &str) -> bool {
+pub fn is_reserved(restored: &[ConfigChange], key: &str) -> bool {
     KEYS.contains(&key) && is_recorded(restored)
 }
 
 /// Adds the keys of the stages that `restored` lacks, with the values that `value` gives.
-pub(crate) fn record(restored: &mut Vec<Wanted>, value: impl Fn(&str) -> Option<Arc<str>>) {
+pub(crate) fn record(restored: &mut Vec<ConfigChange>, value: impl Fn(&str) -> Option<Arc<str>>) {
     for key in ADDED_KEYS {
         if !has_key(restored, key) {
             restored.push((key.into(), value(key)));
@@ -162,19 +162,19 @@ pub(crate) fn record(restored: &mut Vec<Wanted>, value: impl Fn(&str) -> Option<
 }
 
 /// Removes the keys that [`record`] adds.
-pub(crate) fn forget(restored: &mut Vec<Wanted>) {
+pub(crate) fn forget(restored: &mut Vec<ConfigChange>) {
     restored.retain(|(key, _)| !ADDED_KEYS.contains(&&**key));
 }
 
 /// Keeps the recorded keys of the stages in `new` values, which may have been computed before a
 /// fill began.
-pub fn keep(old: &[Wanted], new: &mut Vec<Wanted>) {
+pub fn keep(old: &[ConfigChange], new: &mut Vec<ConfigChange>) {
     if is_recorded(old) {
         record(new, |key| restored_value(old, key));
     }
 }
 
-fn restored_value(restored: &[Wanted], key: &str) -> Option<Arc<str>> {
+fn restored_value(restored: &[ConfigChange], key: &str) -> Option<Arc<str>> {
     let (_, value) = restored
         .iter()
         .find(|(recorded_key, _)| **recorded_key == *key)?;
@@ -186,7 +186,7 @@ fn restored_value(restored: &[Wanted], key: &str) -> Option<Arc<str>> {
 ///
 /// Without a stage, all added keys are set: the record forgets them next, and `own` can be
 /// outdated.
-pub fn changes(stage: FillStage, own: &Values, restored: &[Wanted]) -> Vec<Wanted> {
+pub fn changes(stage: FillStage, own: &Values, restored: &[ConfigChange]) -> Vec<ConfigChange> {
     let changes = KEYS.into_iter().filter_map(|key| {
         let of_stage = stage_configs(stage)
             .iter()
@@ -274,8 +274,8 @@ mod tests {
         pairs.map(|(k, v)| ((*k).into(), (*v).into())).collect()
     }
 
-    fn recorded() -> Vec<Wanted> {
-        let mut restored: Vec<Wanted> = vec![(POLICY.into(), Some("compact".into()))];
+    fn recorded() -> Vec<ConfigChange> {
+        let mut restored: Vec<ConfigChange> = vec![(POLICY.into(), Some("compact".into()))];
         record(&mut restored, |key| {
             (key == COMPACTION_LAG).then(|| "5000".into())
         });

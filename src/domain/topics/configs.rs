@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::topics::cleaning::is_reserved;
 use crate::topics::desired::{
-    HeldRule, SourceConfigs, Values, Wanted, held_configs, missing_holds,
+    ConfigChange, HeldRule, SourceConfigs, Values, held_configs, missing_holds,
 };
 
 /// Retry refused configs after this time, because the rules of the destination may have changed.
@@ -58,16 +58,16 @@ pub fn differs_from_held(key: &str, restored: Option<&str>) -> bool {
 }
 
 /// Values set on a topic, by key; `None` if the broker hides the value.
-pub type Own = BTreeMap<Arc<str>, Option<Arc<str>>>;
+pub type OwnValues = BTreeMap<Arc<str>, Option<Arc<str>>>;
 
 /// The config changes that give a destination topic the source topic's own values. Leaves out
 /// excluded, held and hidden configs.
 pub fn differences(
-    source: &Own,
-    destination: &Own,
+    source: &OwnValues,
+    destination: &OwnValues,
     held: &BTreeMap<Arc<str>, HeldRule>,
     is_copied: impl Fn(&str) -> bool,
-) -> Vec<Wanted> {
+) -> Vec<ConfigChange> {
     let to_set = source.iter().filter_map(|(key, value)| {
         let differs = value.is_some()
             && match destination.get(key) {
@@ -81,7 +81,7 @@ pub fn differences(
         .filter(|(key, value)| value.is_some() && !source.contains_key(*key))
         .map(|(key, _)| (Arc::clone(key), None));
 
-    let mut changes: Vec<Wanted> = to_set
+    let mut changes: Vec<ConfigChange> = to_set
         .chain(to_remove)
         .filter(|(key, _)| is_copied(key) && !held.contains_key(key))
         .collect();
@@ -92,10 +92,10 @@ pub fn differences(
 /// New values that `stop` sets back for held configs, if they differ from the `known` values.
 /// Excluded configs keep the known value.
 pub fn renewed(
-    known: &[Wanted],
-    source: &Own,
+    known: &[ConfigChange],
+    source: &OwnValues,
     config_exclude: impl Fn(&str) -> bool,
-) -> Option<Vec<Wanted>> {
+) -> Option<Vec<ConfigChange>> {
     let renewed = known.iter().map(|(key, value)| {
         let value = match source.get(key) {
             _ if config_exclude(key) => value.clone(),
@@ -106,7 +106,7 @@ pub fn renewed(
         };
         (Arc::clone(key), value)
     });
-    let renewed: Vec<Wanted> = renewed.collect();
+    let renewed: Vec<ConfigChange> = renewed.collect();
     (renewed != known).then_some(renewed)
 }
 
@@ -120,7 +120,7 @@ pub fn renewed(
 pub fn to_be_held(
     source: &SourceConfigs,
     destination: &SourceConfigs,
-    known: &[Wanted],
+    known: &[ConfigChange],
     config_exclude: impl Fn(&str) -> bool,
 ) -> Vec<(Arc<str>, Arc<str>)> {
     let held = held_configs(&source.effective, &destination.effective);
@@ -147,7 +147,7 @@ pub fn to_be_held(
 pub fn is_to_be_held_anew(
     source: &SourceConfigs,
     destination: &SourceConfigs,
-    known: &[Wanted],
+    known: &[ConfigChange],
     config_exclude: impl Fn(&str) -> bool,
 ) -> bool {
     let held = held_configs(&source.effective, &destination.effective);
@@ -158,10 +158,10 @@ pub fn is_to_be_held_anew(
 /// The refused configs of a stopped topic to retry. Leaves out excluded configs, and configs that
 /// do not have the held value at the `destination`: an operator has changed them.
 pub fn still_to_be_restored(
-    refused: Vec<Wanted>,
+    refused: Vec<ConfigChange>,
     destination: &Values,
     config_exclude: impl Fn(&str) -> bool,
-) -> Vec<Wanted> {
+) -> Vec<ConfigChange> {
     let source: Values = refused
         .iter()
         .cloned()
@@ -201,16 +201,16 @@ impl Ledger {
     pub fn due(
         &mut self,
         topic: &Arc<str>,
-        differences: Vec<Wanted>,
+        differences: Vec<ConfigChange>,
         now: Duration,
-    ) -> Vec<Wanted> {
+    ) -> Vec<ConfigChange> {
         self.0.retain(|(failed_topic, key), failed| {
             let differs =
-                |(changed_key, value): &Wanted| changed_key == key && *value == failed.value;
+                |(changed_key, value): &ConfigChange| changed_key == key && *value == failed.value;
             failed_topic != topic || differences.iter().any(differs)
         });
 
-        let is_due = |(key, _): &Wanted| {
+        let is_due = |(key, _): &ConfigChange| {
             let failed = self.0.get(&(Arc::clone(topic), Arc::clone(key)));
             let refused = failed.and_then(|failed| failed.refused.as_ref());
             refused.is_none_or(|(_, refused_at)| now.saturating_sub(*refused_at) >= REFUSED_FOR)
@@ -222,7 +222,7 @@ impl Ledger {
     pub fn refused(
         &mut self,
         topic: &Arc<str>,
-        change: &Wanted,
+        change: &ConfigChange,
         reason: &str,
         now: Duration,
     ) -> bool {
@@ -237,7 +237,7 @@ impl Ledger {
     pub fn taken(
         &mut self,
         topic: &Arc<str>,
-        change: &Wanted,
+        change: &ConfigChange,
         reason: &str,
         now: Duration,
     ) -> bool {
@@ -252,7 +252,7 @@ impl Ledger {
         earlier_refusal.is_none()
     }
 
-    fn entry(&mut self, topic: &Arc<str>, change: &Wanted) -> &mut FailedChange {
+    fn entry(&mut self, topic: &Arc<str>, change: &ConfigChange) -> &mut FailedChange {
         let (key, value) = change;
         let key = (Arc::clone(topic), Arc::clone(key));
         self.0.entry(key).or_insert_with(|| FailedChange {
@@ -292,16 +292,16 @@ pub fn in_words(key: &str, value: Option<&str>) -> String {
 /// depend on another one, so it retries refused changes as long as any change succeeds.
 #[derive(Clone, Debug)]
 pub struct OneByOne<R> {
-    waiting: VecDeque<Wanted>,
-    refused: Vec<(Wanted, R)>,
-    taken: Vec<Wanted>,
+    waiting: VecDeque<ConfigChange>,
+    refused: Vec<(ConfigChange, R)>,
+    taken: Vec<ConfigChange>,
     /// A change has succeeded since the refused changes were last queued again.
     progress: bool,
 }
 
 impl<R> OneByOne<R> {
     /// Starts with these changes.
-    pub fn new(changes: Vec<Wanted>) -> Self {
+    pub fn new(changes: Vec<ConfigChange>) -> Self {
         Self {
             waiting: changes.into(),
             refused: Vec::new(),
@@ -311,7 +311,7 @@ impl<R> OneByOne<R> {
     }
 
     /// The next change to send; `None` at the end.
-    pub fn next_change(&mut self) -> Option<Wanted> {
+    pub fn next_change(&mut self) -> Option<ConfigChange> {
         if self.waiting.is_empty() && self.progress {
             self.progress = false;
             let refused = self.refused.drain(..);
@@ -321,7 +321,7 @@ impl<R> OneByOne<R> {
     }
 
     /// Records the outcome of a change.
-    pub fn tried(&mut self, change: Wanted, outcome: Result<(), R>) {
+    pub fn tried(&mut self, change: ConfigChange, outcome: Result<(), R>) {
         match outcome {
             Ok(()) => {
                 self.progress = true;
@@ -332,10 +332,13 @@ impl<R> OneByOne<R> {
     }
 
     /// The accepted changes, and the refused changes with their reasons.
-    pub fn outcome(self) -> (Vec<Wanted>, Vec<(Wanted, R)>) {
+    pub fn outcome(self) -> (Vec<ConfigChange>, Vec<(ConfigChange, R)>) {
         (self.taken, self.refused)
     }
 }
+
+// Until all callers have the new name.
+pub use self::OwnValues as Own;
 
 #[cfg(test)]
 mod tests {
@@ -364,14 +367,14 @@ mod tests {
         }
     }
 
-    fn own(pairs: &[(&str, &str)]) -> Own {
+    fn own(pairs: &[(&str, &str)]) -> OwnValues {
         let pairs = pairs.iter();
         pairs
             .map(|(key, value)| ((*key).into(), Some((*value).into())))
             .collect()
     }
 
-    fn wanted(key: &str, value: Option<&str>) -> Wanted {
+    fn wanted(key: &str, value: Option<&str>) -> ConfigChange {
         (key.into(), value.map(Arc::from))
     }
 
@@ -399,7 +402,7 @@ mod tests {
             let found = differences(&own(source), &own(destination), &held, |key| key != "x");
             assert_eq!(found, changes, "{source:?} {destination:?}");
         }
-        let hidden: Own = [("a".into(), None)].into();
+        let hidden: OwnValues = [("a".into(), None)].into();
         let shown = own(&[("a", "1")]);
         for (source, destination) in [(&hidden, &shown), (&shown, &hidden), (&hidden, &own(&[]))] {
             assert_eq!(differences(source, destination, &held, |_| true), []);

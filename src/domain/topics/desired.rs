@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::records::align::Shared;
+use crate::records::align::CommonRecords;
 use crate::state_topic::state::PartitionState;
 use crate::state_topic::values::PartitionValue;
 use crate::topics::drill::is_of_drill;
@@ -58,7 +58,7 @@ pub struct TopicEntry {
     /// The progress of its preparation.
     pub gate: TopicGate,
     /// By partition: the records that both logs have from an earlier copy.
-    pub shared: Vec<Shared>,
+    pub shared: Vec<CommonRecords>,
     /// New partitions of the source that the destination refuses to create.
     pub refused: Option<RefusedPartitions>,
     /// By partition: the state epoch at which the topic failed for good.
@@ -86,7 +86,7 @@ impl TopicEntry {
     }
 
     /// The records that both logs of a partition have from an earlier copy.
-    pub fn shared(&self, partition: i32) -> Shared {
+    pub fn shared(&self, partition: i32) -> CommonRecords {
         let index = usize::try_from(partition).ok();
         let records = index.and_then(|index| self.shared.get(index));
         records.copied().unwrap_or_default()
@@ -155,7 +155,7 @@ pub fn may_be_mirrored(topic: &str, is_internal: bool) -> bool {
 
 /// The next step to give a destination topic the partitions of the source topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum TopicAction {
     /// Create the topic as [`creation`] describes.
     Create,
     /// Add partitions.
@@ -214,12 +214,12 @@ pub fn belongs_to_its_owner(mirror: &str, topic: &str, stopped_by: &str) -> Stri
 /// The step for a topic with `source` partitions at the source and `destination` partitions at the
 /// destination (`None`: it does not exist). A surplus partition is an error: Kafka cannot remove
 /// partitions (`INVALID_PARTITIONS`), and keys would go to other partitions than at the source.
-pub fn next_step(source: i32, destination: Option<i32>) -> Step {
+pub fn next_step(source: i32, destination: Option<i32>) -> TopicAction {
     match destination {
-        None => Step::Create,
-        Some(existing) if existing < source => Step::Grow { to: source },
-        Some(existing) if existing == source => Step::Nothing,
-        Some(existing) => Step::Refuse {
+        None => TopicAction::Create,
+        Some(existing) if existing < source => TopicAction::Grow { to: source },
+        Some(existing) if existing == source => TopicAction::Nothing,
+        Some(existing) => TopicAction::Refuse {
             reason: format!(
                 "the destination topic has {existing} partitions, the source's has {source}: add \
                  partitions at the source, or exclude the topic, or first save its records and \
@@ -389,7 +389,7 @@ pub fn held_configs(source: &Values, destination: &Values) -> BTreeMap<Arc<str>,
 }
 
 /// A config with its desired value; `None` is the broker's default.
-pub type Wanted = (Arc<str>, Option<Arc<str>>);
+pub type ConfigChange = (Arc<str>, Option<Arc<str>>);
 
 /// The values that `stop` sets back for held configs: the source topic's own value, or `None` for
 /// the broker's default. An excluded config gets back the value from `before`.
@@ -398,7 +398,7 @@ pub fn restored_configs(
     held: &BTreeMap<Arc<str>, HeldRule>,
     config_exclude: &dyn Fn(&str) -> bool,
     before: &dyn Fn(&str) -> Option<Arc<str>>,
-) -> Vec<Wanted> {
+) -> Vec<ConfigChange> {
     let restored = held.keys().map(|key| {
         let value = if config_exclude(key) {
             before(key)
@@ -454,7 +454,7 @@ pub enum TopicIdentity {
 /// Compares the known topic id with the id in a metadata response. `missed` is the number of
 /// previous answers in a row without the topic. Without topic ids, truemirror cannot detect a topic
 /// that was deleted and created again between two answers.
-pub fn sight(known: TopicId, found: Option<TopicId>, missed: u32) -> TopicIdentity {
+pub fn compare_topic_ids(known: TopicId, found: Option<TopicId>, missed: u32) -> TopicIdentity {
     match found {
         None if missed == 0 => TopicIdentity::Missed,
         None => TopicIdentity::Deleted,
@@ -462,6 +462,9 @@ pub fn sight(known: TopicId, found: Option<TopicId>, missed: u32) -> TopicIdenti
         Some(found) => TopicIdentity::Recreated { known, found },
     }
 }
+
+// Until all callers have the new name.
+pub use self::{ConfigChange as Wanted, TopicAction as Step, compare_topic_ids as sight};
 
 #[cfg(test)]
 mod tests {
@@ -489,13 +492,13 @@ mod tests {
     #[test]
     fn partitions_are_only_ever_added() {
         for (source, destination, wanted) in [
-            (3, None, Step::Create),
-            (3, Some(3), Step::Nothing),
-            (6, Some(3), Step::Grow { to: 6 }),
+            (3, None, TopicAction::Create),
+            (3, Some(3), TopicAction::Nothing),
+            (6, Some(3), TopicAction::Grow { to: 6 }),
         ] {
             assert_eq!(next_step(source, destination), wanted);
         }
-        let Step::Refuse { reason } = next_step(3, Some(5)) else {
+        let TopicAction::Refuse { reason } = next_step(3, Some(5)) else {
             panic!("five are not three");
         };
         for part in ["has 5 partitions", "has 3", "delete the destination topic"] {
@@ -679,7 +682,7 @@ mod tests {
             (none, Some(two), 0, TopicIdentity::Same),
             (one, Some(none), 0, TopicIdentity::Same),
         ] {
-            assert_eq!(sight(known, found, missed), wanted);
+            assert_eq!(compare_topic_ids(known, found, missed), wanted);
         }
     }
 

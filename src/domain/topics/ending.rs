@@ -3,12 +3,12 @@
 
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::TopicValue;
-use crate::topics::desired::{TopicIdentity, sight};
+use crate::topics::desired::{TopicIdentity, compare_topic_ids};
 use crate::types::TopicId;
 
 /// True if a cluster that lists `listed` under a name has lost the `known` topic.
 pub fn is_gone(known: TopicId, listed: Option<TopicId>) -> bool {
-    sight(known, listed, 0) != TopicIdentity::Same
+    compare_topic_ids(known, listed, 0) != TopicIdentity::Same
 }
 
 /// True if the records of a topic must go. `source` is `None` while the source does not answer.

@@ -59,16 +59,19 @@ pub enum Author {
 
 /// A turn and its mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fact {
+pub struct AuthoredTurn {
     /// The turn.
     pub history: History,
     /// Its mirror.
     pub author: Author,
 }
 
-impl Fact {
+impl AuthoredTurn {
     /// True for a turn of this mirror that was not stopped.
     pub fn goes_on(&self) -> bool {
         self.author == Author::Itself && self.history.log_end.is_none()
     }
 }
+
+// Until all callers have the new name.
+pub use self::AuthoredTurn as Fact;
