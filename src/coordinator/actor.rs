@@ -38,7 +38,7 @@ const FAILURES_BEFORE_WARNING: u32 = 8;
 /// catches up in this time.
 const DEPOSED_PAUSE: Duration = Duration::from_secs(5);
 
-/// Pause between two checks at a lease that has ended.
+/// Pause between two checks of a lease that has ended.
 const LEASE_PAUSE: Duration = Duration::from_millis(100);
 
 /// Called when the records of a request are in the log. Dropped if their outcome is unknown.
@@ -75,15 +75,16 @@ impl Actor {
     /// Runs until `stop`. Drops jobs while it loads, so that their callers retry.
     pub(super) async fn run(mut self, stop: CancellationToken) {
         let mut failures = 0_u32;
-        let mut served = false;
+        let mut has_served = false;
+
         loop {
             let loaded = tokio::select! {
                 () = stop.cancelled() => return,
                 loaded = load(&mut self.log, &mut self.jobs) => loaded,
             };
             let outcome = match loaded {
-                Ok(shard) if served && self.other_coordinator(&shard).is_some() => {
-                    served = false;
+                Ok(shard) if has_served && self.other_coordinator(&shard).is_some() => {
+                    has_served = false;
                     debug!(
                         partition = self.index,
                         "another process coordinates this state partition now"
@@ -94,12 +95,13 @@ impl Actor {
                     }
                 }
                 Ok(mut shard) => {
-                    served = true;
+                    has_served = true;
                     self.serve(&mut shard, &mut failures, &stop).await
                 }
                 Err(error) => Err(error),
             };
             (self.loaded)(false);
+
             match outcome {
                 Ok(()) => return,
                 Err(error) => {
@@ -107,7 +109,8 @@ impl Actor {
                     if failures == FAILURES_BEFORE_WARNING {
                         warn!(
                             partition = self.index, error = %chain(&error),
-                            "cannot load a state partition, retrying; commands for its mirrors fail until then"
+                            "cannot load a state partition, retrying; commands for its mirrors \
+                             fail until then"
                         );
                     }
                     debug!(
@@ -116,6 +119,7 @@ impl Actor {
                     );
                 }
             }
+
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = sleep(RETRIES.pause(failures, random())) => {}
@@ -137,6 +141,7 @@ impl Actor {
                 "taking over a state partition from another process"
             );
         }
+
         // The record of a former coordinator would depose the present one.
         while !(self.may_decide)() {
             tokio::select! {
@@ -144,21 +149,9 @@ impl Actor {
                 () = refuse(&mut self.jobs, LEASE_PAUSE) => {}
             }
         }
-        let mut first: Vec<ShardRecord> = shard.overtaken().into_iter().map(Into::into).collect();
-        if !shard.is_taken_over() {
-            self.log.confirm_topic().await?;
-            let restored = self.model.restored(self.index, shard);
-            debug!(
-                partition = self.index,
-                keys = restored.len(),
-                "new state partition, restoring its states from memory"
-            );
-            first.extend(self.model.restored_notes(self.index));
-            first.extend(restored.into_iter().map(Into::into));
-        }
-        // Last, because this record marks the log as complete.
-        first.extend(self.coordinator_record());
-        self.log.append(shard, first).await?;
+
+        self.take_over(shard).await?;
+
         // Reset after the append: the partition must be writable, too.
         *failures = 0;
         debug!(
@@ -167,10 +160,11 @@ impl Actor {
             "state partition loaded"
         );
         (self.loaded)(true);
+
         let mut repeat_at = Instant::now() + REPEAT_AFTER;
         let mut jobs = Vec::new();
         loop {
-            let outcome = tokio::select! {
+            let received = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
                 count = self.jobs.recv_many(&mut jobs, TOGETHER) => {
@@ -181,7 +175,8 @@ impl Actor {
                 }
                 () = sleep_until(repeat_at) => None,
             };
-            match outcome {
+
+            match received {
                 // Drop the jobs, so that their callers retry.
                 Some(_) if !(self.may_decide)() => {
                     debug!(
@@ -189,25 +184,7 @@ impl Actor {
                         "no contact to the consumer group, refusing state changes"
                     );
                 }
-                Some(jobs) => {
-                    let mut draft = Draft::new(shard);
-                    let results: Vec<Reply> =
-                        jobs.into_iter().map(|job| (job.0)(&mut draft)).collect();
-                    let records = draft.finish();
-                    if !records.is_empty() {
-                        // Never cancel this append: a stop waits for it, at most for its time
-                        // limit.
-                        self.log.append(shard, records).await.inspect_err(|error| {
-                            warn!(
-                                partition = self.index, error = %chain(error),
-                                "the outcome of a state change is unknown; its callers retry"
-                            );
-                        })?;
-                    }
-                    for response in results {
-                        response();
-                    }
-                }
+                Some(jobs) => self.run_jobs(shard, jobs).await?,
                 None if !(self.may_decide)() => repeat_at = Instant::now() + LEASE_PAUSE,
                 None => {
                     let record = self.coordinator_record();
@@ -216,6 +193,49 @@ impl Actor {
                 }
             }
         }
+    }
+
+    /// Appends the records that make this process the coordinator. A new log first gets the states
+    /// of a deleted state topic.
+    async fn take_over(&mut self, shard: &mut Shard) -> Result<(), LogError> {
+        let mut records: Vec<ShardRecord> = shard.overtaken().into_iter().map(Into::into).collect();
+        if !shard.is_taken_over() {
+            self.log.confirm_topic().await?;
+            let restored = self.model.restored(self.index, shard);
+            debug!(
+                partition = self.index,
+                keys = restored.len(),
+                "new state partition, restoring its states from memory"
+            );
+            records.extend(self.model.restored_notes(self.index));
+            records.extend(restored.into_iter().map(Into::into));
+        }
+
+        // The coordinator record comes last, because it marks the log as complete.
+        records.extend(self.coordinator_record());
+        self.log.append(shard, records).await
+    }
+
+    /// Decides all `jobs` on one draft, appends its records, and only then responds.
+    async fn run_jobs(&mut self, shard: &mut Shard, jobs: Vec<Decision>) -> Result<(), LogError> {
+        let mut draft = Draft::new(shard);
+        let replies: Vec<Reply> = jobs.into_iter().map(|job| (job.0)(&mut draft)).collect();
+        let records = draft.finish();
+
+        if !records.is_empty() {
+            // Never cancel this append: a stop waits for it, at most for its time limit.
+            self.log.append(shard, records).await.inspect_err(|error| {
+                warn!(
+                    partition = self.index, error = %chain(error),
+                    "the outcome of a state change is unknown; its callers retry"
+                );
+            })?;
+        }
+
+        for reply in replies {
+            reply();
+        }
+        Ok(())
     }
 
     fn other_coordinator<'s>(&self, shard: &'s Shard) -> Option<&'s CoordinatorValue> {
@@ -228,18 +248,17 @@ impl Actor {
     }
 
     fn coordinator_record(&self) -> Vec<ShardRecord> {
-        vec![
-            StateRecord {
-                key: StateKey::Coordinator,
-                value: Some(StateValue::Coordinator(CoordinatorValue {
-                    sidecar: Arc::clone(&self.identity.sidecar),
-                    incarnation: Arc::clone(&self.identity.incarnation),
-                    address: Arc::clone(&self.identity.address),
-                    time_ms: (self.wall_clock_ms)(),
-                })),
-            }
-            .into(),
-        ]
+        let coordinator = CoordinatorValue {
+            sidecar: Arc::clone(&self.identity.sidecar),
+            incarnation: Arc::clone(&self.identity.incarnation),
+            address: Arc::clone(&self.identity.address),
+            time_ms: (self.wall_clock_ms)(),
+        };
+        let record = StateRecord {
+            key: StateKey::Coordinator,
+            value: Some(StateValue::Coordinator(coordinator)),
+        };
+        vec![record.into()]
     }
 }
 

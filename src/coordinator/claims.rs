@@ -66,6 +66,6 @@ impl ReadModel {
         let desired = self.pick_topics(mirror, |topic| Some(topic.desired));
         desired
             .into_values()
-            .any(|one| one == DesiredState::Mirroring)
+            .any(|desired| desired == DesiredState::Mirroring)
     }
 }

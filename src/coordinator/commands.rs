@@ -12,7 +12,7 @@ impl ReadModel {
     /// The records of a mirror that has a pair.
     #[doc(hidden)]
     pub fn commands(&self, mirror: &Arc<str>) -> BTreeMap<Scope, Commands> {
-        let found = self.at_home(mirror, |shard| {
+        let commands = self.at_home(mirror, |shard| {
             let of_mirror = shard
                 .commands()
                 .iter()
@@ -21,7 +21,7 @@ impl ReadModel {
                 .map(|(key, value)| (key.scope.clone(), *value))
                 .collect()
         });
-        found.unwrap_or_default()
+        commands.unwrap_or_default()
     }
 
     /// The record of a copy whose configs were held in its present turn.

@@ -47,9 +47,13 @@ impl ReadModel {
     /// For the state topic of a source with a prefix: its mirrors from `destination`. Their copies
     /// must not go back there.
     fn opposite_mirrors(&self, destination: &Cluster) -> Vec<Arc<str>> {
-        let Some(id) = destination.cluster_id().filter(|_| !self.prefix.is_empty()) else {
+        if self.prefix.is_empty() {
+            return Vec::new();
+        }
+        let Some(id) = destination.cluster_id() else {
             return Vec::new();
         };
+
         self.mirrors()
             .into_iter()
             .filter(|(_, mirror)| mirror.source_cluster_id == id)
@@ -65,7 +69,8 @@ impl ReadModel {
             .any(|mirror| self.topic(mirror, topic).is_some())
     }
 
-    /// The same for ACLs.
+    /// The ACLs that a source with a prefix has copied from `destination`, with the names of their
+    /// copies.
     #[doc(hidden)]
     pub fn acls_from(&self, destination: &Cluster) -> BTreeSet<AclRule> {
         let rules = self
@@ -98,12 +103,14 @@ impl ReadModel {
             .map(|(name, topic)| (topic.topic_id, name))
             .filter(|(id, _)| !id.is_zero())
             .collect();
+
         let (copy, _) = self.topics(mirror).into_iter().find(|(name, record)| {
             prefix.original(name).is_none()
                 || names
                     .get(&record.source_topic_id)
-                    .is_some_and(|now| *now != name)
+                    .is_some_and(|listed| *listed != name)
         })?;
+
         Some(format!(
             "mirror.topics.prefix is {:?}, but this mirror has made the copy {copy} with another \
              prefix",

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use truemirror_domain::failback::history::{Author, Fact, History};
 use truemirror_domain::records::align::Shared;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
@@ -24,16 +25,32 @@ pub struct Earlier<'a> {
     pub there: Option<(&'a ReadModel, &'a Arc<str>)>,
 }
 
-/// The rounds of a topic's partitions.
+/// The turns in which mirrors have copied the partitions of a topic.
 #[derive(Debug, Default)]
-struct Found {
-    facts: BTreeMap<i32, Vec<Fact>>,
-    /// Stands for partitions without a recorded round, if the topic as a whole had one.
+struct Turns {
+    by_partition: BTreeMap<i32, Vec<Fact>>,
+    /// Stands for partitions without a recorded turn, if the topic as a whole had one.
     of_topic: Option<Fact>,
 }
 
+/// The topic that a turn has copied, and its copy.
+fn ids_of(history: &History) -> BySide<TopicId> {
+    let (source, destination) = history.ids();
+    BySide {
+        source,
+        destination,
+    }
+}
+
+fn reversed(ids: BySide<TopicId>) -> BySide<TopicId> {
+    BySide {
+        source: ids.destination,
+        destination: ids.source,
+    }
+}
+
 impl Earlier<'_> {
-    /// For each partition, the newest round between the topics with these ids.
+    /// For each partition, the newest turn between the topics with these ids.
     pub fn shared(
         &self,
         topic: &Arc<str>,
@@ -41,12 +58,17 @@ impl Earlier<'_> {
         destination: TopicId,
         partitions: i32,
     ) -> Vec<Shared> {
-        let mut found = self.find(topic, (source, destination), 0..partitions);
-        let shared = |index| self.newest(&mut found, topic, index);
-        (0..partitions).map(shared).collect()
+        let ids = BySide {
+            source,
+            destination,
+        };
+        let mut turns = self.find_turns(topic, ids, 0..partitions);
+        (0..partitions)
+            .map(|index| self.newest(&mut turns, topic, index))
+            .collect()
     }
 
-    /// Brings `known` up to date with the state topic of the destination. Keeps a round of the
+    /// Brings `known` up to date with the state topic of the destination. Keeps a turn of the
     /// other direction.
     pub fn renewed(
         &self,
@@ -54,26 +76,33 @@ impl Earlier<'_> {
         ids: (TopicId, TopicId),
         known: Shared,
     ) -> Shared {
+        let (source, destination) = ids;
+        let ids = BySide {
+            source,
+            destination,
+        };
         let topic = &partition.topic;
         let index = partition.partition;
-        let mut found = self.find(topic, ids, index..index.saturating_add(1));
-        let reverse = known
-            .fact
-            .filter(|fact| fact.author == Author::Reverse && fact.history.ids() == (ids.1, ids.0));
-        found.facts.entry(index).or_default().extend(reverse);
-        self.newest(&mut found, topic, index)
+        let mut turns = self.find_turns(topic, ids, index..index.saturating_add(1));
+
+        let reverse = known.fact.filter(|fact| {
+            fact.author == Author::Reverse && ids_of(&fact.history) == reversed(ids)
+        });
+        turns.by_partition.entry(index).or_default().extend(reverse);
+        self.newest(&mut turns, topic, index)
     }
 
-    fn newest(&self, found: &mut Found, topic: &Arc<str>, index: i32) -> Shared {
-        let mut facts = found.facts.remove(&index).unwrap_or_default();
+    fn newest(&self, turns: &mut Turns, topic: &Arc<str>, index: i32) -> Shared {
+        let mut facts = turns.by_partition.remove(&index).unwrap_or_default();
         if facts.is_empty() {
-            facts.extend(found.of_topic);
+            facts.extend(turns.of_topic);
         }
+
         let key = MirrorPartition::new(self.mirror, topic, index);
-        for Fact { history, .. } in facts
+        let of_other_direction = facts
             .iter_mut()
-            .filter(|fact| fact.author == Author::Reverse)
-        {
+            .filter(|fact| fact.author == Author::Reverse);
+        for Fact { history, .. } in of_other_direction {
             let first = self.there.map_or(0, |(there, _)| {
                 there.first_offset(&key.partition, history.ids().into())
             });
@@ -82,94 +111,113 @@ impl Earlier<'_> {
                 history.source_epoch = LeaderEpoch(i32::MAX);
             }
         }
-        Shared::of(facts).with_state(&self.here.partition(&key).unwrap_or_default())
+
+        let state = self.here.partition(&key).unwrap_or_default();
+        Shared::of(facts).with_state(&state)
     }
 
-    fn find(&self, topic: &Arc<str>, ids: (TopicId, TopicId), partitions: Range<i32>) -> Found {
-        let mut found = Found::default();
-        if ids.0.is_zero() || ids.1.is_zero() {
-            return found;
+    fn find_turns(&self, topic: &Arc<str>, ids: BySide<TopicId>, partitions: Range<i32>) -> Turns {
+        let mut turns = Turns::default();
+        if ids.source.is_zero() || ids.destination.is_zero() {
+            return turns;
         }
-        let author = |mirror: Option<&Arc<str>>| match mirror == Some(self.mirror) {
-            true => Author::Itself,
-            false => Author::Another,
-        };
+
         let mut mirrors = self.here.mirrors();
         // The record of a new mirror can come after those of its partitions.
         mirrors.entry(Arc::clone(self.mirror)).or_default();
-        let here = (self.here, mirrors.into_keys());
-        found.add(here, topic, ids, &partitions, author);
+        let author_of = |mirror: Option<&Arc<str>>| {
+            if mirror == Some(self.mirror) {
+                Author::Itself
+            } else {
+                Author::Another
+            }
+        };
+        turns.add(
+            self.here,
+            mirrors.into_keys(),
+            topic,
+            ids,
+            &partitions,
+            author_of,
+        );
+
         if let Some((there, _)) = self.there {
-            let there = (there, there.mirrors().into_keys());
-            found.add(there, topic, (ids.1, ids.0), &partitions, |_| {
+            let mirrors = there.mirrors().into_keys();
+            turns.add(there, mirrors, topic, reversed(ids), &partitions, |_| {
                 Author::Reverse
             });
         }
-        found
+        turns
     }
 }
 
-impl Found {
-    /// Adds the rounds in one state topic that copied the first of `ids` to the second. `author`
+impl Turns {
+    /// Adds the turns in one state topic that copied `ids.source` to `ids.destination`. `author_of`
     /// gets `None` for a deleted mirror.
     fn add(
         &mut self,
-        (model, mirrors): (&ReadModel, impl Iterator<Item = Arc<str>>),
+        model: &ReadModel,
+        mirrors: impl Iterator<Item = Arc<str>>,
         topic: &Arc<str>,
-        ids: (TopicId, TopicId),
+        ids: BySide<TopicId>,
         partitions: &Range<i32>,
-        author: impl Fn(Option<&Arc<str>>) -> Author,
+        author_of: impl Fn(Option<&Arc<str>>) -> Author,
     ) {
+        let id_pair = (ids.source, ids.destination);
         let mut add = |index, history: History, author| {
-            if history.ids() == ids && partitions.contains(&index) {
-                let facts = self.facts.entry(index).or_default();
+            if ids_of(&history) == ids && partitions.contains(&index) {
+                let facts = self.by_partition.entry(index).or_default();
                 facts.push(Fact { history, author });
             }
         };
+
+        // The author of a turn that relates both topics, even without a history of the partition.
         let mut related = None;
         for mirror in mirrors {
-            let author = author(Some(&mirror));
-            let known = model.topic(&mirror, topic);
-            let known = known.filter(|one| one.destination_topic_id == ids.1);
-            let has_copied = known
+            let author = author_of(Some(&mirror));
+            let record = model.topic(&mirror, topic);
+            let record = record.filter(|record| record.destination_topic_id == ids.destination);
+            let has_copied = record
                 .as_ref()
-                .is_some_and(|one| one.source_topic_id == ids.0);
+                .is_some_and(|record| record.source_topic_id == ids.source);
             // A stopped copy of a third topic also counts: it can be the end of a chain that began
             // at the other one.
-            let is_stopped = known.is_some_and(|one| one.desired == DesiredState::Stopped);
+            let is_stopped = record.is_some_and(|record| record.desired == DesiredState::Stopped);
             if (has_copied || is_stopped) && author != Author::Itself {
                 related = Some(author);
             }
+
             for index in partitions.clone() {
                 let key = MirrorPartition::new(&mirror, topic, index);
-                let history = model.history(&key).or_else(|| {
-                    let last = model.last_mirror(&key).filter(|_| has_copied)?;
-                    Some(History::of_last_mirror(ids, last))
-                });
-                if let Some(history) = history {
-                    // The mirror's own stopped copy of an earlier source topic has its producer
-                    // ids, but is no copy of this source.
-                    let (from, to) = history.ids();
-                    if author == Author::Itself
-                        && history.log_end.is_some()
-                        && from != ids.0
-                        && to == ids.1
-                    {
-                        related = related.or(Some(Author::Another));
-                    }
-                    add(index, history, author);
+                let mut history = model.history(&key);
+                if history.is_none() && has_copied {
+                    let last = model.last_mirror(&key);
+                    history = last.map(|last| History::of_last_mirror(id_pair, last));
                 }
+                let Some(history) = history else { continue };
+
+                // The mirror's own stopped copy of an earlier source topic has its producer ids,
+                // but is no copy of this source.
+                let copied = ids_of(&history);
+                let is_of_earlier_source =
+                    copied.source != ids.source && copied.destination == ids.destination;
+                if author == Author::Itself && history.log_end.is_some() && is_of_earlier_source {
+                    related = related.or(Some(Author::Another));
+                }
+                add(index, history, author);
             }
         }
+
         for stopped in model.stopped_topics(topic) {
-            if stopped.destination_topic_id == ids.1 {
-                related = Some(author(None));
+            if stopped.destination_topic_id == ids.destination {
+                related = Some(author_of(None));
             }
             for (index, history) in stopped.histories {
-                add(index, history, author(None));
+                add(index, history, author_of(None));
             }
         }
-        let history = History::unknown(ids);
+
+        let history = History::unknown(id_pair);
         let related = related.map(|author| Fact { history, author });
         self.of_topic = related.or(self.of_topic);
     }

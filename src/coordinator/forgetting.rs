@@ -17,6 +17,7 @@ use super::actor::Decision;
 /// the states again.
 pub(super) const FORGET_PAUSE: Duration = Duration::from_secs(2);
 
+/// A mirror that is being deleted, or a topic that has ended.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Marked {
     Mirror(Arc<str>),
@@ -41,48 +42,56 @@ impl Coordinators {
                 .noted_topics(NoteKind::Ended, &mirror)
                 .into_iter();
             marked.extend(ended.map(|topic| Marked::Topic(NoteKind::Ended.of(&mirror, &topic))));
-            marked.extend(value.deleting.then_some(Marked::Mirror(mirror)));
+            if value.deleting {
+                marked.insert(Marked::Mirror(mirror));
+            }
         }
         marked
     }
 
-    /// The state partition with the mark comes last. True while a mark exists.
+    /// Removes the records of everything that has had its mark for [`FORGET_PAUSE`]. `since` has
+    /// the time at which this process first saw each mark. True while a mark exists.
     pub(super) fn forget_marked(
         &self,
         own: &BTreeSet<i32>,
         since: &mut BTreeMap<Marked, Instant>,
     ) -> bool {
-        let all = self.marked();
-        since.retain(|marked, _| all.contains(marked));
-        for marked in all {
-            if since
-                .entry(marked.clone())
-                .or_insert_with(Instant::now)
-                .elapsed()
-                < FORGET_PAUSE
-            {
-                continue;
-            }
-            let (Marked::Mirror(mirror) | Marked::Topic(NoteKey { mirror, .. })) = &marked;
-            let home = route::of_mirror(mirror, self.parts.topic.partitions);
-            let mut due = self.model.shards_where(|shard| marked.is_in(shard));
-            due.remove(&home);
-            due.extend(due.is_empty().then_some(home));
-            let shards = self.shards.borrow();
-            for shard in due.intersection(own).filter_map(|index| shards.get(index)) {
-                let marked = marked.clone();
-                let job = Decision(Box::new(move |draft| {
-                    match &marked {
-                        Marked::Mirror(mirror) => draft.forget_mirror(mirror),
-                        Marked::Topic(note) => draft.forget_ended(note),
-                    }
-                    Box::new(|| {})
-                }));
-                // If the queue is full, the next call retries.
-                let _sent = shard.jobs.try_send(job);
+        let marks = self.marked();
+        since.retain(|marked, _| marks.contains(marked));
+
+        for marked in marks {
+            let seen_at = since.entry(marked.clone()).or_insert_with(Instant::now);
+            if seen_at.elapsed() >= FORGET_PAUSE {
+                self.forget(&marked, own);
             }
         }
         !since.is_empty()
+    }
+
+    /// Queues the removal at our `own` state partitions. The state partition with the mark comes
+    /// last, so the mark stays until all other records are gone.
+    fn forget(&self, marked: &Marked, own: &BTreeSet<i32>) {
+        let (Marked::Mirror(mirror) | Marked::Topic(NoteKey { mirror, .. })) = marked;
+        let home = route::of_mirror(mirror, self.parts.topic.partitions);
+        let mut due = self.model.shards_where(|shard| marked.is_in(shard));
+        due.remove(&home);
+        if due.is_empty() {
+            due.insert(home);
+        }
+
+        let shards = self.shards.borrow();
+        for shard in due.intersection(own).filter_map(|index| shards.get(index)) {
+            let marked = marked.clone();
+            let job = Decision(Box::new(move |draft| {
+                match &marked {
+                    Marked::Mirror(mirror) => draft.forget_mirror(mirror),
+                    Marked::Topic(note) => draft.forget_ended(note),
+                }
+                Box::new(|| {})
+            }));
+            // If the queue is full, the next call retries.
+            let _sent = shard.jobs.try_send(job);
+        }
     }
 }
 

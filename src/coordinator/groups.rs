@@ -13,7 +13,7 @@ use super::model::ReadModel;
 /// partitions that are not recorded as STOPPED.
 #[derive(Debug)]
 pub struct LastRounds {
-    open: BTreeMap<Arc<str>, BTreeSet<i32>>,
+    unstopped: BTreeMap<Arc<str>, BTreeSet<i32>>,
     /// The topics whose leader epochs rise first.
     raising: BTreeSet<Arc<str>>,
 }
@@ -21,17 +21,19 @@ pub struct LastRounds {
 impl LastRounds {
     /// The reason of a partition that [waits](Self::delays).
     pub fn reason(&self, topic: &str) -> &'static str {
-        match self.raising.contains(topic) {
-            true => "waits for the elections that raise the leader epochs",
-            false => "waits for the last copy of group offsets",
+        if self.raising.contains(topic) {
+            "waits for the elections that raise the leader epochs"
+        } else {
+            "waits for the last copy of group offsets"
         }
     }
 
     /// True if a partition in this state is shown as STOPPING. Consumers start when a whole topic
     /// is STOPPED, so a topic never looks like that before their offsets are there.
     pub fn delays(&self, topic: &str, partition: i32, state: PartitionState) -> bool {
-        let is_last = |open: &BTreeSet<i32>| open.is_empty() || open.contains(&partition);
-        state == PartitionState::Stopped && self.open.get(topic).is_some_and(is_last)
+        let is_last =
+            |unstopped: &BTreeSet<i32>| unstopped.is_empty() || unstopped.contains(&partition);
+        state == PartitionState::Stopped && self.unstopped.get(topic).is_some_and(is_last)
     }
 }
 
@@ -43,6 +45,7 @@ impl ReadModel {
             .iter()
             .filter(|(_, topic)| topic.leader_epochs.raise == Raise::Due);
         let raising = raising.map(|(name, _)| Arc::clone(name)).collect();
+
         // A stop that still adds partitions has its last round ahead.
         let waiting = topics.into_iter().filter(|(_, topic)| {
             let waits = !topic.last_round_made || topic.leader_epochs.are_awaited();
@@ -50,16 +53,19 @@ impl ReadModel {
         });
         let mut waiting: BTreeMap<_, _> =
             waiting.map(|(name, _)| (name, BTreeSet::new())).collect();
+
         if !waiting.is_empty() {
             for (key, value) in self.partitions_of(mirror) {
-                let open = waiting.get_mut(&key.partition.topic);
-                if let Some(open) = open.filter(|_| value.state != PartitionState::Stopped) {
-                    open.insert(key.partition.partition);
+                if value.state != PartitionState::Stopped
+                    && let Some(unstopped) = waiting.get_mut(&key.partition.topic)
+                {
+                    unstopped.insert(key.partition.partition);
                 }
             }
         }
+
         LastRounds {
-            open: waiting,
+            unstopped: waiting,
             raising,
         }
     }
@@ -73,7 +79,8 @@ impl ReadModel {
             .into_keys()
             .filter_map(|mirror| self.topic(&mirror, topic));
         let stopped = self.stopped_topics(topic).into_iter();
-        let mut ids = (records.map(|record| record.destination_topic_id))
+        let mut ids = records
+            .map(|record| record.destination_topic_id)
             .chain(stopped.map(|record| record.destination_topic_id));
         !topic_id.is_zero() && ids.any(|id| id == topic_id)
     }
@@ -85,17 +92,17 @@ mod tests {
 
     #[test]
     fn a_whole_topic_is_stopped_only_after_its_last_round() {
-        for (open, delayed) in [
+        for (unstopped, delayed) in [
             (&[][..], [true, true]),
             (&[1], [false, true]),
             (&[2], [false, false]),
         ] {
             let rounds = LastRounds {
-                open: [("t".into(), open.iter().copied().collect())].into(),
+                unstopped: [("t".into(), unstopped.iter().copied().collect())].into(),
                 raising: BTreeSet::new(),
             };
             let delays = |partition| rounds.delays("t", partition, PartitionState::Stopped);
-            assert_eq!([0, 1].map(delays), delayed, "{open:?}");
+            assert_eq!([0, 1].map(delays), delayed, "{unstopped:?}");
             assert!(!rounds.delays("t", 1, PartitionState::Failed));
             assert!(!rounds.delays("other", 1, PartitionState::Stopped));
         }

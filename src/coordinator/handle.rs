@@ -149,6 +149,7 @@ impl Handle {
                 .ok_or(Unavailable::NoCoordinator)?;
             shard.jobs.clone()
         };
+
         let (response, receiver) = oneshot::channel();
         let job = Decision(Box::new(move |draft| {
             let outcome = act(draft);
@@ -179,9 +180,10 @@ impl Handle {
     /// The address of the coordinator of a state partition, if it is another process.
     pub(super) fn elsewhere(&self, shard_index: i32) -> Option<Address> {
         let value = self.model.coordinator(shard_index)?;
-        (value.incarnation != self.incarnation)
-            .then(|| value.address.parse().ok())
-            .flatten()
+        if value.incarnation == self.incarnation {
+            return None;
+        }
+        value.address.parse().ok()
     }
 
     /// Wakes when a state partition of this process is loaded, or leaves this process.
@@ -213,7 +215,7 @@ impl Handle {
         tokio::select! {
             biased;
             Ok(_) = coordinated => {}
-            found = elsewhere => return found,
+            result = elsewhere => return result,
         }
         here.await
     }
@@ -229,6 +231,7 @@ impl Handle {
         if self.shards.borrow().contains_key(&shard_index) {
             return None;
         }
+
         let address = self.elsewhere(shard_index)?;
         let response = self.peers.call(&address, request, PEER_TIMEOUT).await;
         Some(response.map_err(|error| {
@@ -268,15 +271,16 @@ impl Handle {
             if draft.has_stopped_topic(mirror, is_missed) {
                 return Err(Unavailable::Loading);
             }
-            let each = topics.iter().map(|topic| {
+
+            let outcomes = topics.iter().map(|topic| {
                 if !dry_run {
                     return draft.change_topic(mirror, topic, change, seen_offset);
                 }
-                let wanted = draft.would_change_topic(mirror, topic, change, seen_offset)?;
-                let known = draft.topic(mirror, topic).map(|topic| topic.desired);
-                Ok(known != Some(wanted))
+                let desired = draft.would_change_topic(mirror, topic, change, seen_offset)?;
+                let recorded = draft.topic(mirror, topic).map(|topic| topic.desired);
+                Ok(recorded != Some(desired))
             });
-            Ok(each.collect())
+            Ok(outcomes.collect())
         })
         .await?
     }
@@ -293,6 +297,7 @@ impl Handle {
                 draft.delete_mirror(mirror, dry_run)
             })
             .await;
+
         if acls > 0 && !dry_run && outcome == Ok(Ok(())) {
             info!(%mirror, acls, "mirror deleted; its copied ACLs stay at the destination");
         }
@@ -305,12 +310,11 @@ impl Handle {
         &self,
         mirror: Arc<str>,
         topic: Arc<str>,
-        (source_topic_id, destination_topic_id): (TopicId, TopicId),
+        ids: (TopicId, TopicId),
         recreating: bool,
     ) -> Result<bool, Unavailable> {
+        let (source, destination) = ids;
         self.decide(&mirror, move |draft, mirror| {
-            let source = source_topic_id;
-            let destination = destination_topic_id;
             draft.mark_topic(mirror, &topic, source, destination, recreating)
         })
         .await

@@ -215,6 +215,7 @@ impl Coordinators {
                 topic: Arc::clone(&parts.topic.name),
             })),
         };
+
         let coordinators = Self {
             parts,
             shards,
@@ -229,7 +230,8 @@ impl Coordinators {
     #[truemirror_host::boxed]
     pub async fn run(self, stop: CancellationToken) {
         let mut ids = TopicIds::default();
-        let mut logged = None;
+        let mut lost_id = None;
+
         loop {
             let id = tokio::select! {
                 () = stop.cancelled() => return,
@@ -239,17 +241,22 @@ impl Coordinators {
             if ids.found(id) {
                 self.model.begin(self.parts.topic.partitions);
             }
-            if logged.is_some() {
-                info!(topic = %self.parts.topic.name, topic_id = %id, "the state topic exists again");
+            if lost_id.is_some() {
+                info!(
+                    topic = %self.parts.topic.name, topic_id = %id,
+                    "the state topic exists again"
+                );
             }
+
             if self.coordinate(id, &ids, &stop).await == Ended::Stopped {
                 return;
             }
-            if logged.replace(id) != Some(id) {
+            if lost_id.replace(id) != Some(id) {
                 error!(
                     topic = %self.parts.topic.name, topic_id = %id,
-                    "the state topic was deleted; truemirror creates it again and restores the states from memory. Do not restart \
-                     truemirror processes now. Copying goes on, commands fail until the topic is restored"
+                    "the state topic was deleted; truemirror creates it again and restores the \
+                     states from memory. Do not restart truemirror processes now. Copying goes on, \
+                     commands fail until the topic is restored"
                 );
             }
         }
@@ -257,7 +264,7 @@ impl Coordinators {
 
     /// Follows the topic with this id and coordinates, until `stop` or until the topic is deleted.
     async fn coordinate(&self, id: TopicId, ids: &TopicIds, stop: &CancellationToken) -> Ended {
-        let until = stop.child_token();
+        let stop_tasks = stop.child_token();
         let tail = Tail {
             cluster: self.parts.cluster.clone(),
             topic: Arc::clone(&self.parts.topic.name),
@@ -267,28 +274,31 @@ impl Coordinators {
             model: self.model.clone(),
         };
         let mut following = JoinSet::new();
-        following.spawn(tail.run(until.clone()));
+        following.spawn(tail.run(stop_tasks.clone()));
+
         let lost = topic::until_lost(&self.parts.cluster, &self.parts.topic.name, ids);
         tokio::pin!(lost);
         let reported = self.log_loaded();
         tokio::pin!(reported);
+
         let mut actors: JoinSet<i32> = JoinSet::new();
         let mut running: BTreeMap<i32, CancellationToken> = BTreeMap::new();
         let mut membership = self.parts.group.membership();
         let mut changes = self.model.watch();
         let mut check_at = None;
         let mut marked = BTreeMap::new();
+
         let ended = loop {
-            let now = Arc::clone(&membership.borrow_and_update());
-            self.reconcile_actors(id, &now, &mut running, &mut actors, &until);
-            self.release_revoked(&now, &running);
+            let current = Arc::clone(&membership.borrow_and_update());
+            self.reconcile_actors(id, &current, &mut running, &mut actors, &stop_tasks);
+            self.release_revoked(&current, &running);
             tokio::select! {
                 () = stop.cancelled() => break Ended::Stopped,
                 () = &mut lost => break Ended::TopicLost,
                 never = &mut reported => match never {},
                 Ok(()) = membership.changed() => {}
-                // If this process still has the state partition, the next round starts another
-                // actor.
+                // If this process still has the state partition, the next pass of the loop starts
+                // another actor.
                 Some(Ok(index)) = actors.join_next() => {
                     running.remove(&index);
                 }
@@ -296,12 +306,13 @@ impl Coordinators {
                     check_at = Some(Instant::now() + FORGET_PAUSE);
                 }
                 () = sleep_until(check_at.unwrap_or_else(Instant::now)), if check_at.is_some() => {
-                    let again = self.forget_marked(&now.state, &mut marked);
+                    let again = self.forget_marked(&current.state, &mut marked);
                     check_at = again.then(|| Instant::now() + FORGET_PAUSE);
                 }
             }
         };
-        until.cancel();
+
+        stop_tasks.cancel();
         match ended {
             Ended::Stopped => {
                 self.shards.send_replace(Arc::default());
@@ -311,6 +322,7 @@ impl Coordinators {
                 self.loaded.send_replace(BTreeSet::new());
             }
         }
+
         let ends = async {
             while actors.join_next().await.is_some() {}
             while following.join_next().await.is_some() {}
@@ -328,8 +340,8 @@ impl Coordinators {
     async fn release_until_topic_exists(&self) -> Infallible {
         let mut membership = self.parts.group.membership();
         loop {
-            let now = Arc::clone(&membership.borrow_and_update());
-            self.release_revoked(&now, &BTreeMap::new());
+            let current = Arc::clone(&membership.borrow_and_update());
+            self.release_revoked(&current, &BTreeMap::new());
             if membership.changed().await.is_err() {
                 return std::future::pending().await;
             }
@@ -343,10 +355,10 @@ impl Coordinators {
         let mut loaded = self.loaded.subscribe();
         let mut reported = BTreeSet::new();
         loop {
-            let now = Arc::clone(&membership.borrow_and_update());
-            let complete = now.state.is_subset(&loaded.borrow_and_update());
-            if complete && now.state != reported {
-                reported.clone_from(&now.state);
+            let current = Arc::clone(&membership.borrow_and_update());
+            let complete = current.state.is_subset(&loaded.borrow_and_update());
+            if complete && current.state != reported {
+                reported.clone_from(&current.state);
                 info!(partitions = reported.len(), "state partitions loaded");
             }
             tokio::select! {
@@ -358,12 +370,11 @@ impl Coordinators {
     }
 
     /// Releases revoked state partitions that have no running actor.
-    fn release_revoked(&self, now: &Membership, running: &BTreeMap<i32, CancellationToken>) {
-        let silent = now
-            .revoking
-            .iter()
-            .filter(|tp| &*tp.topic == STATE_TOPIC && !running.contains_key(&tp.partition));
-        self.parts.group.given_up(now.round, silent);
+    fn release_revoked(&self, current: &Membership, running: &BTreeMap<i32, CancellationToken>) {
+        let released = current.revoking.iter().filter(|revoked| {
+            &*revoked.topic == STATE_TOPIC && !running.contains_key(&revoked.partition)
+        });
+        self.parts.group.given_up(current.round, released);
     }
 
     /// Starts actors for new state partitions and stops actors of revoked partitions. Restarts all
@@ -372,13 +383,13 @@ impl Coordinators {
     fn reconcile_actors(
         &self,
         id: TopicId,
-        now: &Membership,
+        current: &Membership,
         running: &mut BTreeMap<i32, CancellationToken>,
         actors: &mut JoinSet<i32>,
         stop: &CancellationToken,
     ) {
-        let own = &now.state;
-        let gaps = now.gaps;
+        let own = &current.state;
+        let gaps = current.gaps;
         let mut shards = BTreeMap::clone(&self.shards.borrow());
         shards.retain(|index, _| own.contains(index));
         let stays = |index| shards.get(index).is_some_and(|shard| shard.gaps == gaps);
@@ -386,6 +397,7 @@ impl Coordinators {
             stop.cancel();
             self.loaded.send_if_modified(|loaded| loaded.remove(index));
         }
+
         for index in own {
             // If the previous actor of the partition still runs, the next one starts after its end.
             if running.contains_key(index) {
@@ -395,7 +407,8 @@ impl Coordinators {
             let (jobs, queue) = mpsc::channel(QUEUE);
             shards.insert(*index, ShardHandle { jobs, gaps });
             running.insert(*index, stop_actor.clone());
-            let (index, actor) = (*index, self.actor(id, *index, queue, gaps));
+            let index = *index;
+            let actor = self.actor(id, index, queue, gaps);
             let loaded = self.loaded.clone();
             actors.spawn(async move {
                 let work = actor.run(stop_actor.clone());
@@ -403,6 +416,7 @@ impl Coordinators {
                 index
             });
         }
+
         self.shards.send_replace(Arc::new(shards));
     }
 
@@ -432,12 +446,12 @@ impl Coordinators {
             may_decide: Box::new(move || {
                 group.lease().may_decide() && group.membership().borrow().gaps == gaps
             }),
-            loaded: Box::new(move |is| {
-                loaded.send_if_modified(|all| {
-                    if is {
-                        all.insert(index)
+            loaded: Box::new(move |is_loaded| {
+                loaded.send_if_modified(|indexes| {
+                    if is_loaded {
+                        indexes.insert(index)
                     } else {
-                        all.remove(&index)
+                        indexes.remove(&index)
                     }
                 });
             }),
@@ -450,6 +464,7 @@ impl Coordinators {
         let mut failures = 0_u32;
         let mut polls = 0_u32;
         let mut logged: Option<String> = None;
+
         let id = loop {
             let parts = &self.parts;
             let prepared = topic::prepare(
@@ -459,6 +474,7 @@ impl Coordinators {
                 &parts.created_after,
                 ids,
             );
+
             match prepared.await {
                 Ok(Some(id)) => break id,
                 Ok(None) => {
@@ -470,22 +486,30 @@ impl Coordinators {
                     failures = failures.saturating_add(1);
                     let message = chain(&fault).to_string();
                     if logged.as_ref() != Some(&message) {
-                        if fault.needs_operator() {
-                            error!(topic = %topic.name, error = %message, "cannot use the state topic; no mirror can start or change until you correct this");
-                        } else {
-                            warn!(topic = %topic.name, error = %message, "cannot use the state topic yet, retrying");
-                        }
+                        log_unusable(&topic.name, &fault, &message);
                         logged = Some(message);
                     }
                     sleep(RETRIES.pause(failures, random())).await;
                 }
             }
         };
+
         if logged.is_some() {
             info!(topic = %topic.name, "the state topic is ready");
         }
         self.parts.cluster.set_topics([Arc::clone(&topic.name)]);
         id
+    }
+}
+
+fn log_unusable(topic: &str, fault: &StateTopicError, message: &str) {
+    if fault.needs_operator() {
+        error!(
+            %topic, error = %message,
+            "cannot use the state topic; no mirror can start or change until you correct this"
+        );
+    } else {
+        warn!(%topic, error = %message, "cannot use the state topic yet, retrying");
     }
 }
 

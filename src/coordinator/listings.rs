@@ -106,36 +106,38 @@ pub(super) async fn read_held_configs(
     records: BTreeMap<Arc<str>, TopicValue>,
     limit: Duration,
 ) -> BTreeMap<Arc<str>, HeldConfigs> {
-    let mut found = BTreeMap::new();
+    let mut states = BTreeMap::new();
     let mut names = Vec::new();
     for (name, record) in &records {
         // A copy that is gone or replaced has a reason of its own.
-        match is_gone(record.destination_topic_id, metadata.id_of(name)) {
-            true => drop(found.insert(Arc::clone(name), HeldConfigs::Untouched)),
-            false => names.push(Arc::clone(name)),
+        if is_gone(record.destination_topic_id, metadata.id_of(name)) {
+            states.insert(Arc::clone(name), HeldConfigs::Untouched);
+        } else {
+            names.push(Arc::clone(name));
         }
     }
 
-    for some in names.chunks(DESCRIBED_AT_ONCE) {
+    for chunk in names.chunks(DESCRIBED_AT_ONCE) {
         let Ok(Ok(connection)) = timeout(limit, destination.any(Lane::Control)).await else {
             break;
         };
         // A missed deadline of the request would close the connection for other requests.
-        let describing = describe_configs(&connection, some, 10 * limit);
+        let describing = describe_configs(&connection, chunk, 10 * limit);
         let Ok(Ok(described)) = timeout(limit, describing).await else {
             break;
         };
 
         for (name, configs) in described {
             if let (Ok(configs), Some(record)) = (configs, records.get(&name)) {
-                let state =
-                    match is_released(&topic_configs(&configs).own, &record.restored_configs) {
-                        true => HeldConfigs::Removed,
-                        false => HeldConfigs::Untouched,
-                    };
-                found.insert(name, state);
+                let own = topic_configs(&configs).own;
+                let state = if is_released(&own, &record.restored_configs) {
+                    HeldConfigs::Removed
+                } else {
+                    HeldConfigs::Untouched
+                };
+                states.insert(name, state);
             }
         }
     }
-    found
+    states
 }

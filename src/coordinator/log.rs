@@ -158,21 +158,25 @@ impl StateLog {
                 partition: self.partition.clone(),
             })?;
         }
+
         let mut log = Log::new(&self.cluster, &self.partition, self.topic_id);
         log.options.lane = Lane::State;
         log.options.fetch_bytes = LOAD_BYTES;
         // Skip aborted records of other programs.
         let mut reader = log.read(self.position..end, true);
-        while let Some(batch) = reader.next().await.map_err(|source| LogError::Read {
+        let unreadable = |source| LogError::Read {
             partition: self.partition.clone(),
             source,
-        })? {
-            for (offset, record) in
-                decoded(batch.records, |offset, error| self.left_out(offset, &error))
-            {
+        };
+        while let Some(batch) = reader.next().await.map_err(unreadable)? {
+            let records = decoded(batch.records, |offset, error| {
+                self.report_skipped(offset, &error)
+            });
+            for (offset, record) in records {
                 shard.apply(offset, record);
             }
         }
+
         self.position = end;
         Ok(())
     }
@@ -188,7 +192,7 @@ impl StateLog {
         }
     }
 
-    fn left_out(&self, offset: i64, error: &StateRecordError) {
+    fn report_skipped(&self, offset: i64, error: &StateRecordError) {
         let kind = match error {
             StateRecordError::UnknownType(_) => "unknown_type",
             StateRecordError::NewerVersion { .. } | StateRecordError::Acl { .. } => "newer_version",
@@ -196,9 +200,13 @@ impl StateLog {
             | StateRecordError::NoKey
             | StateRecordError::Malformed(_) => "malformed",
         };
+
         let skipped = &self.metrics.state_records_skipped;
         skipped.with_label_values(&[kind]).inc();
-        warn!(partition = %self.partition, offset, %error, "ignoring an unknown record in the state topic");
+        warn!(
+            partition = %self.partition, offset, %error,
+            "ignoring an unknown record in the state topic"
+        );
     }
 
     /// Checks that the topic still has the same id. Brokers before Kafka 4.0 accept batches by
@@ -244,16 +252,20 @@ impl StateLog {
                 });
                 batch.push(record);
             }
+
             let appended = self.appender.append_now(encoded).await;
             if self.appender.has_wrong_clock() {
                 CLOCK_WARNING.call_once(|| {
                     warn!(
                         topic = %self.partition.topic,
-                        "the destination refuses the time of this host (INVALID_TIMESTAMP), so truemirror writes its states with other \
-                         timestamps. Mirroring and commands work. Correct the clock: times in the log and in metrics are wrong"
+                        "the destination refuses the time of this host (INVALID_TIMESTAMP), so \
+                         truemirror writes its states with other timestamps. Mirroring and \
+                         commands work. Correct the clock: times in the log and in metrics are \
+                         wrong"
                     );
                 });
             }
+
             match appended {
                 Appended::Yes { base_offset } => {
                     for (offset, record) in (base_offset..).zip(batch) {

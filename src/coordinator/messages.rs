@@ -50,7 +50,7 @@ pub fn refused(refusal: &Refusal) -> (ErrorCode, Option<Arc<str>>) {
 }
 
 /// A peer's error code as a refusal or a temporary error.
-fn meaning(code: ErrorCode, message: Option<Arc<str>>) -> Result<Refusal, Unavailable> {
+fn error_of_peer(code: ErrorCode, message: Option<Arc<str>>) -> Result<Refusal, Unavailable> {
     match code {
         ErrorCode::NOT_COORDINATOR => Err(Unavailable::NoCoordinator),
         ErrorCode::COORDINATOR_NOT_AVAILABLE => Err(Unavailable::Busy),
@@ -66,7 +66,7 @@ fn meaning(code: ErrorCode, message: Option<Arc<str>>) -> Result<Refusal, Unavai
 
 fn diverged_topic_id(divergence: Option<Divergence>) -> TopicId {
     divergence
-        .map(|found| found.destination_topic_id)
+        .map(|divergence| divergence.destination_topic_id)
         .unwrap_or_default()
 }
 
@@ -83,7 +83,8 @@ pub fn generation_of(writer: &str) -> Option<i32> {
     writer.rsplit_once('@')?.1.parse().ok()
 }
 
-/// A write request for partitions of one mirror.
+/// A write request for partitions of one mirror. An absent value is sent as -1, or as -2 where -1
+/// has a meaning.
 pub(super) fn write_request(
     mirror: &Arc<str>,
     incarnation: &Arc<str>,
@@ -102,7 +103,7 @@ pub(super) fn write_request(
             producer_generation: write.producer_generation.unwrap_or(-1),
             retry_attempt: write.retry_attempt.unwrap_or(-2),
             diverged_topic_id: diverged_topic_id(write.divergence),
-            diverged_at: write.divergence.map_or(-1, |found| found.offset),
+            diverged_at: write.divergence.map_or(-1, |divergence| divergence.offset),
             gap_from: write
                 .doubts
                 .map_or(-2, |doubts| doubts.gap.map_or(-1, |(from, _)| from)),
@@ -119,6 +120,7 @@ pub(super) fn write_request(
         };
         (&key.partition, partition)
     });
+
     WriteMirrorStatesRequest {
         mirror_name: Arc::clone(mirror),
         topics: by_topic(partitions, |name, partitions| WriteMirrorStatesTopic {
@@ -136,12 +138,12 @@ pub(super) fn write_results(
 ) -> BTreeMap<TopicPartition, WriteResponse> {
     let mut results = BTreeMap::new();
     for topic in response.topics {
-        for one in topic.partitions {
-            let partition = TopicPartition::of(&topic.name, one.partition_index);
-            let result = if one.error_code.is_none() {
-                Ok(Ok(one.state_epoch))
+        for written in topic.partitions {
+            let partition = TopicPartition::of(&topic.name, written.partition_index);
+            let result = if written.error_code.is_none() {
+                Ok(Ok(written.state_epoch))
             } else {
-                meaning(one.error_code, one.error_message).map(Err)
+                error_of_peer(written.error_code, written.error_message).map(Err)
             };
             results.insert(partition, result);
         }
@@ -173,36 +175,41 @@ pub(super) fn read_results(
 ) -> BTreeMap<TopicPartition, ReadResponse> {
     let mut results = BTreeMap::new();
     for topic in response.topics {
-        for one in topic.partitions {
-            let partition = TopicPartition::of(&topic.name, one.partition_index);
-            results.insert(partition, read_state(one));
+        for read in topic.partitions {
+            let partition = TopicPartition::of(&topic.name, read.partition_index);
+            results.insert(partition, read_state(read));
         }
     }
     results
 }
 
-fn read_state(one: ReadMirrorStatesPartitionResult) -> ReadResponse {
-    if !one.error_code.is_none() {
-        return Err(meaning(one.error_code, None)
+fn read_state(response: ReadMirrorStatesPartitionResult) -> ReadResponse {
+    if !response.error_code.is_none() {
+        return Err(error_of_peer(response.error_code, None)
             .err()
             .unwrap_or(Unavailable::NoCoordinator));
     }
-    let state = PartitionState::from_number(one.state).unwrap_or_default();
-    let known = one.state_epoch > 0;
+
+    let state = PartitionState::from_number(response.state).unwrap_or_default();
+    let has_state = response.state_epoch > 0;
     let value = PartitionValue {
         state,
-        previous_state: PartitionState::from_number(one.previous_state).unwrap_or_default(),
-        retry_attempt: one.retry_attempt,
-        error_message: one.error_message,
-        state_epoch: one.state_epoch,
-        adopted_below: one.adopted_below,
-        producer_generation: one.producer_generation,
-        divergence: divergence(one.diverged_topic_id, one.diverged_at),
-        doubts: doubts(one.gap_from, one.gap_end, one.uncertain_from),
-        fill_stage: FillStage::from_number(one.fill_stage),
+        previous_state: PartitionState::from_number(response.previous_state).unwrap_or_default(),
+        retry_attempt: response.retry_attempt,
+        error_message: response.error_message,
+        state_epoch: response.state_epoch,
+        adopted_below: response.adopted_below,
+        producer_generation: response.producer_generation,
+        divergence: divergence(response.diverged_topic_id, response.diverged_at),
+        doubts: doubts(response.gap_from, response.gap_end, response.uncertain_from),
+        fill_stage: FillStage::from_number(response.fill_stage),
     };
-    let last = last_mirror(LeaderEpoch(one.last_mirror_epoch), one.last_mirror_offset);
-    Ok((known.then_some(value), last))
+
+    let last = last_mirror(
+        LeaderEpoch(response.last_mirror_epoch),
+        response.last_mirror_offset,
+    );
+    Ok((has_state.then_some(value), last))
 }
 
 /// The response to one read.

@@ -1,6 +1,6 @@
 //! The read model: the content of the state topic in the memory of this process. It can lag, so
 //! decisions must not depend on it: the coordinators decide. After a deletion of the state topic
-//! the read model is the only copy (see the page of this module).
+//! the read model is the only copy (see the page of this crate).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -28,7 +28,8 @@ use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 
-/// No closure: it runs under the read lock, and a second read would deadlock with a waiting writer.
+/// A function, not a closure, so that it cannot hold the model: it runs under the read lock, and a
+/// second read would deadlock with a waiting writer.
 type Pick<V, T> = fn(&V) -> Option<T>;
 
 /// One state partition as it was read.
@@ -71,6 +72,11 @@ impl Followed {
         self.remembered.get_or_insert(shard);
         self.end = 0;
     }
+}
+
+/// The state partition with this index.
+fn at(shards: &[Followed], index: i32) -> Option<&Followed> {
+    shards.get(usize::try_from(index).ok()?)
 }
 
 #[derive(Debug, Default)]
@@ -163,18 +169,14 @@ impl ReadModel {
     /// [`Shard::restored_from`].
     pub(super) fn restored(&self, partition: i32, log: &Shard) -> Vec<StateRecord> {
         let shards = self.read();
-        let shard_index = usize::try_from(partition).ok();
-        let followed = shard_index.and_then(|shard_index| shards.get(shard_index));
-        let remembered = followed.and_then(|followed| followed.remembered.as_ref());
+        let remembered = at(&shards, partition).and_then(|followed| followed.remembered.as_ref());
         remembered.map_or_else(Vec::new, |remembered| log.restored_from(remembered))
     }
 
     /// The notes and the records of commands of an earlier topic in this partition.
     pub(super) fn restored_notes(&self, partition: i32) -> Vec<ShardRecord> {
         let shards = self.read();
-        let remembered = usize::try_from(partition)
-            .ok()
-            .and_then(|index| shards.get(index)?.remembered.as_ref());
+        let remembered = at(&shards, partition).and_then(|followed| followed.remembered.as_ref());
         let Some(remembered) = remembered else {
             return Vec::new();
         };
@@ -192,7 +194,7 @@ impl ReadModel {
     pub(super) fn at_home<T>(&self, mirror: &str, read: impl FnOnce(&Shard) -> T) -> Option<T> {
         let shards = self.read();
         let index = route::of_mirror(mirror, shards.len().try_into().ok()?);
-        Some(read(shards.get(usize::try_from(index).ok()?)?.shown()))
+        Some(read(at(&shards, index)?.shown()))
     }
 
     #[doc(hidden)]
@@ -248,6 +250,7 @@ impl ReadModel {
         else {
             return 0;
         };
+
         let missing = first_ends.into_iter().map(|(index, end)| {
             let history = self.history(&MirrorPartition::new(mirror, topic, index));
             end.saturating_sub(history.map_or(0, |history| history.copied_end))
@@ -272,16 +275,18 @@ impl ReadModel {
             else {
                 return;
             };
-            let news = !records.is_empty() || caught_up && !followed.caught_up;
+
+            let has_news = !records.is_empty() || (caught_up && !followed.caught_up);
             for (offset, record) in records {
                 followed.apply(offset, record.into());
             }
             if followed.shard.is_taken_over() {
                 followed.remembered = None;
             }
+
             followed.end = followed.end.max(end);
             followed.caught_up |= caught_up;
-            if !news {
+            if !has_news {
                 return;
             }
         }
@@ -332,17 +337,13 @@ impl ReadModel {
     /// The next offset to be read of a state partition.
     pub fn end(&self, partition: i32) -> i64 {
         let shards = self.read();
-        let shard_index = usize::try_from(partition).ok();
-        shard_index
-            .and_then(|shard_index| shards.get(shard_index))
-            .map_or(0, |followed| followed.end)
+        at(&shards, partition).map_or(0, |followed| followed.end)
     }
 
     fn value(&self, shard_index: impl FnOnce(i32) -> i32, key: &StateKey) -> Option<StateValue> {
         let shards = self.read();
         let index = shard_index(i32::try_from(shards.len()).ok()?);
-        let followed = shards.get(usize::try_from(index).ok()?)?;
-        followed.shown().get(key).cloned()
+        at(&shards, index)?.shown().get(key).cloned()
     }
 
     fn of_partition(
@@ -375,7 +376,7 @@ impl ReadModel {
         }
     }
 
-    /// The last round of a partition.
+    /// The last turn in which a mirror copied a partition.
     pub fn history(&self, key: &MirrorPartition) -> Option<History> {
         match self.of_partition(key, StateKey::History)? {
             StateValue::History(value) => Some(value),
@@ -395,16 +396,17 @@ impl ReadModel {
     #[doc(hidden)]
     pub fn left_topics(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
         let shards = self.read();
-        let all = shards.iter().flat_map(|followed| followed.shown().iter());
-        all.filter_map(|record| match record {
-            (StateKey::StoppedTopic { topic }, StateValue::StoppedTopic(left))
-                if left.mirror == *mirror =>
-            {
-                Some(Arc::clone(topic))
-            }
-            _ => None,
-        })
-        .collect()
+        let records = shards.iter().flat_map(|followed| followed.shown().iter());
+        records
+            .filter_map(|record| match record {
+                (StateKey::StoppedTopic { topic }, StateValue::StoppedTopic(left))
+                    if left.mirror == *mirror =>
+                {
+                    Some(Arc::clone(topic))
+                }
+                _ => None,
+            })
+            .collect()
     }
 
     /// The record of a topic.
@@ -450,10 +452,11 @@ impl ReadModel {
     /// All recorded mirrors.
     pub fn mirrors(&self) -> BTreeMap<Arc<str>, MirrorValue> {
         let shards = self.read();
-        let all = shards
+        let mirrors = shards
             .iter()
             .flat_map(|followed| followed.shown().mirrors());
-        all.map(|(mirror, value)| (Arc::clone(mirror), value.clone()))
+        mirrors
+            .map(|(mirror, value)| (Arc::clone(mirror), value.clone()))
             .collect()
     }
 
@@ -476,14 +479,14 @@ impl ReadModel {
             mirror.source_cluster_id == *cluster_id
                 && self
                     .topic(name, topic)
-                    .is_some_and(|one| one.desired != DesiredState::Stopped)
+                    .is_some_and(|record| record.desired != DesiredState::Stopped)
         });
         mirrors.into_keys().collect()
     }
 
     /// All recorded topics of a mirror.
-    pub fn topics(&self, of: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
-        self.pick_topics(of, |topic| Some(topic.clone()))
+    pub fn topics(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
+        self.pick_topics(mirror, |topic| Some(topic.clone()))
     }
 
     /// A part of each topic record that has it. A copy of all records is too slow for a job that
@@ -491,30 +494,26 @@ impl ReadModel {
     #[doc(hidden)]
     pub fn pick_topics<T>(
         &self,
-        of: &Arc<str>,
+        mirror: &Arc<str>,
         pick: Pick<TopicValue, T>,
     ) -> BTreeMap<Arc<str>, T> {
-        let shards = self.read();
-        let shard_index = i32::try_from(shards.len()).map(|count| route::of_mirror(of, count));
-        let home = shard_index
-            .ok()
-            .and_then(|shard_index| usize::try_from(shard_index).ok());
-        let topics = home
-            .and_then(|home| shards.get(home))
-            .into_iter()
-            .flat_map(|followed| followed.shown().topics_of(of));
-        topics
-            .filter_map(|(topic, value)| pick(value).map(|part| (Arc::clone(topic), part)))
-            .collect()
+        let picked = self.at_home(mirror, |shard| {
+            shard
+                .topics_of(mirror)
+                .filter_map(|(topic, record)| Some((Arc::clone(topic), pick(record)?)))
+                .collect()
+        });
+        picked.unwrap_or_default()
     }
 
     /// True if the mirror has topics, and all of them are stopped.
     #[doc(hidden)]
     pub fn are_all_stopped(&self, mirror: &Arc<str>) -> bool {
         let shards = self.read();
-        let all = shards.iter();
-        let all = all.flat_map(|followed| followed.shown().topics_of(mirror));
-        let mut stopped = all.map(|(_, topic)| topic.desired == DesiredState::Stopped);
+        let mut stopped = shards
+            .iter()
+            .flat_map(|followed| followed.shown().topics_of(mirror))
+            .map(|(_, topic)| topic.desired == DesiredState::Stopped);
         stopped.next() == Some(true) && stopped.all(|is_stopped| is_stopped)
     }
 
@@ -532,9 +531,10 @@ impl ReadModel {
         if self.topic(mirror, topic).is_some() || self.partition(&first).is_some() {
             return false;
         }
+
         let topics = self.topics(mirror);
-        let is_stopped = |known: &TopicValue| known.desired == DesiredState::Stopped;
-        let mut failed_over = topics.iter().filter(|(_, known)| known.stopped_with_all);
+        let is_stopped = |record: &TopicValue| record.desired == DesiredState::Stopped;
+        let mut failed_over = topics.iter().filter(|(_, record)| record.stopped_with_all);
         topics.values().all(is_stopped)
             && failed_over.any(|(name, _)| selects_together(name, topic))
     }
@@ -542,11 +542,11 @@ impl ReadModel {
     /// Another mirror that has the topic. Of two mirrors, the first one gets the topic; if both
     /// began together, the first name.
     pub fn rival(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
-        let ours = self.topic(mirror, topic).is_some();
+        let has_record = self.topic(mirror, topic).is_some();
         let others = self.mirrors().into_keys();
         others
             .filter(|other| other != mirror)
-            .filter(|other| !ours || other < mirror)
+            .filter(|other| !has_record || other < mirror)
             .find(|other| {
                 let theirs = self.topic(other, topic);
                 // The other mirror keeps a topic until its stop is complete.
@@ -596,44 +596,46 @@ impl ReadModel {
         if self.topic(mirror, topic).is_some() {
             return None;
         }
-        let is_it = |left: &StoppedTopicValue| {
+
+        let is_of_topic = |left: &StoppedTopicValue| {
             // An unknown id can be that of the topic: its records must not be deleted.
-            let known = left.destination_topic_id;
-            topic_id.is_none_or(|id| known.is_zero() || id == known)
+            let recorded_id = left.destination_topic_id;
+            topic_id.is_none_or(|id| recorded_id.is_zero() || id == recorded_id)
         };
-        let found = self.stopped_topics(topic).into_iter().find(is_it);
-        found.map(|left| left.mirror)
+        let record = self.stopped_topics(topic).into_iter().find(is_of_topic);
+        record.map(|left| left.mirror)
     }
 
     /// True if the mirror has this source cluster and is not being deleted.
     pub fn is_of(&self, mirror: &Arc<str>, source_cluster_id: &Arc<str>) -> bool {
-        let known = self.mirror(mirror).filter(|mirror| !mirror.deleting);
-        known.is_some_and(|mirror| mirror.source_cluster_id == *source_cluster_id)
+        let record = self.mirror(mirror).filter(|mirror| !mirror.deleting);
+        record.is_some_and(|mirror| mirror.source_cluster_id == *source_cluster_id)
     }
 
     /// The recorded ACLs of a mirror.
-    pub fn copied_acls(&self, of: &Arc<str>) -> BTreeSet<AclRule> {
+    pub fn copied_acls(&self, mirror: &Arc<str>) -> BTreeSet<AclRule> {
         let shards = self.read();
-        let all = shards
+        let rules = shards
             .iter()
-            .flat_map(|followed| followed.shown().copied_acls(of));
-        all.cloned().collect()
+            .flat_map(|followed| followed.shown().copied_acls(mirror));
+        rules.cloned().collect()
     }
 
     /// The records of a mirror about groups, while their keys fit.
     #[doc(hidden)]
     pub fn group_records(
         &self,
-        of: &Arc<str>,
+        mirror: &Arc<str>,
         // No closure: see `Pick`.
         fits: fn(&GroupKey) -> bool,
     ) -> GroupRecords {
         let shards = self.read();
-        let all = shards.iter().flat_map(|followed| {
-            let records = followed.shown().group_records(of);
+        let records = shards.iter().flat_map(|followed| {
+            let records = followed.shown().group_records(mirror);
             records.take_while(|(key, _)| fits(key))
         });
-        all.map(|(key, value)| (key.clone(), value.clone()))
+        records
+            .map(|(key, value)| (key.clone(), value.clone()))
             .collect()
     }
 
@@ -642,19 +644,19 @@ impl ReadModel {
     #[doc(hidden)]
     pub fn filled_topics(
         &self,
-        of: &Arc<str>,
+        mirror: &Arc<str>,
         (source, destination): (&Cluster, &Cluster),
     ) -> BTreeMap<Arc<str>, (TopicValue, FillStage)> {
         let shards = self.read();
         let shards = || shards.iter().map(Followed::shown);
         let mut staged: BTreeMap<&Arc<str>, Vec<(&PartitionValue, bool)>> = BTreeMap::new();
-        for (key, value) in shards().flat_map(|shard| shard.partitions_of(of)) {
+        for (key, value) in shards().flat_map(|shard| shard.partitions_of(mirror)) {
             if value.fill_stage.needs_cleaner() {
                 let is_led_at = |cluster: &Cluster| {
                     cluster
                         .leaders()
                         .partition(&key.partition)
-                        .is_none_or(|found| found.leader.is_some())
+                        .is_none_or(|partition| partition.leader.is_some())
                 };
                 let is_led = is_led_at(destination)
                     && (value.state == PartitionState::Stopping || is_led_at(source));
@@ -664,8 +666,9 @@ impl ReadModel {
                     .push((value, is_led));
             }
         }
+
         let mut filled = BTreeMap::new();
-        for (topic, record) in shards().flat_map(|shard| shard.topics_of(of)) {
+        for (topic, record) in shards().flat_map(|shard| shard.topics_of(mirror)) {
             let stage = topic_stage(record.desired, staged.remove(topic).unwrap_or_default());
             let is_stopped = record.desired == DesiredState::Stopped;
             if stage.needs_cleaner() || !is_stopped && is_recorded(&record.restored_configs) {
@@ -676,22 +679,23 @@ impl ReadModel {
     }
 
     /// Every partition of a mirror that has a state.
-    pub fn partitions_of(&self, of: &Arc<str>) -> BTreeMap<MirrorPartition, PartitionValue> {
-        self.pick_partitions(of, |value| Some(value.clone()))
+    pub fn partitions_of(&self, mirror: &Arc<str>) -> BTreeMap<MirrorPartition, PartitionValue> {
+        self.pick_partitions(mirror, |value| Some(value.clone()))
     }
 
     /// Like [`Self::pick_topics`], for the states of partitions.
     #[doc(hidden)]
     pub fn pick_partitions<T>(
         &self,
-        of: &Arc<str>,
+        mirror: &Arc<str>,
         pick: Pick<PartitionValue, T>,
     ) -> BTreeMap<MirrorPartition, T> {
         let shards = self.read();
-        let all = shards
+        let states = shards
             .iter()
-            .flat_map(|followed| followed.shown().partitions_of(of));
-        all.filter_map(|(key, value)| pick(value).map(|part| (key.clone(), part)))
+            .flat_map(|followed| followed.shown().partitions_of(mirror));
+        states
+            .filter_map(|(key, value)| pick(value).map(|part| (key.clone(), part)))
             .collect()
     }
 }

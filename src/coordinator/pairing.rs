@@ -52,7 +52,8 @@ pub struct Pairing {
     /// The copies that this process has seen with their held configs. It sets them again if they
     /// change, so they cannot be released.
     held: Mutex<BTreeSet<Arc<str>>>,
-    /// One take at a time, so that the mirror does not withdraw the claim of a running command.
+    /// Allows one `take_turns` at a time, so that the mirror does not withdraw the claim of a
+    /// running command.
     pub(super) takes: Semaphore,
 }
 
@@ -173,13 +174,14 @@ impl Pairing {
             }
         }
 
+        let described = read_held_configs(&self.destination, destination, unseen, TIMEOUT).await;
         let mut released = BTreeSet::new();
-        for (name, configs) in
-            read_held_configs(&self.destination, destination, unseen, TIMEOUT).await
-        {
+        for (name, configs) in described {
             match configs {
                 HeldConfigs::Untouched => self.set_held(name),
-                HeldConfigs::Removed => drop(released.insert(name)),
+                HeldConfigs::Removed => {
+                    released.insert(name);
+                }
                 HeldConfigs::Unknown => {}
             }
         }
@@ -195,15 +197,15 @@ impl Pairing {
         self.held().insert(topic);
     }
 
-    /// True until this process has seen that nobody has released the copy by hand. To set its
-    /// configs before would hide a release.
+    /// True until this process has seen that nobody has released the copy by hand. Setting its
+    /// configs before that would hide a release.
     pub fn may_be_released(&self, topic: &Arc<str>) -> bool {
         !self.held().contains(topic) && self.here.held_copy(&self.names.mirror, topic).is_some()
     }
 
     /// Keeps the listings of a round for [`Self::plan`].
     pub fn set_listings(&self, listings: Listings) {
-        // While the process does not reach the destination, an operator may do without it.
+        // While this process does not reach the destination, an operator may release copies.
         if listings.destination.is_none() {
             self.held().clear();
         }
@@ -308,8 +310,10 @@ impl Pairing {
 
     /// The source's state topic, if its records of the pair count.
     fn there(&self, link: Link) -> Option<&ReadModel> {
-        let counts = !matches!(link, Link::Unreadable | Link::OtherCluster);
-        self.upstream.model().filter(|_| counts)
+        if matches!(link, Link::Unreadable | Link::OtherCluster) {
+            return None;
+        }
+        self.upstream.model()
     }
 
     pub fn selects(&self, topic: &str) -> bool {
@@ -362,13 +366,14 @@ impl Pairing {
 
     /// Those of `topics` that the source has now; `None` if it does not say.
     pub async fn at_source(&self, topics: Vec<Arc<str>>) -> Option<BTreeSet<Arc<str>>> {
-        let found = timeout(TIMEOUT, self.source.refresh(Topics::Named(topics.clone()))).await;
-        let found = found.ok()?.ok()?;
+        let listing = self.source.refresh(Topics::Named(topics.clone()));
+        let metadata = timeout(TIMEOUT, listing).await.ok()?.ok()?;
+
         let exists = |name: &Arc<str>| {
-            found
+            metadata
                 .topics
                 .get(name)
-                .is_some_and(|one| one.error.is_none())
+                .is_some_and(|topic| topic.error.is_none())
         };
         Some(topics.into_iter().filter(exists).collect())
     }
@@ -389,9 +394,10 @@ impl Pairing {
     /// Finds out if the source has no state topic. A `listing` also leaves out a topic that
     /// truemirror may not see.
     pub async fn look(&self, listing: &Metadata) {
-        let is_absent = match listing.topics.contains_key(&self.names.state_topic) {
-            true => Some(false),
-            false => self.is_absent_now().await,
+        let is_absent = if listing.topics.contains_key(&self.names.state_topic) {
+            Some(false)
+        } else {
+            self.is_absent_now().await
         };
         if let Some(is_absent) = is_absent {
             self.is_absent.store(is_absent, Ordering::Relaxed);
@@ -401,8 +407,8 @@ impl Pairing {
     async fn is_absent_now(&self) -> Option<bool> {
         let name = &self.names.state_topic;
         let request = self.source.refresh(Topics::Named(vec![Arc::clone(name)]));
-        let found = timeout(TIMEOUT, request).await.ok()?.ok()?;
-        let topic = found.topics.get(name);
+        let metadata = timeout(TIMEOUT, request).await.ok()?.ok()?;
+        let topic = metadata.topics.get(name);
         Some(topic.is_none_or(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
     }
 

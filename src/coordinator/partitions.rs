@@ -21,7 +21,7 @@ use super::messages::{read_request, read_results, write_request, write_results, 
 impl Handle {
     /// Calls `act` for each partition at the coordinator of its state, with one request per
     /// coordinator. The responses keep the order.
-    async fn each<A: Send + 'static, T: Clone + Send + 'static>(
+    async fn decide_each<A: Send + 'static, T: Clone + Send + 'static>(
         &self,
         requested: Vec<(MirrorPartition, A)>,
         act: impl Fn(&mut Draft<'_>, &MirrorPartition, &A) -> T + Clone + Send + 'static,
@@ -29,28 +29,32 @@ impl Handle {
         let count = self.model.partitions();
         let mut by_shard: BTreeMap<i32, Vec<(usize, MirrorPartition, A)>> = BTreeMap::new();
         let total = requested.len();
-        for (at, (key, what)) in requested.into_iter().enumerate() {
+        for (position, (key, argument)) in requested.into_iter().enumerate() {
             let shard_index = route::of_partition(&key.mirror, &key.partition, count);
             by_shard
                 .entry(shard_index)
                 .or_default()
-                .push((at, key, what));
+                .push((position, key, argument));
         }
+
         let requests = by_shard.into_iter().map(|(shard_index, requested)| {
             let act = act.clone();
             async move {
-                let order: Vec<usize> = requested.iter().map(|(at, _, _)| *at).collect();
-                let all = move |draft: &mut Draft<'_>| {
-                    let each = requested.iter();
-                    each.map(|(_, key, what)| act(draft, key, what))
-                        .collect::<Vec<T>>()
+                let positions: Vec<usize> =
+                    requested.iter().map(|(position, ..)| *position).collect();
+                let act_on_all = move |draft: &mut Draft<'_>| -> Vec<T> {
+                    requested
+                        .iter()
+                        .map(|(_, key, argument)| act(draft, key, argument))
+                        .collect()
                 };
-                let results: Vec<Result<T, Unavailable>> =
-                    match self.submit(|_| shard_index, all).await {
-                        Ok(results) => results.into_iter().map(Ok).collect(),
-                        Err(unavailable) => order.iter().map(|_| Err(unavailable)).collect(),
-                    };
-                order.into_iter().zip(results).collect::<Vec<_>>()
+
+                let outcome = self.submit(|_| shard_index, act_on_all).await;
+                let results = match outcome {
+                    Ok(results) => results.into_iter().map(Ok).collect(),
+                    Err(unavailable) => vec![Err(unavailable); positions.len()],
+                };
+                positions.into_iter().zip(results).collect::<Vec<_>>()
             }
         });
         in_order(total, join_all(requests).await.into_iter().flatten())
@@ -75,7 +79,7 @@ impl Handle {
         writes: Vec<(MirrorPartition, PartitionWrite)>,
     ) -> Vec<WriteResponse> {
         let membership = self.membership.clone();
-        let results = self.each(writes, move |draft, key, write| {
+        let results = self.decide_each(writes, move |draft, key, write| {
             if generation.is_some_and(|theirs| theirs != membership.borrow().generation) {
                 return Err(Unavailable::OtherGeneration);
             }
@@ -87,7 +91,7 @@ impl Handle {
     /// Reads states, and offsets of the last stop, of partitions that this process coordinates.
     pub async fn read_here(&self, keys: Vec<MirrorPartition>) -> Vec<ReadResponse> {
         let requested = keys.into_iter().map(|key| (key, ())).collect();
-        self.each(requested, |draft, key, ()| {
+        self.decide_each(requested, |draft, key, ()| {
             (draft.partition(key).cloned(), draft.last_mirror(key))
         })
         .await
@@ -117,6 +121,7 @@ impl Handle {
         let results = self
             .dispatch(writes, |(key, _)| key, here, request, write_results)
             .await;
+
         for response in &results {
             self.metrics.count_state_write(match response {
                 Ok(Ok(_)) => StateWrite::Written,
@@ -151,39 +156,50 @@ impl Handle {
     {
         let total = items.len();
         let count = self.model.partitions();
-        let mut order = Vec::new();
+        let mut local_positions = Vec::new();
         let mut local = Vec::new();
         let mut remote: BTreeMap<Address, (Positions, Vec<A>)> = BTreeMap::new();
-        for (at, item) in items.into_iter().enumerate() {
+
+        for (position, item) in items.into_iter().enumerate() {
             let MirrorPartition { mirror, partition } = key(&item);
             let shard_index = route::of_partition(mirror, partition, count);
             if self.shards.borrow().contains_key(&shard_index) {
-                order.push(at);
+                local_positions.push(position);
                 local.push(item);
             } else if let Some(address) = self.elsewhere(shard_index) {
                 let (positions, items) = remote.entry(address).or_default();
-                positions.push((at, partition.clone()));
+                positions.push((position, partition.clone()));
                 items.push(item);
             }
         }
+
         let mut calls = Vec::new();
         for (address, (positions, items)) in remote {
             let request = request(&items);
             calls.push(async move {
                 let response = self.peers.call(&address, &request, PEER_TIMEOUT).await;
-                let mut found = response.map(results).inspect_err(|error| {
-                    debug!(peer = %address, error = %chain(error), "the coordinator does not answer");
-                });
-                let results = positions.into_iter().filter_map(|(at, partition)| match &mut found {
-                    Ok(found) => Some((at, found.remove(&partition)?)),
-                    // The coordinator may have done the request.
-                    Err(_) => Some((at, Err(Unavailable::Loading))),
+                let mut response = response.map(results);
+                if let Err(error) = &response {
+                    debug!(
+                        peer = %address, error = %chain(error),
+                        "the coordinator does not answer"
+                    );
+                }
+
+                let results = positions.into_iter().filter_map(|(position, partition)| {
+                    let result = match &mut response {
+                        Ok(by_partition) => by_partition.remove(&partition)?,
+                        // The coordinator may have done the request.
+                        Err(_) => Err(Unavailable::Loading),
+                    };
+                    Some((position, result))
                 });
                 results.collect::<Vec<_>>()
             });
         }
+
         let (local, remote) = futures::join!(here(local), join_all(calls));
-        let local = order.into_iter().zip(local);
+        let local = local_positions.into_iter().zip(local);
         in_order(total, local.chain(remote.into_iter().flatten()))
     }
 }
@@ -196,11 +212,11 @@ type Positions = Vec<(usize, TopicPartition)>;
 /// Puts results at their positions. A position without a result has no known coordinator.
 fn in_order<T: Clone>(
     total: usize,
-    found: impl Iterator<Item = (usize, Result<T, Unavailable>)>,
+    positioned: impl Iterator<Item = (usize, Result<T, Unavailable>)>,
 ) -> Vec<Result<T, Unavailable>> {
     let mut results = vec![Err(Unavailable::NoCoordinator); total];
-    for (at, result) in found {
-        if let Some(slot) = results.get_mut(at) {
+    for (position, result) in positioned {
+        if let Some(slot) = results.get_mut(position) {
             *slot = result;
         }
     }

@@ -66,7 +66,10 @@ impl TopicSelector {
 
     /// The selection of a topic, with the facts of a listing of all topics of the `source`.
     pub fn selection(&self, name: &str, source: &Metadata) -> TopicSelection {
-        let is_internal = source.topics.get(name).is_some_and(|one| one.is_internal);
+        let is_internal = source
+            .topics
+            .get(name)
+            .is_some_and(|topic| topic.is_internal);
         select(Candidate {
             mirror: &self.mirror,
             name,
@@ -103,9 +106,11 @@ impl TopicSelector {
         };
         let Some(states) = origins.source_states.model() else {
             // No mirror has copied into a cluster without a state topic.
-            return match source.topics.contains_key(prefix.state_topic()) {
-                true => Origin::Unknown,
-                false => Origin::Elsewhere,
+            let has_state_topic = source.topics.contains_key(prefix.state_topic());
+            return if has_state_topic {
+                Origin::Unknown
+            } else {
+                Origin::Elsewhere
             };
         };
 

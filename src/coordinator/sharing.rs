@@ -85,7 +85,7 @@ impl Sharing {
         mirrors: &[MirrorWork],
         last_leaders: &mut BTreeMap<TopicPartition, BrokerId>,
     ) {
-        let mut topics: Vec<_> = mirrors.iter().map(|m| m.topics.clone()).collect();
+        let mut topics: Vec<_> = mirrors.iter().map(|mirror| mirror.topics.clone()).collect();
         let mut leaders: Vec<_> = mirrors
             .iter()
             .map(|mirror| mirror.destination.watch())
@@ -93,6 +93,7 @@ impl Sharing {
         leaders.push(self.cluster.watch());
         let mut version = self.model.watch();
         let mut paths = self.group.paths();
+
         loop {
             let begun = Instant::now();
             let work = self.gather(mirrors, last_leaders);
@@ -107,22 +108,22 @@ impl Sharing {
                 });
             }
             let burst = (begun.elapsed() * 10).clamp(SHORTEST_BURST, LONGEST_BURST);
+
             // The records of other mirrors say which mirror has a topic.
             let is_ours = |name: &Arc<str>| mirrors.iter().any(|mirror| mirror.name == *name);
             let follows_states =
                 self.model.partitions() == 0 || !self.model.mirrors().keys().all(is_ours);
-            let news = topics
+            let of_topics = topics
                 .iter_mut()
-                .map(|topics| async { topics.changed().await.is_ok() }.boxed())
-                .chain(
-                    leaders
-                        .iter_mut()
-                        .map(|leaders| async { leaders.changed().await.is_ok() }.boxed()),
-                );
-            let news = select_all(news);
+                .map(|topics| async { topics.changed().await.is_ok() }.boxed());
+            let of_leaders = leaders
+                .iter_mut()
+                .map(|leaders| async { leaders.changed().await.is_ok() }.boxed());
+            let news = select_all(of_topics.chain(of_leaders));
+
             tokio::select! {
-                (open, _, _) = news => {
-                    if !open {
+                (is_open, _, _) = news => {
+                    if !is_open {
                         // A mirror has ended. Wait for new mirrors or the stop.
                         pending::<()>().await;
                     }
@@ -156,14 +157,22 @@ impl Sharing {
             });
             set.known.then(|| topics.collect())
         };
+
         Offer {
             state_topic: Arc::clone(&self.topic.name),
             state_partitions: self.topic.partitions,
             paths: None,
-            mirrors: (mirrors.iter())
+            mirrors: mirrors
+                .iter()
                 .map(|mirror| (Arc::clone(&mirror.name), topics(mirror)))
                 .collect(),
         }
+    }
+
+    /// The other members tell the topics of a mirror that this process has withdrawn from.
+    fn has_withdrawn_from(&self, mirror: &Arc<str>) -> bool {
+        let duty = Duty::Mirror(Arc::clone(mirror));
+        self.group.paths().borrow().withdrawn.contains(&duty)
     }
 
     /// All work, sorted; `None` until the topics of every mirror are known.
@@ -176,24 +185,18 @@ impl Sharing {
         if count == 0 {
             return None;
         }
+
         let mut work = Vec::new();
-        let state = self.cluster.leaders();
+        let state_leaders = self.cluster.leaders();
         for partition in 0..count {
-            let at = TopicPartition::of(&self.topic.name, partition);
-            let leader = state.leader(&at).map(|(broker, _)| broker);
+            let name = TopicPartition::of(&self.topic.name, partition);
+            let leader = state_leaders.leader(&name).map(|(broker, _)| broker);
             work.push((TopicPartition::new(STATE_TOPIC, partition), leader));
         }
+
         for mirror in mirrors {
             let set = Arc::clone(&mirror.topics.borrow());
-            // The other members tell the topics of a mirror that this process has withdrawn from.
-            if !set.known
-                && !self
-                    .group
-                    .paths()
-                    .borrow()
-                    .withdrawn
-                    .contains(&Duty::Mirror(Arc::clone(&mirror.name)))
-            {
+            if !set.known && !self.has_withdrawn_from(&mirror.name) {
                 return None;
             }
             let leaders = mirror.destination.leaders();
@@ -205,18 +208,20 @@ impl Sharing {
                 }
             }
         }
-        let mut known = BTreeMap::new();
+
+        let mut current_leaders = BTreeMap::new();
         let mut work: Vec<Work> = work
             .into_iter()
             .map(|(partition, leader)| {
                 let leader = leader.or_else(|| last_leaders.get(&partition).copied());
                 if let Some(leader) = leader {
-                    known.insert(partition.clone(), leader);
+                    current_leaders.insert(partition.clone(), leader);
                 }
                 Work { partition, leader }
             })
             .collect();
-        *last_leaders = known;
+        *last_leaders = current_leaders;
+
         work.sort_unstable();
         work.dedup_by(|one, other| one.partition == other.partition);
         Some(work)

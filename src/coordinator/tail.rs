@@ -13,13 +13,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::aborted::Aborted;
+use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::types::{BatchHeader, BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::backoff::Backoff;
 use truemirror_kafka::records::fetch_session::{FetchLimits, Wanted};
 use truemirror_kafka::records::fetcher::{FetchError, FetchOutcome, Fetched, Fetcher};
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::records::{Records, is_abort_marker};
+use truemirror_wire::records::{Record, Records, is_abort_marker};
 
 use super::log::{decoded, log_start};
 use super::model::ReadModel;
@@ -42,7 +43,12 @@ const RETRIES: Backoff = Backoff {
 /// The pause after a panic, since its cause is probably still there.
 pub(super) const PANIC_PAUSE: Duration = Duration::from_secs(5);
 
-type FetchDone = (BrokerId, Reader, Result<FetchOutcome, FetchError>);
+/// A finished fetch. It gives the reader back for the next fetch from its broker.
+struct FetchDone {
+    broker: BrokerId,
+    reader: Reader,
+    outcome: Result<FetchOutcome, FetchError>,
+}
 
 /// The fetches from one broker.
 #[derive(Default)]
@@ -76,7 +82,8 @@ impl Tail {
         {
             error!(
                 topic = %self.topic,
-                "the reader of the state topic panicked; it restarts in {} s, and this process sees no state changes until then",
+                "the reader of the state topic panicked; it restarts in {} s, and this process \
+                 sees no state changes until then",
                 PANIC_PAUSE.as_secs()
             );
             tokio::select! {
@@ -93,29 +100,21 @@ impl Tail {
         let mut busy = BTreeSet::new();
         let mut pending: FuturesUnordered<BoxFuture<'static, FetchDone>> = FuturesUnordered::new();
         let mut leaders = self.cluster.watch();
+
         loop {
-            for (broker, wanted) in self.wanted(&positions) {
+            for (broker, wanted) in self.partitions_by_leader(&positions) {
                 if busy.insert(broker) {
                     let reader = idle.remove(&broker).unwrap_or_default();
                     pending.push(self.fetch(broker, reader, wanted));
                 }
             }
+
             tokio::select! {
                 () = stop.cancelled() => return,
-                Some((broker, reader, outcome)) = pending.next(), if !pending.is_empty() => {
-                    busy.remove(&broker);
-                    idle.insert(broker, reader);
-                    match outcome {
-                        Ok(outcome) => {
-                            for fetched in outcome.partitions {
-                                self.take(fetched, &mut positions);
-                            }
-                        }
-                        Err(error) => {
-                            debug!(%broker, error = %chain(&error), "cannot read the state topic, retrying");
-                            self.cluster.request_refresh();
-                        }
-                    }
+                Some(done) = pending.next(), if !pending.is_empty() => {
+                    busy.remove(&done.broker);
+                    idle.insert(done.broker, done.reader);
+                    self.take_outcome(done.broker, done.outcome, &mut positions);
                 }
                 Ok(()) = leaders.changed() => {}
                 () = sleep(PAUSE), if pending.is_empty() => self.cluster.request_refresh(),
@@ -123,20 +122,43 @@ impl Tail {
         }
     }
 
-    /// The partitions to fetch from each leader.
-    fn wanted(&self, positions: &BTreeMap<i32, i64>) -> BTreeMap<BrokerId, Vec<Wanted>> {
+    fn take_outcome(
+        &self,
+        broker: BrokerId,
+        outcome: Result<FetchOutcome, FetchError>,
+        positions: &mut BTreeMap<i32, i64>,
+    ) {
+        match outcome {
+            Ok(outcome) => {
+                for fetched in outcome.partitions {
+                    self.take(fetched, positions);
+                }
+            }
+            Err(error) => {
+                debug!(%broker, error = %chain(&error), "cannot read the state topic, retrying");
+                self.cluster.request_refresh();
+            }
+        }
+    }
+
+    /// The partitions to fetch from each leader. Empty while the metadata shows another topic.
+    fn partitions_by_leader(
+        &self,
+        positions: &BTreeMap<i32, i64>,
+    ) -> BTreeMap<BrokerId, Vec<Wanted>> {
         let leaders = self.cluster.leaders();
         let topic_id = leaders.topic_id(&self.topic);
-        let mut wanted: BTreeMap<BrokerId, Vec<Wanted>> = BTreeMap::new();
-        if self.topic_id.is_some_and(|ours| ours != topic_id) {
-            return wanted;
+        let mut by_leader: BTreeMap<BrokerId, Vec<Wanted>> = BTreeMap::new();
+        if self.topic_id.is_some_and(|expected| expected != topic_id) {
+            return by_leader;
         }
+
         for (partition, position) in positions {
             let partition = TopicPartition::of(&self.topic, *partition);
             let Some((broker, current_leader_epoch)) = leaders.leader(&partition) else {
                 continue;
             };
-            wanted.entry(broker).or_default().push(Wanted {
+            by_leader.entry(broker).or_default().push(Wanted {
                 partition,
                 topic_id,
                 fetch_offset: *position,
@@ -145,7 +167,7 @@ impl Tail {
                 partition_max_bytes: PARTITION_BYTES,
             });
         }
-        wanted
+        by_leader
     }
 
     fn fetch(
@@ -166,6 +188,7 @@ impl Tail {
             max_bytes: RESPONSE_BYTES,
             read_committed: true,
         };
+
         let cluster = self.cluster.clone();
         let timeout = self.request_timeout.saturating_add(LONG_POLL);
         async move {
@@ -178,8 +201,12 @@ impl Tail {
                 timeout,
             );
             let (fetcher, mut outcome) = pending.await;
+
             let mut failed = outcome.is_err();
-            for fetched in outcome.iter_mut().flat_map(|all| &mut all.partitions) {
+            for fetched in outcome
+                .iter_mut()
+                .flat_map(|outcome| &mut outcome.partitions)
+            {
                 failed |= !fetched.error_code.is_none();
                 // This error does not contain the log start.
                 if fetched.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
@@ -187,6 +214,7 @@ impl Tail {
                     fetched.log_start_offset = start.unwrap_or(0);
                 }
             }
+
             let reader = Reader {
                 fetcher,
                 waits: waits || !failed,
@@ -200,7 +228,11 @@ impl Tail {
             if failed {
                 sleep(RETRIES.pause(reader.failures, 0.0)).await;
             }
-            (broker, reader, outcome)
+            FetchDone {
+                broker,
+                reader,
+                outcome,
+            }
         }
         .boxed()
     }
@@ -210,6 +242,7 @@ impl Tail {
         let Some(position) = positions.get_mut(&index) else {
             return;
         };
+
         match fetched.error_code {
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => {
@@ -219,11 +252,15 @@ impl Tail {
                 return;
             }
             code => {
-                debug!(partition = %fetched.partition, %code, "cannot read a state partition, retrying");
+                debug!(
+                    partition = %fetched.partition, %code,
+                    "cannot read a state partition, retrying"
+                );
                 self.cluster.request_refresh();
                 return;
             }
         }
+
         let mut records = Vec::new();
         let mut aborted = Aborted::new(fetched.aborted);
         for batch in &fetched.batches {
@@ -234,28 +271,40 @@ impl Tail {
             if header.end_offset() <= *position {
                 continue;
             }
+
             // Skip transaction markers and aborted records of other programs.
-            let content = (!control && !hidden).then(|| Records::new(batch, INFLATED_BYTES));
-            match content {
-                None => {}
-                Some(Err(error)) => {
-                    warn!(partition = %fetched.partition, %error, "cannot read a batch of the state topic, skipping it");
-                }
-                Some(Ok(content)) => {
-                    // The coordinator counts and logs it.
-                    records.extend(decoded(content.map_while(Result::ok), |offset, error| {
-                        debug!(partition = %fetched.partition, offset, %error, "ignoring an unknown state record");
-                    }));
+            if !control && !hidden {
+                match Records::new(batch, INFLATED_BYTES) {
+                    Ok(content) => records.extend(state_records(content, &fetched.partition)),
+                    Err(error) => warn!(
+                        partition = %fetched.partition, %error,
+                        "cannot read a batch of the state topic, skipping it"
+                    ),
                 }
             }
             *position = header.end_offset();
         }
+
         if let Some(fault) = fetched.fault {
-            warn!(partition = %fetched.partition, error = %chain(&fault), "damaged batch in the state topic");
+            warn!(
+                partition = %fetched.partition, error = %chain(&fault),
+                "damaged batch in the state topic"
+            );
         }
         let caught_up = *position >= fetched.high_watermark;
         if !records.is_empty() || caught_up {
             self.model.take(index, records, *position, caught_up);
         }
     }
+}
+
+/// The state records of a batch with their offsets. An unknown record gets only a DEBUG line,
+/// because the coordinator of the partition counts and logs it.
+fn state_records<E>(
+    content: impl Iterator<Item = Result<Record, E>>,
+    partition: &TopicPartition,
+) -> impl Iterator<Item = (i64, ShardRecord)> {
+    decoded(content.map_while(Result::ok), move |offset, error| {
+        debug!(%partition, offset, %error, "ignoring an unknown state record");
+    })
 }

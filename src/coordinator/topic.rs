@@ -52,12 +52,12 @@ impl TopicIds {
 
     /// True if this metadata proves that the current topic is gone. Other errors and partitions
     /// without a leader prove nothing.
-    fn lost_by(&self, found: &TopicMetadata) -> bool {
+    fn lost_by(&self, metadata: &TopicMetadata) -> bool {
         let another = |current: TopicId| {
-            let real = !current.is_zero() && !found.topic_id.is_zero();
-            real && found.topic_id != current && !self.past.contains(&found.topic_id)
+            let real = !current.is_zero() && !metadata.topic_id.is_zero();
+            real && metadata.topic_id != current && !self.past.contains(&metadata.topic_id)
         };
-        match found.error {
+        match metadata.error {
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => self.current.is_some(),
             ErrorCode::NONE => self.current.is_some_and(another),
             _ => false,
@@ -68,16 +68,17 @@ impl TopicIds {
 /// Returns when the topic is certainly gone: two metadata responses in a row, with a pause between
 /// them, must show it. So a starting broker, an election or an unreachable cluster does not count.
 pub(super) async fn until_lost(cluster: &Cluster, name: &Arc<str>, ids: &TopicIds) {
-    let is_lost = |found: Option<&TopicMetadata>| found.is_some_and(|topic| ids.lost_by(topic));
+    let is_lost = |topic: Option<&TopicMetadata>| topic.is_some_and(|topic| ids.lost_by(topic));
     let mut leaders = cluster.watch();
     loop {
-        let suspected = leaders.wait_for(|known| is_lost(known.topics.get(name)));
+        let suspected = leaders.wait_for(|metadata| is_lost(metadata.topics.get(name)));
         if suspected.await.is_err() {
             return std::future::pending().await;
         }
+
         let check = async || {
             let response = cluster.refresh(Topics::Named(vec![Arc::clone(name)])).await;
-            response.is_ok_and(|found| is_lost(found.topics.get(name)))
+            response.is_ok_and(|metadata| is_lost(metadata.topics.get(name)))
         };
         let lost = check().await;
         sleep(CHECK_PAUSE).await;
@@ -160,16 +161,12 @@ pub(super) async fn prepare(
 ) -> Result<Option<TopicId>, StateTopicError> {
     let names = Topics::Named(vec![Arc::clone(&topic.name)]);
     let metadata = cluster.refresh(names).await?;
-    let known = metadata.topics.get(&topic.name);
-    let admin = |source| StateTopicError::Admin {
-        name: Arc::clone(&topic.name),
-        source,
-    };
     let connection = cluster.controller().await?;
-    let current =
-        |known: &&TopicMetadata| known.error.is_none() && !ids.past.contains(&known.topic_id);
-    if let Some(known) = known.filter(current) {
-        let found = known.partitions.len();
+
+    let is_current =
+        |listed: &&TopicMetadata| listed.error.is_none() && !ids.past.contains(&listed.topic_id);
+    if let Some(existing) = metadata.topics.get(&topic.name).filter(is_current) {
+        let found = existing.partitions.len();
         if i32::try_from(found) != Ok(topic.partitions) {
             return Err(StateTopicError::Partitions {
                 name: Arc::clone(&topic.name),
@@ -177,6 +174,7 @@ pub(super) async fn prepare(
                 wanted: topic.partitions,
             });
         }
+
         let described = describe_configs(&connection, &[Arc::clone(&topic.name)], timeout).await?;
         // Without the right to read configs, accept the topic: its name and number of partitions
         // are right.
@@ -190,8 +188,9 @@ pub(super) async fn prepare(
                 wanted,
             });
         }
-        return Ok(Some(known.topic_id));
+        return Ok(Some(existing.topic_id));
     }
+
     for token in created_after {
         token.cancelled().await;
     }
@@ -204,14 +203,18 @@ pub(super) async fn prepare(
     match create_topic(&connection, &new, false, timeout).await {
         Ok(_) => {
             tracing::info!(
-                topic = %topic.name, partitions = topic.partitions, replication_factor = new.replication_factor,
+                topic = %topic.name, partitions = topic.partitions,
+                replication_factor = new.replication_factor,
                 "created the state topic"
             );
             Ok(None)
         }
         // Another process was faster.
         Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Ok(None),
-        Err(error) => Err(admin(error)),
+        Err(source) => Err(StateTopicError::Admin {
+            name: Arc::clone(&topic.name),
+            source,
+        }),
     }
 }
 

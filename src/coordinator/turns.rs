@@ -38,9 +38,9 @@ impl Handle {
     /// Sets or removes the pair of a mirror of this process.
     #[doc(hidden)]
     pub fn set_pairing(&self, mirror: &str, pairing: Option<Pairing>) {
-        let mut all = self.pairings.all();
-        all.remove(mirror);
-        all.extend(pairing.map(|pairing| (Arc::from(mirror), Arc::new(pairing))));
+        let mut pairings = self.pairings.all();
+        pairings.remove(mirror);
+        pairings.extend(pairing.map(|pairing| (Arc::from(mirror), Arc::new(pairing))));
     }
 
     #[doc(hidden)]
@@ -106,12 +106,9 @@ impl Handle {
                 let due = plan.topics.get(&topic).filter(|planned| {
                     is_read && (started_by == StartedBy::Operator || planned.act == Act::Claim)
                 });
-                if !draft.settle_claim(
-                    mirror,
-                    &topic,
-                    state_epoch,
-                    due.and_then(|due| due.next_turn),
-                ) {
+                let next_turn = due.and_then(|due| due.next_turn);
+                let is_started = draft.settle_claim(mirror, &topic, state_epoch, next_turn);
+                if !is_started {
                     continue;
                 }
 
@@ -132,7 +129,10 @@ impl Handle {
             started
         });
         let started = settling.await?;
-        is_read.then_some(started).ok_or(TurnError::Unread)
+        if !is_read {
+            return Err(TurnError::Unread);
+        }
+        Ok(started)
     }
 
     /// The plan by the current records of both sites, for a fence, a cut or a deletion. Only the

@@ -56,10 +56,10 @@ impl Unwritable {
         topic
             .partitions
             .iter()
-            .find_map(|(index, one)| match one.leader {
+            .find_map(|(index, partition)| match partition.leader {
                 None => Some(Self::NoLeader(*index)),
-                Some(_) if caps_minimum && one.isr.len() >= one.replicas.len() => None,
-                Some(_) => (one.isr.len() < needed).then_some(Self::FewReplicas(*index)),
+                Some(_) if caps_minimum && partition.isr.len() >= partition.replicas.len() => None,
+                Some(_) => (partition.isr.len() < needed).then_some(Self::FewReplicas(*index)),
             })
     }
 

@@ -30,11 +30,19 @@ impl ReadModel {
     pub fn fence_rules(&self, there: Option<&Self>) -> BTreeSet<AclRule> {
         let mut rules = BTreeSet::new();
         for (topic, record) in self.topics_of_all() {
-            rules.extend(record.write_fences.at_source.map(|_| rule(&topic)));
+            if record.write_fences.at_source.is_some() {
+                rules.insert(rule(&topic));
+            }
         }
+
         for (topic, record) in there.map(Self::topics_of_all).unwrap_or_default() {
             let fences = record.write_fences;
-            rules.extend(fences.denied.iter().map(|one| denial(&topic, one)));
+            rules.extend(
+                fences
+                    .denied
+                    .iter()
+                    .map(|principal| denial(&topic, principal)),
+            );
             if record.write_denied && fences.taken.is_some() {
                 rules.insert(rule(&topic));
             }

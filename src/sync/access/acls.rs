@@ -195,7 +195,7 @@ impl AclCopy {
         })
     }
 
-    /// Compares the clusters: by the rules of a pair if the mirror has one that knows its direction.
+    /// Compares the clusters, by the rules of a pair if the mirror takes turns with one.
     fn decide(
         &self,
         acls: &BySide<BTreeSet<AclRule>>,

@@ -158,7 +158,7 @@ impl GroupConfigCopy {
         Ok(true)
     }
 
-    /// Records only the `source_keys` keys of a group, and returns the claims of the other mirrors after
+    /// Records only the `source_keys` of a group, and returns the claims of the other mirrors after
     /// that. If two mirrors give up a key at the same moment, at least one of them finds it
     /// unclaimed and removes the config.
     async fn give_up_keys(
