@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use truemirror_config::Config;
 use truemirror_coordinator::Handle;
 use truemirror_domain::append::DRAIN;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::topics::desired::{Hold, TopicEntry, TopicGate, TopicSet};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::Cluster;
@@ -47,7 +47,7 @@ pub type Channels = (watch::Sender<Arc<TopicSet>>, mpsc::Receiver<Arc<str>>);
 /// A mirror's parts. Its topic `t` is held. Copies are not compared: tests that are not about it
 /// have no responses.
 pub fn parts(
-    (source, destination): (Cluster, Cluster),
+    clusters: BySide<Cluster>,
     partitions: i32,
     states: Handle,
     group: GroupHandle,
@@ -57,6 +57,7 @@ pub fn parts(
     static PARSED: LazyLock<Config> = LazyLock::new(|| Config::parse("test", CONFIG).unwrap());
     let mut config = PARSED.clone();
     config.verify.enabled = false;
+
     let entry = TopicEntry {
         partitions,
         source_topic_id: SOURCE_TOPIC_ID,
@@ -74,6 +75,7 @@ pub fn parts(
         known: true,
         ..TopicSet::default()
     };
+
     let (topics, sets) = watch::channel(Arc::new(set));
     let (hold, holds) = mpsc::channel(8);
     let parts = MirrorParts {
@@ -81,8 +83,8 @@ pub fn parts(
         config: config.mirrors.remove(0),
         memory_bytes: Arc::new((64 << 20).into()),
         request_timeout: Duration::from_secs(10),
-        source,
-        destination,
+        source: clusters.source,
+        destination: clusters.destination,
         source_contact: Arc::new(Contact::new("m", Side::Source)),
         topics: sets,
         hold,

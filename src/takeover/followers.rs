@@ -107,8 +107,8 @@ impl Port {
         logs: Arc<Logs>,
     ) -> Result<Self, TakeoverError> {
         let listener = Listener::bind(bind).await.map_err(|error| {
-            let what = format!("cannot listen on {bind} (destination.takeover.bind)");
-            TakeoverError::retriable(&what, &error)
+            let context = format!("cannot listen on {bind} (destination.takeover.bind)");
+            TakeoverError::retriable(&context, &error)
         })?;
         let mut serving = JoinSet::new();
         serving.spawn(accept(listener, admission, logs));

@@ -18,8 +18,8 @@ use super::broker::{Broker, BrokerState};
 use super::error::TakeoverError;
 use super::following::{FollowOutcome, Followed, follow};
 use super::logs::{LogKey, Logs};
-use super::part::{TakenPartition, Task};
 use super::replicas::{Election, Replicas};
+use super::taken_partition::{TakenPartition, Task};
 use super::uploads::check_replica;
 
 /// The pause between two checks at the cluster.

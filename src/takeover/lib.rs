@@ -17,11 +17,11 @@ mod following;
 mod group;
 mod load;
 mod logs;
-mod part;
 mod peer;
 mod replicas;
 mod serve;
 mod strays;
+mod taken_partition;
 mod uploads;
 
 use std::collections::BTreeMap;
@@ -53,9 +53,9 @@ use self::followers::Port;
 use self::group::{Cohort, Leadership, Outcomes};
 pub use self::load::{Chunk, Content, Load, TAKEOVER_PARTITIONS};
 use self::logs::Logs;
-use self::part::TakenPartition;
 pub use self::replicas::{Election, Replicas};
 use self::strays::{Leftovers, Strays};
+use self::taken_partition::TakenPartition;
 
 /// The number of partitions that are cut at the same time. The first partition is led alone.
 const TOGETHER: usize = 8;

@@ -13,8 +13,8 @@ use truemirror_kafka::cluster::{Metadata, Topics};
 
 use super::broker::Broker;
 use super::error::TakeoverError;
-use super::part::TakenPartition;
 use super::replicas::{Election, Holder, Replicas};
+use super::taken_partition::TakenPartition;
 
 /// The pause between two searches. Each lists all topics.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -7,7 +7,6 @@ use truemirror_domain::failback::history::{OwnRound, behind_stop, stopped_ends};
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::shard::PartitionWrite;
-use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicId;
 use truemirror_verify::PartitionHistory;
@@ -25,13 +24,7 @@ fn earlier_turns(cx: &Context) -> Earlier<'_> {
 }
 
 impl Partition {
-    pub(super) fn topic_ids(&self) -> BySide<TopicId> {
-        BySide {
-            source: self.source_topic_id,
-            destination: self.destination_topic_id,
-        }
-    }
-
+    /// The topic ids of the source and of the destination, in this order.
     pub(super) fn ids(&self) -> (TopicId, TopicId) {
         (self.source_topic_id, self.destination_topic_id)
     }

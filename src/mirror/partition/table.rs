@@ -91,7 +91,10 @@ impl Partitions {
             if let Some(old) = self.by_key.swap_remove(key) {
                 *key = self.next_key;
                 self.next_key = self.next_key.saturating_add(1);
-                let topic_ids = old.topic_ids();
+                let topic_ids = BySide {
+                    source: old.source_topic_id,
+                    destination: old.destination_topic_id,
+                };
                 let config = old.machine.config().clone();
                 let partition = Partition {
                     up_to_date: old.up_to_date,

@@ -22,6 +22,7 @@ use truemirror_coordinator::{Handle, WriteResponse};
 use truemirror_domain::append::{DRAIN, EndRead, FillResponse};
 use truemirror_domain::partition::Desired;
 use truemirror_domain::shard::PartitionWrite;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::status::PartitionStatus;
@@ -102,7 +103,7 @@ impl Harness {
         let (membership, group) = GroupHandle::alone(session_timeout);
         let metrics = Metrics::new("0").unwrap();
         let states = Handle::of_nobody(metrics.clone());
-        let clusters = (cluster(Side::Source), cluster(Side::Destination));
+        let clusters = BySide::from_fn(cluster);
         let (parts, channels) = parts(clusters, 1, states, group, metrics);
         parts.source_contact.answered();
         let mirror = Mirror::new(parts, AddedMirrorKeys::default(), Upstream::default());

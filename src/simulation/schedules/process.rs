@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use truemirror_config::AddedMirrorKeys;
 use truemirror_coordinator::{InMemory, Upstream};
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::contact::Contact;
@@ -79,10 +79,10 @@ impl Process {
             (pause, happens(), happens())
         });
         let witness = Witness::default();
-        let clusters = (
-            cluster(Side::Source, source, Arc::new(Network)),
-            cluster(Side::Destination, destination, Arc::new(witness.clone())),
-        );
+        let clusters = BySide {
+            source: cluster(Side::Source, source, Arc::new(Network)),
+            destination: cluster(Side::Destination, destination, Arc::new(witness.clone())),
+        };
         let count = 1 + i32::try_from(source.state().neighbours().count()).unwrap();
         let (mut parts, channels) = parts(clusters, count, handle, group.clone(), metrics);
         if let Some(threshold) = threshold {
