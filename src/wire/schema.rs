@@ -6,7 +6,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicId, Uuid};
+use truemirror_domain::topics::prefix::TopicPrefix;
+use truemirror_domain::types::{
+    BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicId, TopicPartition, Uuid,
+};
 
 use super::bounded::{DecodeError, Reader, Writer};
 use super::error_code::ErrorCode;
@@ -89,6 +92,62 @@ pub trait Request: Message {
     /// response header v1).
     fn flexible(version: i16) -> bool {
         version >= Self::FIRST_FLEXIBLE
+    }
+
+    // The following methods have bodies only so that a request of another crate needs none. For the
+    // requests of this crate, `wire_api!` replaces them with the methods of `Translation`.
+
+    /// A clone for the source, with the names of the originals. `None` if no name has to change.
+    #[doc(hidden)]
+    fn without_prefix(&self, _prefix: &TopicPrefix) -> Option<Self> {
+        None
+    }
+
+    /// Gives a response of the source the names of the copies.
+    #[doc(hidden)]
+    fn add_prefix(_response: &mut Self::Response, _prefix: &TopicPrefix) {}
+
+    /// True if the response tells where logs start.
+    #[doc(hidden)]
+    fn asks_for_log_starts(&self) -> bool {
+        false
+    }
+
+    /// Raises each log start in the response to the first offset of the partition's copy.
+    #[doc(hidden)]
+    fn raise_log_starts(
+        _response: &mut Self::Response,
+        _first_offset: &dyn Fn(&TopicPartition) -> i64,
+    ) {
+    }
+}
+
+/// How a request and its response change on a connection to a source. The code of a mirror knows a
+/// topic by the name of its copy, and the source knows it by the name of the original.
+///
+/// `wire_api!` implements [`Request`] by calls of this trait. So a request that has no statement in
+/// `topic_names` does not compile.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no statement about its topic names",
+    note = "translate the names in topic_names.rs, or add the request to a list there"
+)]
+pub(crate) trait Translation: Request {
+    /// The body of [`Request::without_prefix`].
+    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self>;
+
+    /// The body of [`Request::add_prefix`].
+    fn prepend_prefix(response: &mut Self::Response, prefix: &TopicPrefix);
+
+    /// The body of [`Request::asks_for_log_starts`].
+    fn is_for_log_starts(&self) -> bool {
+        false
+    }
+
+    /// The body of [`Request::raise_log_starts`].
+    fn move_log_starts(
+        _response: &mut Self::Response,
+        _first_offset: &dyn Fn(&TopicPartition) -> i64,
+    ) {
     }
 }
 
@@ -401,6 +460,7 @@ macro_rules! wire_struct {
 }
 
 /// Declares the pair of messages of one API. `throttled` if the response has a `throttle_time_ms`.
+/// The request also needs a statement about its topic names in `topic_names`.
 macro_rules! wire_api {
     (
         $name:literal key $key:literal, versions $min:literal..=$max:literal, flexible from $flexible:literal:
@@ -415,6 +475,31 @@ macro_rules! wire_api {
             const API_KEY: i16 = $key;
             const NAME: &'static str = $name;
             type Response = $response;
+
+            fn without_prefix(
+                &self,
+                prefix: &truemirror_domain::topics::prefix::TopicPrefix,
+            ) -> Option<Self> {
+                $crate::schema::Translation::strip_prefix(self, prefix)
+            }
+
+            fn add_prefix(
+                response: &mut $response,
+                prefix: &truemirror_domain::topics::prefix::TopicPrefix,
+            ) {
+                <Self as $crate::schema::Translation>::prepend_prefix(response, prefix);
+            }
+
+            fn asks_for_log_starts(&self) -> bool {
+                $crate::schema::Translation::is_for_log_starts(self)
+            }
+
+            fn raise_log_starts(
+                response: &mut $response,
+                first_offset: &dyn Fn(&truemirror_domain::types::TopicPartition) -> i64,
+            ) {
+                <Self as $crate::schema::Translation>::move_log_starts(response, first_offset);
+            }
         }
 
         impl $crate::schema::Message for $response {

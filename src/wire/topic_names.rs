@@ -1,110 +1,609 @@
-//! Finds the names of topics in the messages that a source gets and sends. Must not know why names
-//! change.
+//! States for each request where it and its response have names of topics, or why they need no
+//! translation. Must not know why names change.
 
-use std::any::Any;
 use std::sync::Arc;
 
-use kafka_protocol::messages::{
-    CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeAclsResponse,
-    DescribeConfigsRequest, DescribeConfigsResponse, DescribeShareGroupOffsetsResponse,
-    DescribeTransactionsResponse, MetadataRequest, MetadataResponse, OffsetFetchResponse,
-};
+use kafka_protocol::messages as admin;
 use kafka_protocol::protocol::StrBytes;
 use truemirror_domain::access::acls::PatternType;
 use truemirror_domain::topics::prefix::TopicPrefix;
+use truemirror_domain::types::TopicPartition;
 
 use crate::api::admin::text;
 use crate::api::fetch::{FetchRequest, FetchResponse};
 use crate::api::leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
-use crate::api::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+use crate::api::list_offsets::{EARLIEST, ListOffsetsRequest, ListOffsetsResponse};
 use crate::api::producers::{DescribeProducersRequest, DescribeProducersResponse};
+use crate::api::{
+    api_versions, broker_lifecycle, delete_records, groups, list_offsets, produce, producers,
+    replicas, sasl, txn_markers,
+};
+use crate::mirror_rpc;
+use crate::schema::{Request, Translation};
 
 /// The resource type of topics, in ACLs and in configs.
 const TOPIC: i8 = 2;
 
-/// A field with the name of a topic.
-trait Name {
-    fn change(&mut self, new: &dyn Fn(&str) -> Arc<str>);
+/// States that these requests and their responses pass a connection unchanged.
+macro_rules! untranslated {
+    ($($request:ty,)+) => {$(
+        impl Translation for $request {
+            fn strip_prefix(&self, _: &TopicPrefix) -> Option<Self> {
+                None
+            }
+
+            fn prepend_prefix(_: &mut <Self as Request>::Response, _: &TopicPrefix) {}
+        }
+    )+};
 }
 
+// Neither these requests nor their responses have a field for the name of a topic.
+untranslated! {
+    admin::AlterClientQuotasRequest,
+    admin::DescribeClientQuotasRequest,
+    admin::DescribeClusterRequest,
+    admin::DescribeUserScramCredentialsRequest,
+    admin::ListGroupsRequest,
+    admin::ListTransactionsRequest,
+    api_versions::ApiVersionsRequest,
+    broker_lifecycle::BrokerHeartbeatRequest,
+    broker_lifecycle::BrokerRegistrationRequest,
+    broker_lifecycle::UnregisterBrokerRequest,
+    groups::FindCoordinatorRequest,
+    groups::HeartbeatRequest,
+    groups::LeaveGroupRequest,
+    producers::InitProducerIdRequest,
+    sasl::SaslAuthenticateRequest,
+    sasl::SaslHandshakeRequest,
+}
+
+// These requests go to a source, but not for its topics. ListConfigResources asks only for groups.
+// The topics in the assignments of DescribeGroups are read only at a destination.
+untranslated! {
+    admin::DescribeGroupsRequest,
+    admin::ListConfigResourcesRequest,
+}
+
+// These requests never go to a source with a prefix. They are for the destination, or for the
+// source of a drill, which drops the prefix of its mirror.
+untranslated! {
+    admin::AlterShareGroupOffsetsRequest,
+    admin::ConsumerGroupDescribeRequest,
+    admin::CreatePartitionsRequest,
+    admin::CreateTopicsRequest,
+    admin::DeleteTopicsRequest,
+    admin::DescribeTopicPartitionsRequest,
+    admin::IncrementalAlterConfigsRequest,
+    admin::OffsetCommitRequest,
+    admin::OffsetDeleteRequest,
+    delete_records::DeleteRecordsRequest,
+    groups::JoinGroupRequest,
+    groups::SyncGroupRequest,
+    list_offsets::ListReplicaOffsetsRequest,
+    list_offsets::ListTieredOffsetsRequest,
+    produce::ProduceRequest,
+    replicas::AlterPartitionReassignmentsRequest,
+    replicas::ElectLeadersRequest,
+    replicas::ListPartitionReassignmentsRequest,
+    txn_markers::WriteTxnMarkersRequest,
+}
+
+// These requests go to a process of truemirror, never to a broker.
+untranslated! {
+    mirror_rpc::DeleteClusterMirrorRequest,
+    mirror_rpc::DescribeClusterMirrorsRequest,
+    mirror_rpc::DescribeReadinessRequest,
+    mirror_rpc::ListClusterMirrorsRequest,
+    mirror_rpc::PauseMirrorTopicsRequest,
+    mirror_rpc::ReadMirrorStatesRequest,
+    mirror_rpc::RecoverMirrorTopicsRequest,
+    mirror_rpc::ResumeMirrorTopicsRequest,
+    mirror_rpc::StartMirrorTopicsRequest,
+    mirror_rpc::StopMirrorTopicsRequest,
+    mirror_rpc::WriteMirrorStatesRequest,
+}
+
+/// A field with the name of a topic.
+trait Name {
+    fn rename_to_original(&mut self, prefix: &TopicPrefix);
+    fn rename_to_copy(&mut self, prefix: &TopicPrefix);
+}
+
+// In a Fetch by topic ids the names are empty, and they stay so without an allocation.
 impl Name for Arc<str> {
-    fn change(&mut self, new: &dyn Fn(&str) -> Arc<str>) {
-        // A Fetch by topic ids has no names.
+    fn rename_to_original(&mut self, prefix: &TopicPrefix) {
         if !self.is_empty() {
-            *self = new(self);
+            *self = prefix.at_source(self).into();
+        }
+    }
+
+    fn rename_to_copy(&mut self, prefix: &TopicPrefix) {
+        if !self.is_empty() {
+            *self = prefix.copy(self);
         }
     }
 }
 
 impl Name for StrBytes {
-    fn change(&mut self, new: &dyn Fn(&str) -> Arc<str>) {
-        *self = text(&new(self));
+    fn rename_to_original(&mut self, prefix: &TopicPrefix) {
+        *self = text(prefix.at_source(self));
+    }
+
+    fn rename_to_copy(&mut self, prefix: &TopicPrefix) {
+        *self = text(&prefix.copy(self));
     }
 }
 
-/// The request with the names of the originals; `None` if it has no names. Requests for committed
-/// offsets ask for all topics.
-pub fn without_prefix(request: &dyn Any, prefix: &TopicPrefix) -> Option<Box<dyn Any>> {
-    let new = |name: &str| prefix.at_source(name).into();
-    macro_rules! requests {
-        ($($message:ident: $kind:ty => $($names:expr),+;)+) => {$(
-            if let Some(mut $message) = request.downcast_ref::<$kind>().cloned() {
-                $($names.for_each(|name| name.change(&new));)+
-                return Some(Box::new($message));
-            }
-        )+};
-    }
-    requests! {
-        it: FetchRequest => it.topics.iter_mut().map(|one| &mut one.topic), it.forgotten_topics_data.iter_mut().map(|one| &mut one.topic);
-        it: ListOffsetsRequest => it.topics.iter_mut().map(|one| &mut one.name);
-        it: OffsetForLeaderEpochRequest => it.topics.iter_mut().map(|one| &mut one.topic);
-        it: DescribeProducersRequest => it.topics.iter_mut().map(|one| &mut one.name);
-        it: MetadataRequest => it.topics.iter_mut().flatten().flat_map(|one| &mut one.name).map(|name| &mut name.0);
-        it: DescribeConfigsRequest => it.resources.iter_mut().filter(|one| one.resource_type == TOPIC).map(|one| &mut one.resource_name);
-        it: CreateAclsRequest => it.creations.iter_mut().filter(|one| one.resource_type == TOPIC).map(|one| &mut one.resource_name);
-        it: DescribeAclsRequest => it.resource_name_filter.iter_mut().filter(|_| it.resource_type_filter == TOPIC);
-        it: DeleteAclsRequest =>
-            it.filters.iter_mut().filter(|one| one.resource_type_filter == TOPIC).flat_map(|one| &mut one.resource_name_filter);
-    }
-    None
-}
-
-/// Gives a response the names of the copies.
-pub fn add_prefix(response: &mut dyn Any, prefix: &TopicPrefix) {
-    let new = |name: &str| prefix.copy(name);
-    macro_rules! responses {
-        ($($message:ident: $kind:ty => $($names:expr),+;)+) => {$(
-            if let Some($message) = response.downcast_mut::<$kind>() {
-                $($names.for_each(|name| name.change(&new));)+
-            }
-        )+};
-    }
-    responses! {
-        it: FetchResponse => it.responses.iter_mut().map(|one| &mut one.topic);
-        it: ListOffsetsResponse => it.topics.iter_mut().map(|one| &mut one.name);
-        it: OffsetForLeaderEpochResponse => it.topics.iter_mut().map(|one| &mut one.topic);
-        it: DescribeProducersResponse => it.topics.iter_mut().map(|one| &mut one.name);
-        it: MetadataResponse => it.topics.iter_mut().flat_map(|one| &mut one.name).map(|name| &mut name.0);
-        it: DescribeConfigsResponse => it.results.iter_mut().filter(|one| one.resource_type == TOPIC).map(|one| &mut one.resource_name);
-        it: DescribeTransactionsResponse => it.transaction_states.iter_mut().flat_map(|one| &mut one.topics).map(|one| &mut one.topic.0);
-        it: DescribeShareGroupOffsetsResponse => it.groups.iter_mut().flat_map(|one| &mut one.topics).map(|one| &mut one.topic_name.0);
-        it: OffsetFetchResponse =>
-            it.topics.iter_mut().map(|one| &mut one.name.0),
-            it.groups.iter_mut().flat_map(|one| &mut one.topics).map(|one| &mut one.name.0);
-    }
-    let acls = response
-        .downcast_mut::<DescribeAclsResponse>()
-        .into_iter()
-        .flat_map(|it| &mut it.resources);
-    for one in acls.filter(|one| one.resource_type == TOPIC) {
-        // A right on all topics of the source is no right on the destination's own topics.
-        match one.resource_name.as_str() == "*" && one.pattern_type == PatternType::Literal.number()
-        {
-            true => {
-                (one.resource_name, one.pattern_type) =
-                    (text(prefix.text()), PatternType::Prefixed.number())
-            }
-            false => one.resource_name.change(&new),
+impl Translation for FetchRequest {
+    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+        let mut request = self.clone();
+        for fetched in &mut request.topics {
+            fetched.topic.rename_to_original(prefix);
         }
+        for forgotten in &mut request.forgotten_topics_data {
+            forgotten.topic.rename_to_original(prefix);
+        }
+        Some(request)
+    }
+
+    fn prepend_prefix(response: &mut FetchResponse, prefix: &TopicPrefix) {
+        for fetched in &mut response.responses {
+            fetched.topic.rename_to_copy(prefix);
+        }
+    }
+}
+
+impl Translation for ListOffsetsRequest {
+    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+        let mut request = self.clone();
+        for topic in &mut request.topics {
+            topic.name.rename_to_original(prefix);
+        }
+        Some(request)
+    }
+
+    fn prepend_prefix(response: &mut ListOffsetsResponse, prefix: &TopicPrefix) {
+        for topic in &mut response.topics {
+            topic.name.rename_to_copy(prefix);
+        }
+    }
+
+    /// The first partition speaks for all: truemirror never mixes log starts with other questions.
+    fn is_for_log_starts(&self) -> bool {
+        let first_partition = self
+            .topics
+            .first()
+            .and_then(|topic| topic.partitions.first());
+        first_partition.is_some_and(|partition| partition.timestamp == EARLIEST)
+    }
+
+    fn move_log_starts(
+        response: &mut ListOffsetsResponse,
+        first_offset: &dyn Fn(&TopicPartition) -> i64,
+    ) {
+        for topic in &mut response.topics {
+            for listed in &mut topic.partitions {
+                // A negative offset means that the broker has given none.
+                if listed.offset >= 0 {
+                    let partition = TopicPartition::of(&topic.name, listed.partition_index);
+                    listed.offset = listed.offset.max(first_offset(&partition));
+                }
+            }
+        }
+    }
+}
+
+impl Translation for OffsetForLeaderEpochRequest {
+    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+        let mut request = self.clone();
+        for requested in &mut request.topics {
+            requested.topic.rename_to_original(prefix);
+        }
+        Some(request)
+    }
+
+    fn prepend_prefix(response: &mut OffsetForLeaderEpochResponse, prefix: &TopicPrefix) {
+        for result in &mut response.topics {
+            result.topic.rename_to_copy(prefix);
+        }
+    }
+}
+
+impl Translation for DescribeProducersRequest {
+    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+        let mut request = self.clone();
+        for topic in &mut request.topics {
+            topic.name.rename_to_original(prefix);
+        }
+        Some(request)
+    }
+
+    fn prepend_prefix(response: &mut DescribeProducersResponse, prefix: &TopicPrefix) {
+        for topic in &mut response.topics {
+            topic.name.rename_to_copy(prefix);
+        }
+    }
+}
+
+impl Translation for admin::MetadataRequest {
+    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+        let mut request = self.clone();
+        let topics = request.topics.iter_mut().flatten();
+        for name in topics.flat_map(|topic| &mut topic.name) {
+            name.0.rename_to_original(prefix);
+        }
+        Some(request)
+    }
+
+    fn prepend_prefix(response: &mut admin::MetadataResponse, prefix: &TopicPrefix) {
+        for name in response.topics.iter_mut().flat_map(|topic| &mut topic.name) {
+            name.0.rename_to_copy(prefix);
+        }
+    }
+}
+
+impl Translation for admin::DescribeConfigsRequest {
+    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+        let mut request = self.clone();
+        for resource in &mut request.resources {
+            if resource.resource_type == TOPIC {
+                resource.resource_name.rename_to_original(prefix);
+            }
+        }
+        Some(request)
+    }
+
+    fn prepend_prefix(response: &mut admin::DescribeConfigsResponse, prefix: &TopicPrefix) {
+        for result in &mut response.results {
+            if result.resource_type == TOPIC {
+                result.resource_name.rename_to_copy(prefix);
+            }
+        }
+    }
+}
+
+impl Translation for admin::DescribeAclsRequest {
+    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+        let mut request = self.clone();
+        if request.resource_type_filter == TOPIC
+            && let Some(name) = &mut request.resource_name_filter
+        {
+            name.rename_to_original(prefix);
+        }
+        Some(request)
+    }
+
+    fn prepend_prefix(response: &mut admin::DescribeAclsResponse, prefix: &TopicPrefix) {
+        for resource in &mut response.resources {
+            if resource.resource_type != TOPIC {
+                continue;
+            }
+
+            let is_for_all_topics = resource.resource_name.as_str() == "*"
+                && resource.pattern_type == PatternType::Literal.number();
+            if is_for_all_topics {
+                // A right on all topics of the source is no right on the destination's own topics.
+                resource.resource_name = text(prefix.text());
+                resource.pattern_type = PatternType::Prefixed.number();
+            } else {
+                resource.resource_name.rename_to_copy(prefix);
+            }
+        }
+    }
+}
+
+impl Translation for admin::CreateAclsRequest {
+    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+        let mut request = self.clone();
+        for creation in &mut request.creations {
+            if creation.resource_type == TOPIC {
+                creation.resource_name.rename_to_original(prefix);
+            }
+        }
+        Some(request)
+    }
+
+    /// The response has no names.
+    fn prepend_prefix(_: &mut admin::CreateAclsResponse, _: &TopicPrefix) {}
+}
+
+impl Translation for admin::DeleteAclsRequest {
+    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+        let mut request = self.clone();
+        for filter in &mut request.filters {
+            if filter.resource_type_filter == TOPIC
+                && let Some(name) = &mut filter.resource_name_filter
+            {
+                name.rename_to_original(prefix);
+            }
+        }
+        Some(request)
+    }
+
+    /// The response lists the deleted ACLs, but truemirror does not read their names.
+    fn prepend_prefix(_: &mut admin::DeleteAclsResponse, _: &TopicPrefix) {}
+}
+
+impl Translation for admin::OffsetFetchRequest {
+    /// truemirror always asks for all topics of a group.
+    fn strip_prefix(&self, _: &TopicPrefix) -> Option<Self> {
+        None
+    }
+
+    fn prepend_prefix(response: &mut admin::OffsetFetchResponse, prefix: &TopicPrefix) {
+        // Version 7 answers for one group, and later versions answer for a list of groups.
+        for topic in &mut response.topics {
+            topic.name.0.rename_to_copy(prefix);
+        }
+        let groups = response.groups.iter_mut();
+        for topic in groups.flat_map(|group| &mut group.topics) {
+            topic.name.0.rename_to_copy(prefix);
+        }
+    }
+}
+
+impl Translation for admin::DescribeShareGroupOffsetsRequest {
+    /// truemirror always asks for all topics of a group.
+    fn strip_prefix(&self, _: &TopicPrefix) -> Option<Self> {
+        None
+    }
+
+    fn prepend_prefix(
+        response: &mut admin::DescribeShareGroupOffsetsResponse,
+        prefix: &TopicPrefix,
+    ) {
+        let groups = response.groups.iter_mut();
+        for topic in groups.flat_map(|group| &mut group.topics) {
+            topic.topic_name.0.rename_to_copy(prefix);
+        }
+    }
+}
+
+impl Translation for admin::DescribeTransactionsRequest {
+    /// The request has only transactional ids.
+    fn strip_prefix(&self, _: &TopicPrefix) -> Option<Self> {
+        None
+    }
+
+    fn prepend_prefix(response: &mut admin::DescribeTransactionsResponse, prefix: &TopicPrefix) {
+        let transactions = response.transaction_states.iter_mut();
+        for added in transactions.flat_map(|transaction| &mut transaction.topics) {
+            added.topic.0.rename_to_copy(prefix);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fmt::Debug;
+
+    use kafka_protocol::messages::*;
+
+    use super::{PatternType, Request, TOPIC, TopicPrefix, text};
+    use crate::api::{fetch, leader_epoch, list_offsets, producers};
+
+    const ORIGINAL: &str = "orders";
+    const COPY: &str = "east.orders";
+    const GROUP: i8 = 3;
+
+    fn prefix() -> TopicPrefix {
+        TopicPrefix::new("east.", "__mirror_state", None)
+    }
+
+    /// A message with these fields, and defaults in the others.
+    macro_rules! with {
+        ($kind:ty, $($field:ident = $value:expr),*) => {{
+            let mut message = <$kind>::default();
+            $(message.$field = $value;)*
+            message
+        }};
+    }
+
+    fn request_gets_original<R: Request + PartialEq + Debug>(naming: impl Fn(&str) -> R) {
+        assert_ne!(naming(COPY), naming(ORIGINAL));
+        assert_eq!(
+            naming(COPY).without_prefix(&prefix()),
+            Some(naming(ORIGINAL))
+        );
+    }
+
+    fn response_gets_copy<R: Request<Response: PartialEq + Debug>>(
+        naming: impl Fn(&str) -> R::Response,
+    ) {
+        let mut response = naming(ORIGINAL);
+        R::add_prefix(&mut response, &prefix());
+        assert_ne!(response, naming(ORIGINAL));
+        assert_eq!(response, naming(COPY));
+    }
+
+    // The groups in these tables have names like topics, and must keep them.
+    #[test]
+    fn each_request_gets_the_names_of_the_originals() {
+        request_gets_original(|name| {
+            let by_name = with!(fetch::FetchTopic, topic = name.into());
+            let by_id = fetch::FetchTopic::default();
+            let forgotten = with!(fetch::ForgottenTopic, topic = name.into());
+            with!(
+                fetch::FetchRequest,
+                topics = vec![by_name, by_id],
+                forgotten_topics_data = vec![forgotten]
+            )
+        });
+        request_gets_original(|name| {
+            let topic = with!(list_offsets::ListOffsetsTopic, name = name.into());
+            with!(list_offsets::ListOffsetsRequest, topics = vec![topic])
+        });
+        request_gets_original(|name| {
+            let topic = with!(leader_epoch::OffsetForLeaderTopic, topic = name.into());
+            with!(
+                leader_epoch::OffsetForLeaderEpochRequest,
+                topics = vec![topic]
+            )
+        });
+        request_gets_original(|name| {
+            let topic = with!(producers::TopicRequest, name = name.into());
+            with!(producers::DescribeProducersRequest, topics = vec![topic])
+        });
+        request_gets_original(|name| {
+            let topic = metadata_request::MetadataRequestTopic::default();
+            MetadataRequest::default().with_topics(Some(vec![topic.with_name(Some(text(name)))]))
+        });
+        request_gets_original(|name| {
+            let resource = |kind, name| {
+                describe_configs_request::DescribeConfigsResource::default()
+                    .with_resource_type(kind)
+                    .with_resource_name(text(name))
+            };
+            DescribeConfigsRequest::default()
+                .with_resources(vec![resource(TOPIC, name), resource(GROUP, COPY)])
+        });
+        request_gets_original(|name| {
+            let creation = |kind, name| {
+                create_acls_request::AclCreation::default()
+                    .with_resource_type(kind)
+                    .with_resource_name(text(name))
+            };
+            CreateAclsRequest::default()
+                .with_creations(vec![creation(TOPIC, name), creation(GROUP, COPY)])
+        });
+        request_gets_original(|name| {
+            let filter = |kind, name| {
+                delete_acls_request::DeleteAclsFilter::default()
+                    .with_resource_type_filter(kind)
+                    .with_resource_name_filter(Some(text(name)))
+            };
+            DeleteAclsRequest::default()
+                .with_filters(vec![filter(TOPIC, name), filter(GROUP, COPY)])
+        });
+
+        let describe_acls = |kind, name: &str| {
+            DescribeAclsRequest::default()
+                .with_resource_type_filter(kind)
+                .with_resource_name_filter(Some(text(name)))
+        };
+        request_gets_original(|name| describe_acls(TOPIC, name));
+        let of_group = describe_acls(GROUP, COPY);
+        assert_eq!(of_group.without_prefix(&prefix()), Some(of_group));
+    }
+
+    #[test]
+    fn each_response_gets_the_names_of_the_copies() {
+        response_gets_copy::<fetch::FetchRequest>(|name| {
+            let by_name = with!(fetch::FetchableTopicResponse, topic = name.into());
+            let by_id = fetch::FetchableTopicResponse::default();
+            with!(fetch::FetchResponse, responses = vec![by_name, by_id])
+        });
+        response_gets_copy::<list_offsets::ListOffsetsRequest>(|name| {
+            let topic = with!(list_offsets::ListOffsetsTopicResponse, name = name.into());
+            with!(list_offsets::ListOffsetsResponse, topics = vec![topic])
+        });
+        response_gets_copy::<leader_epoch::OffsetForLeaderEpochRequest>(|name| {
+            let topic = with!(
+                leader_epoch::OffsetForLeaderTopicResult,
+                topic = name.into()
+            );
+            with!(
+                leader_epoch::OffsetForLeaderEpochResponse,
+                topics = vec![topic]
+            )
+        });
+        response_gets_copy::<producers::DescribeProducersRequest>(|name| {
+            let topic = with!(producers::TopicResponse, name = name.into());
+            with!(producers::DescribeProducersResponse, topics = vec![topic])
+        });
+        response_gets_copy::<MetadataRequest>(|name| {
+            let topic = metadata_response::MetadataResponseTopic::default();
+            MetadataResponse::default().with_topics(vec![topic.with_name(Some(text(name)))])
+        });
+        response_gets_copy::<DescribeConfigsRequest>(|name| {
+            let result = |kind, name| {
+                describe_configs_response::DescribeConfigsResult::default()
+                    .with_resource_type(kind)
+                    .with_resource_name(text(name))
+            };
+            DescribeConfigsResponse::default()
+                .with_results(vec![result(TOPIC, name), result(GROUP, ORIGINAL)])
+        });
+        response_gets_copy::<DescribeAclsRequest>(|name| {
+            DescribeAclsResponse::default().with_resources(vec![
+                acl_resource(TOPIC, name, PatternType::Literal),
+                acl_resource(TOPIC, name, PatternType::Prefixed),
+                acl_resource(GROUP, ORIGINAL, PatternType::Literal),
+            ])
+        });
+        response_gets_copy::<DescribeTransactionsRequest>(|name| {
+            use describe_transactions_response::{TopicData, TransactionState};
+            let topic = TopicData::default().with_topic(text(name));
+            let transaction = TransactionState::default().with_topics(vec![topic]);
+            DescribeTransactionsResponse::default().with_transaction_states(vec![transaction])
+        });
+        response_gets_copy::<DescribeShareGroupOffsetsRequest>(|name| {
+            use describe_share_group_offsets_response::{
+                DescribeShareGroupOffsetsResponseGroup as Group,
+                DescribeShareGroupOffsetsResponseTopic as Topic,
+            };
+            let topic = Topic::default().with_topic_name(text(name));
+            let group = Group::default().with_topics(vec![topic]);
+            DescribeShareGroupOffsetsResponse::default().with_groups(vec![group])
+        });
+        response_gets_copy::<OffsetFetchRequest>(|name| {
+            use offset_fetch_response::{
+                OffsetFetchResponseGroup, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+            };
+            let topic = OffsetFetchResponseTopic::default().with_name(text(name));
+            let topic_of_group = OffsetFetchResponseTopics::default().with_name(text(name));
+            let group = OffsetFetchResponseGroup::default().with_topics(vec![topic_of_group]);
+            OffsetFetchResponse::default()
+                .with_topics(vec![topic])
+                .with_groups(vec![group])
+        });
+    }
+
+    fn acl_resource(
+        kind: i8,
+        name: &str,
+        pattern: PatternType,
+    ) -> describe_acls_response::DescribeAclsResource {
+        describe_acls_response::DescribeAclsResource::default()
+            .with_resource_type(kind)
+            .with_resource_name(text(name))
+            .with_pattern_type(pattern.number())
+    }
+
+    #[test]
+    fn a_right_on_all_topics_becomes_a_right_on_the_prefix() {
+        let on_all_groups = acl_resource(GROUP, "*", PatternType::Literal);
+        let on_all_topics = acl_resource(TOPIC, "*", PatternType::Literal);
+        let mut response = DescribeAclsResponse::default()
+            .with_resources(vec![on_all_topics, on_all_groups.clone()]);
+
+        DescribeAclsRequest::add_prefix(&mut response, &prefix());
+
+        let on_prefix = acl_resource(TOPIC, "east.", PatternType::Prefixed);
+        assert_eq!(response.resources, [on_prefix, on_all_groups]);
+    }
+
+    #[test]
+    fn only_log_starts_that_the_broker_gave_are_raised() {
+        use list_offsets::{
+            EARLIEST, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest,
+            ListOffsetsResponse, ListOffsetsTopic, ListOffsetsTopicResponse,
+        };
+
+        for (timestamp, is_for_starts) in [(EARLIEST, true), (-1, false), (1_000, false)] {
+            let partition = with!(ListOffsetsPartition, timestamp = timestamp);
+            let topic = with!(ListOffsetsTopic, partitions = vec![partition]);
+            let request = with!(ListOffsetsRequest, topics = vec![topic]);
+            assert_eq!(request.asks_for_log_starts(), is_for_starts);
+        }
+
+        let response = |offsets: [i64; 3]| {
+            let listed = offsets.map(|offset| with!(ListOffsetsPartitionResponse, offset = offset));
+            let topic = with!(ListOffsetsTopicResponse, partitions = listed.to_vec());
+            with!(ListOffsetsResponse, topics = vec![topic])
+        };
+        let mut starts = response([-1, 3, 70]);
+        ListOffsetsRequest::raise_log_starts(&mut starts, &|_| 50);
+        assert_eq!(starts, response([-1, 50, 70]));
     }
 }

@@ -32,7 +32,7 @@ use truemirror_wire::schema::{Message, Request};
 pub use crate::network::driver::Throttling;
 use crate::network::driver::{Held, Shared, Waiter, run};
 pub use crate::network::errors::{LostReason, RequestError, UnsupportedVersion};
-use crate::network::view::{Change, View};
+use crate::network::view::{ResponseChange, View};
 
 /// The settings of a connection.
 #[derive(Clone, Debug)]
@@ -74,7 +74,7 @@ const LOGIN_FRAME_BYTES: usize = 256 * 1024;
 /// The response to a queued request, as a future. Dropping it does not take the request back.
 #[must_use = "the answer says whether the request succeeded"]
 pub struct Pending<R: Request> {
-    change: Option<Change>,
+    change: Option<ResponseChange>,
     outcome: Outcome<R::Response>,
     /// Keeps the connection open until the response arrives.
     _connection: Arc<Handle>,
@@ -107,8 +107,9 @@ impl<R: Request> Future for Pending<R> {
                 .map(|sent| sent.unwrap_or_else(stopped)),
             Err(error) => Poll::Ready(Err(error.clone())),
         };
+
         if let (Poll::Ready(Ok(response)), Some(change)) = (&mut polled, &self.change) {
-            change.apply(response);
+            change.apply::<R>(response);
         }
         polled
     }
@@ -172,6 +173,7 @@ impl Connection {
             options,
             peer,
         });
+
         let sent_at = Instant::now();
         let versions = negotiate(&handle, timeout).await?;
         Ok(Self {
@@ -190,16 +192,19 @@ impl Connection {
         let min = *R::VERSIONS.start();
         let max = *R::VERSIONS.end();
         let broker = self.versions.get(&R::API_KEY).copied();
-        broker
-            .map(|(broker_min, broker_max)| (broker_min.max(min), broker_max.min(max)))
-            .filter(|(lowest, highest)| lowest <= highest)
-            .map(|(_, highest)| highest)
-            .ok_or(UnsupportedVersion {
-                api: R::NAME,
-                min,
-                max,
-                broker,
-            })
+
+        if let Some((broker_min, broker_max)) = broker {
+            let highest = broker_max.min(max);
+            if broker_min.max(min) <= highest {
+                return Ok(highest);
+            }
+        }
+        Err(UnsupportedVersion {
+            api: R::NAME,
+            min,
+            max,
+            broker,
+        })
     }
 
     /// True if the broker supports this version of `R` or a later version, whether truemirror does
@@ -242,6 +247,7 @@ impl Connection {
         } else {
             LAST_FOR_CONSUMERS
         };
+
         // `max_bytes` counts only the records, and a backlog uses all of it. If the fields around
         // them did not fit, the whole frame would be copied for its last bytes. No more than the
         // announced length is reserved.
@@ -258,11 +264,9 @@ impl Connection {
         timeout: Duration,
         expected_bytes: usize,
     ) -> Pending<R> {
-        let renamed = self.view.request(request);
-        let request: &R = renamed
-            .as_ref()
-            .and_then(|renamed| renamed.downcast_ref())
-            .unwrap_or(request);
+        let translated = self.view.translate(request);
+        let request = translated.as_ref().unwrap_or(request);
+
         let outcome = self
             .version_of::<R>()
             .map_err(RequestError::from)
@@ -272,8 +276,9 @@ impl Connection {
                 self.handle
                     .enqueue(purpose, request, version, timeout, expected_bytes, decode)
             });
+
         Pending {
-            change: self.view.change(request),
+            change: self.view.response_change(request),
             ..self.handle.pending(outcome)
         }
     }
@@ -328,13 +333,13 @@ impl Connection {
     /// Queues a Produce. The record batches go to the socket without a copy.
     pub fn enqueue_produce(
         &self,
-        frame: &ProduceRequest,
+        request: &ProduceRequest,
         timeout: Duration,
     ) -> Pending<ProduceRequest> {
-        if frame.acks == 0 {
+        if request.acks == 0 {
             return self.handle.pending(Err(RequestError::NoAnswerAsked));
         }
-        self.enqueue(frame, timeout)
+        self.enqueue(request, timeout)
     }
 
     /// Queues `request` and waits for its response.
@@ -376,9 +381,9 @@ impl Connection {
     pub(crate) fn waited(&self) -> Duration {
         let state = self.handle.shared.state();
         let oldest = state.waiters.front();
-        oldest.map_or(Duration::ZERO, |one| {
-            one.after
-                .saturating_sub(one.deadline.saturating_duration_since(Instant::now()))
+        oldest.map_or(Duration::ZERO, |waiter| {
+            let time_left = waiter.deadline.saturating_duration_since(Instant::now());
+            waiter.after.saturating_sub(time_left)
         })
     }
 
@@ -456,6 +461,7 @@ impl Drop for HoldGuard {
                 state.waiters.push_back(waiter);
             }
         }
+
         drop(state);
         handle.shared.deadlines_changed.notify_one();
     }
@@ -490,6 +496,7 @@ impl Handle {
         let unencodable = |source| RequestError::Encode { api, source };
         let encoded = RequestFrame::encode(request, version, &self.options.client_id);
         let frame = encoded.map_err(unencodable)?;
+
         let (sender, receiver) = oneshot::channel();
         let complete = Box::new(
             move |shared: &Shared, outcome: Result<Bytes, RequestError>| {
@@ -517,9 +524,11 @@ impl Handle {
         if in_flight >= self.options.max_in_flight && purpose == Purpose::Usual {
             return Err(full);
         }
+
         let correlation_id = state.next_correlation_id;
         let frame = frame.number(correlation_id).map_err(unencodable)?;
         state.next_correlation_id = correlation_id.checked_add(1).unwrap_or(0);
+
         let now = Instant::now();
         let starts = state.throttled_until.map_or(now, |until| until.max(now));
         let deadline = starts + timeout;
@@ -536,22 +545,25 @@ impl Handle {
             },
             complete,
         };
+
         if purpose == Purpose::Usual
             && let Some(held) = &mut state.held
         {
             held.push_back(Held { frame, waiter });
             return Ok(receiver);
         }
+
         if self.frames.try_send(frame).is_err() {
             return Err(full);
         }
-        let earliest = state
+
+        let has_earliest_deadline = state
             .waiters
             .iter()
             .all(|waiter| deadline < waiter.deadline);
         state.waiters.push_back(waiter);
         drop(state);
-        if earliest {
+        if has_earliest_deadline {
             self.shared.deadlines_changed.notify_one();
         }
         Ok(receiver)
@@ -573,6 +585,7 @@ async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, 
     let min = *ApiVersionsRequest::VERSIONS.start();
     let max = *ApiVersionsRequest::VERSIONS.end();
     let mut version = max;
+
     loop {
         let expected_bytes = handle.options.expected_bytes;
         let outcome = handle.enqueue(
@@ -583,17 +596,18 @@ async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, 
             expected_bytes,
             read_versions,
         );
-        let outcome = handle.pending::<ApiVersionsRequest>(outcome).await?;
-        if outcome.error_code.is_none() {
+        let response = handle.pending::<ApiVersionsRequest>(outcome).await?;
+        if response.error_code.is_none() {
             let range = |api: &ApiVersion| (api.api_key, (api.min_version, api.max_version));
-            return Ok(outcome.api_keys.iter().map(range).collect());
+            return Ok(response.api_keys.iter().map(range).collect());
         }
-        let named = outcome
+
+        let named = response
             .api_keys
             .iter()
             .find(|api| api.api_key == ApiVersionsRequest::API_KEY)
             .map_or(min, |api| api.max_version.clamp(min, max));
-        if outcome.error_code != ErrorCode::UNSUPPORTED_VERSION || named >= version {
+        if response.error_code != ErrorCode::UNSUPPORTED_VERSION || named >= version {
             return Err(RequestError::UnsupportedVersion(UnsupportedVersion {
                 api: ApiVersionsRequest::NAME,
                 min,
@@ -601,26 +615,27 @@ async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, 
                 broker: None,
             }));
         }
+
         debug!(
             asked = version,
             named, "broker does not know our version of ApiVersions"
         );
-        // The version falls in every round, so the loop ends.
+        // The version falls with every try, so the loop ends.
         version = named;
     }
 }
 
 /// Reads a response to ApiVersions. A response with error 35 is always in version 0, and old
 /// brokers leave out the list in it.
-fn read_versions(version: i16, r: &mut Reader) -> Result<ApiVersionsResponse, DecodeError> {
-    let mut code = r.clone();
-    if code.i16() != Ok(ErrorCode::UNSUPPORTED_VERSION.0) {
-        return decode_response::<ApiVersionsRequest>(version, r);
+fn read_versions(version: i16, reader: &mut Reader) -> Result<ApiVersionsResponse, DecodeError> {
+    let error_code = reader.clone().i16();
+    if error_code != Ok(ErrorCode::UNSUPPORTED_VERSION.0) {
+        return decode_response::<ApiVersionsRequest>(version, reader);
     }
-    Ok(
-        decode_response::<ApiVersionsRequest>(0, r).unwrap_or_else(|_| ApiVersionsResponse {
-            error_code: ErrorCode::UNSUPPORTED_VERSION,
-            ..Default::default()
-        }),
-    )
+
+    let without_list = |_| ApiVersionsResponse {
+        error_code: ErrorCode::UNSUPPORTED_VERSION,
+        ..Default::default()
+    };
+    Ok(decode_response::<ApiVersionsRequest>(0, reader).unwrap_or_else(without_list))
 }

@@ -2,18 +2,13 @@
 //! where its copy starts. So no other code knows two names, or the records in front of a late
 //! start. Must not send requests.
 
-use std::any::Any;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::TopicPartition;
-use truemirror_wire::api::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
-use truemirror_wire::topic_names::{add_prefix, without_prefix};
-
-/// The timestamp that asks for the start of a log.
-pub(crate) const EARLIEST: i64 = -2;
+use truemirror_wire::schema::Request;
 
 type FirstOffsets = Box<dyn Fn(&TopicPartition) -> i64 + Send + Sync>;
 
@@ -48,49 +43,45 @@ impl View {
         self.first_offsets.get_or_init(|| first_offsets);
     }
 
-    /// The request for the broker, if it differs from `request`.
-    pub(crate) fn request(&self, request: &dyn Any) -> Option<Box<dyn Any>> {
+    /// The request for the broker, if it differs from `request`. Without a prefix there is no
+    /// clone.
+    pub(crate) fn translate<R: Request>(&self, request: &R) -> Option<R> {
         if self.prefix.is_empty() {
-            None
-        } else {
-            without_prefix(request, &self.prefix)
+            return None;
         }
+        request.without_prefix(&self.prefix)
     }
 
-    /// The change that the response to `request` needs.
-    pub(crate) fn change(self: &Arc<Self>, request: &dyn Any) -> Option<Change> {
-        let first = request
-            .downcast_ref::<ListOffsetsRequest>()
-            .and_then(|it| it.topics.first()?.partitions.first());
-        let has_starts = first.is_some_and(|one| one.timestamp == EARLIEST);
-        (has_starts || !self.prefix.is_empty()).then(|| Change {
+    /// The change that the response to `request` needs, if any.
+    pub(crate) fn response_change(
+        self: &Arc<Self>,
+        request: &impl Request,
+    ) -> Option<ResponseChange> {
+        let has_log_starts = request.asks_for_log_starts();
+        (has_log_starts || !self.prefix.is_empty()).then(|| ResponseChange {
             view: Arc::clone(self),
-            has_starts,
+            has_log_starts,
         })
     }
 }
 
-pub(crate) struct Change {
+/// What a view does to the response of a request in flight.
+pub(crate) struct ResponseChange {
     view: Arc<View>,
-    has_starts: bool,
+    has_log_starts: bool,
 }
 
-impl Change {
-    pub(crate) fn apply(&self, response: &mut dyn Any) {
+impl ResponseChange {
+    pub(crate) fn apply<R: Request>(&self, response: &mut R::Response) {
         if !self.view.prefix.is_empty() {
-            add_prefix(response, &self.view.prefix);
+            R::add_prefix(response, &self.view.prefix);
         }
-        if let Some(first_offset) = self.view.first_offsets.get().filter(|_| self.has_starts)
-            && let Some(response) = response.downcast_mut::<ListOffsetsResponse>()
+
+        // The names change first, because the first offsets belong to the names of the copies.
+        if self.has_log_starts
+            && let Some(first_offset) = self.view.first_offsets.get()
         {
-            for topic in &mut response.topics {
-                for one in topic.partitions.iter_mut().filter(|one| one.offset >= 0) {
-                    one.offset = one.offset.max(first_offset(&TopicPartition::of(
-                        &topic.name,
-                        one.partition_index,
-                    )));
-                }
-            }
+            R::raise_log_starts(response, first_offset);
         }
     }
 }

@@ -16,13 +16,12 @@ use truemirror_wire::api::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
 use truemirror_wire::api::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    EARLIEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use truemirror_wire::api::producers::{DescribeProducersRequest, ProducerState, TopicRequest};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::network::connection::{Connection, RequestError};
-use crate::network::view::EARLIEST;
 
 /// The offset of a log to request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

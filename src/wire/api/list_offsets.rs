@@ -8,6 +8,9 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch};
 use crate::error_code::ErrorCode;
 use crate::schema::{wire_api, wire_struct};
 
+/// The timestamp that asks for the start of a log.
+pub const EARLIEST: i64 = -2;
+
 wire_api! {
     "ListOffsets" key 2, versions 6..=6, flexible from 6:
     ListOffsetsRequest => ListOffsetsResponse throttled
