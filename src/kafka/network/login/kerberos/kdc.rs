@@ -22,27 +22,26 @@ pub(super) fn configured(realm: &str) -> Vec<String> {
         .collect()
 }
 
+/// The KDCs of `realm` in the text of a `krb5.conf`.
 fn listed(text: &str, realm: &str) -> Vec<String> {
-    let mut open = Vec::new();
-    let mut found = Vec::new();
-    for line in text
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.starts_with(['#', ';']))
-    {
-        match line
-            .split_once('=')
-            .map(|(key, value)| (key.trim(), value.trim()))
-        {
-            Some((name, "{")) => open.push(name),
-            Some(("kdc", address)) if open == [realm] => {
-                found.push(address.trim_start_matches("tcp/").to_owned())
+    let mut open_blocks = Vec::new();
+    let mut kdcs = Vec::new();
+
+    let lines = text.lines().map(str::trim);
+    for line in lines.filter(|line| !line.starts_with(['#', ';'])) {
+        let setting = line.split_once('=');
+        match setting.map(|(key, value)| (key.trim(), value.trim())) {
+            Some((name, "{")) => open_blocks.push(name),
+            Some(("kdc", address)) if open_blocks == [realm] => {
+                kdcs.push(address.trim_start_matches("tcp/").to_owned());
             }
-            None if line.starts_with('}') => open.truncate(open.len().saturating_sub(1)),
+            None if line.starts_with('}') => {
+                open_blocks.pop();
+            }
             _ => {}
         }
     }
-    found
+    kdcs
 }
 
 /// The response of the first KDC that gives one within `limit`.
@@ -55,10 +54,8 @@ pub(super) async fn ask(
                        KRB5_CONFIG or kerberos_kdcs"
         .to_owned();
     for kdc in kdcs {
-        match timeout(limit, exchange(kdc, message))
-            .await
-            .unwrap_or_else(|late| Err(late.into()))
-        {
+        let outcome = timeout(limit, exchange(kdc, message)).await;
+        match outcome.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(response) => return Ok(response),
             Err(error) => failure = format!("the KDC {kdc} does not respond over TCP: {error}"),
         }
@@ -67,21 +64,21 @@ pub(super) async fn ask(
 }
 
 async fn exchange(kdc: &str, message: &[u8]) -> io::Result<Vec<u8>> {
-    let port = if kdc.contains(':') && !kdc.ends_with(']') {
-        ""
-    } else {
-        ":88"
-    };
+    let has_port = kdc.contains(':') && !kdc.ends_with(']');
+    let port = if has_port { "" } else { ":88" };
     let mut stream = TcpStream::connect(format!("{kdc}{port}")).await?;
+
     let length = u32::try_from(message.len()).map_err(io::Error::other)?;
     stream
         .write_all(&[&length.to_be_bytes(), message].concat())
         .await?;
+
     let length = stream.read_u32().await?;
-    let mut response = Vec::new();
     if !usize::try_from(length).is_ok_and(|length| length <= LARGEST_BYTES) {
         return Err(io::Error::other("it is no KDC"));
     }
+
+    let mut response = Vec::new();
     stream
         .take(length.into())
         .read_to_end(&mut response)

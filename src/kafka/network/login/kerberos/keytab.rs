@@ -13,22 +13,25 @@ struct Entry {
     key: Option<Key>,
 }
 
-fn counted<'b>(bytes: &mut &'b [u8]) -> Option<&'b [u8]> {
+fn read_counted<'b>(bytes: &mut &'b [u8]) -> Option<&'b [u8]> {
     let length = bytes.try_get_u16().ok()?;
     bytes.split_off(..usize::from(length))
 }
 
-fn entry(mut bytes: &[u8]) -> Option<Entry> {
+fn read_entry(mut bytes: &[u8]) -> Option<Entry> {
     let count = bytes.try_get_u16().ok()?;
-    let mut text = || counted(&mut bytes).map(String::from_utf8_lossy);
+    let mut text = || read_counted(&mut bytes).map(String::from_utf8_lossy);
     let realm = text()?;
     let parts = (0..count).map(|_| text()).collect::<Option<Vec<_>>>()?;
+
     // The type of the name, and a time.
     bytes.split_off(..8)?;
     let short_version = bytes.try_get_u8().ok()?;
     let kind = bytes.try_get_u16().ok()?;
-    let key = Key::new(kind.try_into().unwrap_or(0), counted(&mut bytes)?);
+    let key = Key::new(kind.try_into().unwrap_or(0), read_counted(&mut bytes)?);
+    // The short version has only 8 bits, so a version of 32 bits may follow.
     let version = bytes.try_get_u32().unwrap_or(0).max(short_version.into());
+
     Some(Entry {
         principal: format!("{}@{realm}", parts.join("/")),
         version,
@@ -36,48 +39,41 @@ fn entry(mut bytes: &[u8]) -> Option<Entry> {
     })
 }
 
-fn entries(bytes: &[u8]) -> Option<Vec<Entry>> {
+fn read_entries(bytes: &[u8]) -> Option<Vec<Entry>> {
     let mut rest = bytes.strip_prefix(&[5, 2])?;
-    let mut all = Vec::new();
+    let mut entries = Vec::new();
     while let Ok(size) = rest.try_get_i32() {
         let bytes = rest.split_off(..usize::try_from(size.unsigned_abs()).ok()?)?;
         // A negative size marks a removed entry.
         if size > 0 {
-            all.push(entry(bytes)?);
+            entries.push(read_entry(bytes)?);
         }
     }
-    Some(all)
+    Some(entries)
 }
 
 /// The principal with its realm, and its newest and strongest key. The error continues a sentence
 /// about the file.
 pub(super) fn key_of(bytes: &[u8], principal: &str) -> Result<(String, Key), String> {
-    let is_wanted = |one: &Entry| {
-        one.principal == principal
-            || one
-                .principal
-                .rsplit_once('@')
-                .is_some_and(|(name, _)| name == principal)
+    let is_of_principal = |entry: &Entry| {
+        let name_and_realm = entry.principal.rsplit_once('@');
+        entry.principal == principal || name_and_realm.is_some_and(|(name, _)| name == principal)
     };
-    let (own, others): (Vec<_>, Vec<_>) = entries(bytes)
-        .ok_or("is no keytab")?
-        .into_iter()
-        .partition(is_wanted);
-    let Some(newest) = own
-        .into_iter()
-        .max_by_key(|one| (one.version, one.key.as_ref().map(Key::kind)))
-    else {
-        let names = BTreeSet::from_iter(others.into_iter().map(|one| one.principal));
+    let entries = read_entries(bytes).ok_or("is no keytab")?;
+    let (own, others): (Vec<_>, Vec<_>) = entries.into_iter().partition(is_of_principal);
+
+    let rank = |entry: &Entry| (entry.version, entry.key.as_ref().map(Key::kind));
+    let Some(newest) = own.into_iter().max_by_key(rank) else {
+        let names = BTreeSet::from_iter(others.into_iter().map(|entry| entry.principal));
         return Err(format!(
             "has no key of this name and realm, only of {names:?}"
         ));
     };
-    Ok((
-        newest.principal,
-        newest
-            .key
-            .ok_or("needs a key of the type aes256-cts-hmac-sha1-96 or aes128-cts-hmac-sha1-96")?,
-    ))
+
+    let key = newest
+        .key
+        .ok_or("needs a key of the type aes256-cts-hmac-sha1-96 or aes128-cts-hmac-sha1-96")?;
+    Ok((newest.principal, key))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! The messages of Kerberos (RFC 4120) and of its SASL mechanism (RFC 4121, RFC 4752). The crate
-//! picky-krb has their encoding and all cryptography. Must not send a message.
+//! picky-krb has their encoding and all cryptography. Must not send a message or read a clock.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,30 +14,65 @@ use picky_krb::constants::key_usages as usage;
 use picky_krb::constants::types::{AP_REQ_MSG_TYPE, AS_REQ_MSG_TYPE, TGS_REQ_MSG_TYPE};
 use picky_krb::crypto::CipherSuite;
 use picky_krb::data_types::{
-    Authenticator, AuthenticatorInner, Checksum, EncryptedData, EncryptionKey, KerberosTime,
-    PaData, PaEncTsEnc, PrincipalName, Realm, {self},
+    self, Authenticator, AuthenticatorInner, Checksum, EncryptedData, EncryptionKey, KerberosTime,
+    PaData, PaEncTsEnc, PrincipalName, Realm,
 };
 use picky_krb::gss_api::{ApplicationTag0, KrbMessage, WrapToken};
 use picky_krb::messages::{
-    ApReq, ApReqInner, AsRep, AsReq, EncAsRepPart, EncTgsRepPart, KdcRep, KdcReq, KdcReqBody,
-    KrbError, TgsRep, TgsReq,
+    ApReq, ApReqInner, AsRep, AsReq, EncAsRepPart, EncKdcRepPart, EncTgsRepPart, KdcRep, KdcReq,
+    KdcReqBody, KrbError, TgsRep, TgsReq,
 };
 use serde::Serialize;
 use time::OffsetDateTime;
 use zeroize::Zeroizing;
 
+const PROTOCOL_VERSION: u8 = 5;
 const AES_128: u8 = 17;
 const AES_256: u8 = 18;
 const PA_TGS_REQ: u8 = 1;
 const PA_ENC_TIMESTAMP: u8 = 2;
-/// The KDC shortens it to its own limit.
+const NT_PRINCIPAL: u8 = 1;
+const KERBEROS_OID: &str = "1.2.840.113554.1.2.2";
+/// The type of the checksum field that carries the flags of GSS-API (RFC 4121, 4.1.1).
+const GSS_CHECKSUM: u32 = 0x8003;
+/// The lifetime that is requested. The KDC shortens it to its own limit.
 const LIFETIME: Duration = Duration::from_secs(86_400);
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) enum MessageError {
-    /// The error code of the KDC.
+    /// The error code of the KDC (RFC 4120, 7.5.9).
     Refused(u32),
     Invalid(String),
+}
+
+impl MessageError {
+    /// The cause and the remedy, for a request for a ticket of `service`.
+    pub(super) fn explain(self, service: &str) -> String {
+        let code = match self {
+            Self::Refused(code) => code,
+            Self::Invalid(why) => return why,
+        };
+        match code {
+            6 | 68 => {
+                "the KDC does not know this principal: check its name and its realm".to_owned()
+            }
+            7 => format!(
+                "the KDC does not know {service}: check the service name, and use the broker's \
+                 full host name"
+            ),
+            14 => {
+                "the KDC has no AES key with SHA-1 for this principal or for the brokers".to_owned()
+            }
+            18 | 23 => "the KDC has locked this principal, or its key has expired".to_owned(),
+            24 | 25 | 31 => {
+                "the KDC has another key than the keytab: export the keytab again".to_owned()
+            }
+            11 | 32 | 33 | 37 => {
+                "the clocks of this host and of the KDC differ too much: set both".to_owned()
+            }
+            _ => format!("the KDC responds with error {code} of RFC 4120"),
+        }
+    }
 }
 
 impl<E: std::error::Error> From<E> for MessageError {
@@ -52,14 +87,11 @@ fn invalid(why: &str) -> MessageError {
     MessageError::Invalid(why.to_owned())
 }
 
+/// DER wants the shortest form of a number: no leading zero bytes, but at least one byte.
 fn integer<T: From<IntegerAsn1>>(number: impl Into<u32>) -> T {
-    let bytes = number
-        .into()
-        .to_be_bytes()
-        .into_iter()
-        .enumerate()
-        .skip_while(|(place, byte)| *byte == 0 && *place < 3);
-    IntegerAsn1::from_bytes_be_unsigned(bytes.map(|(_, byte)| byte).collect()).into()
+    let [high @ .., lowest] = number.into().to_be_bytes();
+    let significant = high.into_iter().skip_while(|byte| *byte == 0);
+    IntegerAsn1::from_bytes_be_unsigned(significant.chain([lowest]).collect()).into()
 }
 
 fn present<V, T: From<V>>(value: V) -> Optional<Option<T>> {
@@ -72,7 +104,7 @@ fn text(text: &str) -> Result<Realm> {
 
 fn principal(name: &str) -> Result<PrincipalName> {
     Ok(PrincipalName {
-        name_type: integer(1_u8),
+        name_type: integer(NT_PRINCIPAL),
         name_string: Asn1SequenceOf(name.split('/').map(text).collect::<Result<_>>()?).into(),
     })
 }
@@ -113,10 +145,8 @@ impl Key {
     }
 
     fn encrypt(&self, usage: i32, value: &impl Serialize) -> Result<EncryptedData> {
-        let cipher =
-            self.suite
-                .cipher()
-                .encrypt(&self.bytes, usage, &Zeroizing::new(to_vec(value)?))?;
+        let plain = Zeroizing::new(to_vec(value)?);
+        let cipher = self.suite.cipher().encrypt(&self.bytes, usage, &plain)?;
         Ok(EncryptedData {
             etype: integer(self.kind()),
             kvno: Optional(None),
@@ -124,13 +154,23 @@ impl Key {
         })
     }
 
+    fn decrypt(&self, usage: i32, cipher: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
+        let plain = self.suite.cipher().decrypt(&self.bytes, usage, cipher)?;
+        Ok(Zeroizing::new(plain))
+    }
+
     fn checksum(&self, usage: i32, bytes: &[u8]) -> Result<Vec<u8>> {
-        Ok(self
-            .suite
-            .cipher()
-            .checksum_type()
-            .hasher()
-            .checksum(&self.bytes, usage, bytes)?)
+        let hasher = self.suite.cipher().checksum_type().hasher();
+        Ok(hasher.checksum(&self.bytes, usage, bytes)?)
+    }
+
+    /// The checksum of a wrap token, which covers the payload and the header (RFC 4121, 4.2.4).
+    fn sign_token(&self, usage: i32, payload: &[u8], flags: u8, sequence: u64) -> Result<Vec<u8>> {
+        let token = WrapToken {
+            flags,
+            ..WrapToken::with_seq_number(sequence)
+        };
+        self.checksum(usage, &[payload, &token.header()].concat())
     }
 
     /// Checks that the broker's offer of security layers has this key, and returns the choice of no
@@ -138,59 +178,61 @@ impl Key {
     pub(super) fn answer_offer(&self, offer: &[u8]) -> Result<Vec<u8>> {
         const NO_LAYER: [u8; 4] = [1, 0, 0, 0];
         const SENT_BY_ACCEPTOR: u8 = 1;
-        let signed = |usage, payload: &[u8], flags, number| {
-            self.checksum(
-                usage,
-                &[
-                    payload,
-                    &WrapToken {
-                        flags,
-                        ..WrapToken::with_seq_number(number)
-                    }
-                    .header(),
-                ]
-                .concat(),
-            )
-        };
-        let WrapToken {
-            rrc,
-            seq_num,
-            checksum: mut body,
-            ..
-        } = WrapToken::decode(offer)?;
-        let rotation = usize::from(rrc).checked_rem(body.len()).unwrap_or(0);
+
+        // picky-krb puts everything behind the header into `checksum`. The sender may have rotated
+        // these bytes to the right by `rrc` places.
+        let token = WrapToken::decode(offer)?;
+        let mut body = token.checksum;
+        let rotation = usize::from(token.rrc).checked_rem(body.len()).unwrap_or(0);
         body.rotate_left(rotation);
         let (layers, checksum) = body.split_at_checked(NO_LAYER.len()).unwrap_or_default();
-        // The key serves one comparison only, so its duration tells nothing.
-        if checksum != signed(usage::ACCEPTOR_SEAL, layers, SENT_BY_ACCEPTOR, seq_num)? {
+
+        // The key serves only this comparison, so its duration tells an attacker nothing.
+        let expected = self.sign_token(
+            usage::ACCEPTOR_SEAL,
+            layers,
+            SENT_BY_ACCEPTOR,
+            token.seq_num,
+        )?;
+        if checksum != expected {
             return Err(invalid(
                 "the broker does not prove that it has the key of the service",
             ));
         }
-        let own = signed(usage::INITIATOR_SEAL, &NO_LAYER, 0, 0)?;
-        let header = WrapToken {
+
+        let signature = self.sign_token(usage::INITIATOR_SEAL, &NO_LAYER, 0, 0)?;
+        let answer = WrapToken {
             flags: 0,
-            ec: own.len().try_into()?,
+            ec: signature.len().try_into()?,
             ..WrapToken::with_seq_number(0)
-        }
-        .header();
-        Ok([header.as_slice(), &NO_LAYER, &own].concat())
+        };
+        Ok([answer.header().as_slice(), &NO_LAYER, &signature].concat())
     }
 }
 
 #[derive(Clone)]
 pub(super) struct Ticket {
-    client: (PrincipalName, Realm),
+    client_name: PrincipalName,
+    client_realm: Realm,
+    /// The ticket as the KDC has encrypted it for the service.
     sealed: data_types::Ticket,
-    key: Key,
+    session_key: Key,
     pub(super) lifetime: Duration,
 }
 
+fn checksum_field(kind: u32, bytes: Vec<u8>) -> Checksum {
+    Checksum {
+        cksumtype: integer(kind),
+        checksum: OctetStringAsn1(bytes).into(),
+    }
+}
+
 impl Ticket {
-    fn shown(
+    /// The ticket with the proof that we have its session key (AP-REQ).
+    fn with_authenticator(
         &self,
         usage: i32,
-        (kind, checksum): (u32, Vec<u8>),
+        checksum: Checksum,
         subkey: Option<&Key>,
         now: SystemTime,
     ) -> Result<ApReq> {
@@ -202,47 +244,51 @@ impl Ticket {
             .into()
         });
         let authenticator = Authenticator::from(AuthenticatorInner {
-            authenticator_vno: integer(5_u8),
-            crealm: self.client.1.clone().into(),
-            cname: self.client.0.clone().into(),
-            cksum: present(Checksum {
-                cksumtype: integer(kind),
-                checksum: OctetStringAsn1(checksum).into(),
-            }),
+            authenticator_vno: integer(PROTOCOL_VERSION),
+            crealm: self.client_realm.clone().into(),
+            cname: self.client_name.clone().into(),
+            cksum: present(checksum),
             cusec: micros(now).into(),
             ctime: seconds(now).into(),
             subkey: Optional(subkey),
             seq_number: Optional(Some(integer(0_u8))),
             authorization_data: Optional(None),
         });
+
         Ok(ApReq::from(ApReqInner {
-            pvno: integer(5_u8),
+            pvno: integer(PROTOCOL_VERSION),
             msg_type: integer(AP_REQ_MSG_TYPE),
             ap_options: no_flags().into(),
             ticket: self.sealed.clone().into(),
-            authenticator: self.key.encrypt(usage, &authenticator)?.into(),
+            authenticator: self.session_key.encrypt(usage, &authenticator)?.into(),
         }))
     }
 
-    /// The first message to a broker, and the key of this one login.
-    pub(super) fn first_message(&self, now: SystemTime) -> Result<(Vec<u8>, Key)> {
+    /// A key for one login, of the type of the session key.
+    pub(super) fn new_login_key(&self, fill_randomly: impl FnOnce(&mut [u8])) -> Key {
+        let mut key = self.session_key.clone();
+        fill_randomly(key.bytes.as_mut_slice());
+        key
+    }
+
+    /// The first message to a broker. It tells the broker the key of this login.
+    pub(super) fn first_message(&self, login_key: &Key, now: SystemTime) -> Result<Vec<u8>> {
         // No channel bindings, and the flags for integrity and confidentiality (RFC 4121, 4.1.1).
-        let checksum = (
-            0x8003,
-            [[16, 0, 0, 0].as_slice(), &[0; 16], &[0x30, 0, 0, 0]].concat(),
-        );
-        let mut key = self.key.clone();
-        rand::fill(key.bytes.as_mut_slice());
+        let gss_fields = [[16, 0, 0, 0].as_slice(), &[0; 16], &[0x30, 0, 0, 0]].concat();
+        let checksum = checksum_field(GSS_CHECKSUM, gss_fields);
+
+        let oid = KERBEROS_OID.try_into().map_err(|_| invalid("no OID"))?;
         let message = KrbMessage {
-            krb5_oid: ObjectIdentifierAsn1(
-                "1.2.840.113554.1.2.2"
-                    .try_into()
-                    .map_err(|_| invalid("no OID"))?,
-            ),
+            krb5_oid: ObjectIdentifierAsn1(oid),
             krb5_token_id: [1, 0],
-            krb_msg: self.shown(usage::AP_REQ_AUTHENTICATOR, checksum, Some(&key), now)?,
+            krb_msg: self.with_authenticator(
+                usage::AP_REQ_AUTHENTICATOR,
+                checksum,
+                Some(login_key),
+                now,
+            )?,
         };
-        Ok((to_vec(&ApplicationTag0(message))?, key))
+        Ok(to_vec(&ApplicationTag0(message))?)
     }
 }
 
@@ -250,17 +296,25 @@ impl Ticket {
 pub(super) struct TicketRequest {
     pub(super) bytes: Vec<u8>,
     body: KdcReqBody,
-    /// The key of the response, with its usage.
-    key: (Key, i32),
+    reply_key: Key,
+    /// The key usage with which the KDC encrypts its reply.
+    reply_usage: i32,
 }
 
-fn body(service: &str, realm: &str, key: &Key, now: SystemTime) -> Result<KdcReqBody> {
+fn request_body(
+    service: &str,
+    realm: &str,
+    key: &Key,
+    now: SystemTime,
+    nonce: u32,
+) -> Result<KdcReqBody> {
     // The KDC encrypts its response with the first type.
     let kinds = if key.kind() == AES_256 {
         [AES_256, AES_128]
     } else {
         [AES_128, AES_256]
     };
+
     Ok(KdcReqBody {
         kdc_options: no_flags().into(),
         cname: Optional(None),
@@ -269,7 +323,7 @@ fn body(service: &str, realm: &str, key: &Key, now: SystemTime) -> Result<KdcReq
         from: Optional(None),
         till: seconds(now + LIFETIME).into(),
         rtime: Optional(None),
-        nonce: integer(rand::random::<u32>() >> 1),
+        nonce: integer(nonce),
         etype: Asn1SequenceOf(kinds.map(integer::<IntegerAsn1>).to_vec()).into(),
         addresses: Optional(None),
         enc_authorization_data: Optional(None),
@@ -283,7 +337,7 @@ fn request(kind: u8, body: &KdcReqBody, proof_kind: u8, proof: &impl Serialize) 
         padata_data: OctetStringAsn1(to_vec(proof)?).into(),
     };
     Ok(KdcReq {
-        pvno: integer(5_u8),
+        pvno: integer(PROTOCOL_VERSION),
         msg_type: integer(kind),
         padata: present(Asn1SequenceOf(vec![proof])),
         req_body: body.clone().into(),
@@ -291,110 +345,107 @@ fn request(kind: u8, body: &KdcReqBody, proof_kind: u8, proof: &impl Serialize) 
 }
 
 impl TicketRequest {
-    /// For a ticket-granting ticket.
-    pub(super) fn initial(client: &str, realm: &str, key: Key, now: SystemTime) -> Result<Self> {
+    /// The request for a ticket-granting ticket (AS-REQ). It always has the encrypted time as a
+    /// proof of the key, so a KDC that demands pre-authentication needs no second request.
+    pub(super) fn initial(
+        client: &str,
+        realm: &str,
+        key: Key,
+        now: SystemTime,
+        nonce: u32,
+    ) -> Result<Self> {
         let body = KdcReqBody {
             cname: present(principal(client)?),
-            ..body(&format!("krbtgt/{realm}"), realm, &key, now)?
+            ..request_body(&format!("krbtgt/{realm}"), realm, &key, now, nonce)?
         };
-        let proof = key.encrypt(
-            usage::AS_REQ_TIMESTAMP,
-            &PaEncTsEnc {
-                patimestamp: seconds(now).into(),
-                pausec: present(micros(now)),
-            },
-        )?;
-        let bytes = to_vec(&AsReq::from(request(
-            AS_REQ_MSG_TYPE,
-            &body,
-            PA_ENC_TIMESTAMP,
-            &proof,
-        )?))?;
+
+        let timestamp = PaEncTsEnc {
+            patimestamp: seconds(now).into(),
+            pausec: present(micros(now)),
+        };
+        let proof = key.encrypt(usage::AS_REQ_TIMESTAMP, &timestamp)?;
+
+        let request = request(AS_REQ_MSG_TYPE, &body, PA_ENC_TIMESTAMP, &proof)?;
         Ok(Self {
-            bytes,
+            bytes: to_vec(&AsReq::from(request))?,
             body,
-            key: (key, usage::AS_REP_ENC),
+            reply_key: key,
+            reply_usage: usage::AS_REP_ENC,
         })
     }
 
+    /// The request for the ticket of a service (TGS-REQ).
     pub(super) fn for_service(
         service: &str,
         realm: &str,
         granting: Ticket,
         now: SystemTime,
+        nonce: u32,
     ) -> Result<Self> {
-        let body = body(service, realm, &granting.key, now)?;
-        let key = &granting.key;
-        let checksum = (
+        let key = &granting.session_key;
+        let body = request_body(service, realm, key, now, nonce)?;
+
+        // The checksum ties the proof to this body.
+        let checksum_usage = usage::TGS_REQ_PA_DATA_AP_REQ_AUTHENTICATOR_CKSUM;
+        let checksum = checksum_field(
             key.suite.cipher().checksum_type().into(),
-            key.checksum(
-                usage::TGS_REQ_PA_DATA_AP_REQ_AUTHENTICATOR_CKSUM,
-                &to_vec(&body)?,
-            )?,
+            key.checksum(checksum_usage, &to_vec(&body)?)?,
         );
-        let proof = granting.shown(
-            usage::TGS_REQ_PA_DATA_AP_REQ_AUTHENTICATOR,
-            checksum,
-            None,
-            now,
-        )?;
-        let bytes = to_vec(&TgsReq::from(request(
-            TGS_REQ_MSG_TYPE,
-            &body,
-            PA_TGS_REQ,
-            &proof,
-        )?))?;
+        let proof_usage = usage::TGS_REQ_PA_DATA_AP_REQ_AUTHENTICATOR;
+        let proof = granting.with_authenticator(proof_usage, checksum, None, now)?;
+
+        let request = request(TGS_REQ_MSG_TYPE, &body, PA_TGS_REQ, &proof)?;
         Ok(Self {
-            bytes,
+            bytes: to_vec(&TgsReq::from(request))?,
             body,
-            key: (granting.key, usage::TGS_REP_ENC_SESSION_KEY),
+            reply_key: granting.session_key,
+            reply_usage: usage::TGS_REP_ENC_SESSION_KEY,
         })
     }
 
+    /// The ticket in the KDC's response to this request.
     pub(super) fn ticket(&self, response: &[u8]) -> Result<Ticket> {
         if let Ok(error) = from_bytes::<KrbError>(response) {
             return Err(MessageError::Refused(error.0.error_code.0));
         }
         let reply: KdcRep = from_bytes::<AsRep>(response)
-            .map(|it| it.0)
-            .or_else(|_| from_bytes::<TgsRep>(response).map(|it| it.0))?;
-        let (key, usage) = &self.key;
-        let plain = Zeroizing::new(key.suite.cipher().decrypt(
-            &key.bytes,
-            *usage,
-            &reply.enc_part.0.cipher.0.0,
-        )?);
-        // MIT sends the second tag in both responses.
+            .map(|reply| reply.0)
+            .or_else(|_| from_bytes::<TgsRep>(response).map(|reply| reply.0))?;
+
+        let cipher = &reply.enc_part.0.cipher.0.0;
+        let plain = self.reply_key.decrypt(self.reply_usage, cipher)?;
+        // MIT sends the tag of a TGS reply in both replies.
         let part = from_bytes::<EncAsRepPart>(&plain)
-            .map(|it| it.0)
-            .or_else(|_| from_bytes::<EncTgsRepPart>(&plain).map(|it| it.0))?;
-        if part.nonce.0 != self.body.nonce.0
-            || self
-                .body
-                .sname
-                .0
-                .as_ref()
-                .is_none_or(|name| name.0.name_string != part.sname.0.name_string)
-        {
+            .map(|part| part.0)
+            .or_else(|_| from_bytes::<EncTgsRepPart>(&plain).map(|part| part.0))?;
+        if !self.is_answered_by(&part) {
             return Err(invalid(
                 "the response of the KDC belongs to another request",
             ));
         }
-        let lifetime = OffsetDateTime::try_from(part.end_time.0.0)?
-            - OffsetDateTime::try_from(part.auth_time.0.0)?;
-        let key = part
-            .key
-            .0
-            .key_type
-            .0
-            .0
-            .last()
-            .and_then(|kind| Key::new(*kind, &part.key.0.key_value.0.0));
+
+        let end_time = OffsetDateTime::try_from(part.end_time.0.0)?;
+        let lifetime = end_time - OffsetDateTime::try_from(part.auth_time.0.0)?;
+        let EncryptionKey {
+            key_type,
+            key_value,
+        } = &part.key.0;
+        let key_kind = key_type.0.0.last();
+        let session_key = key_kind.and_then(|kind| Key::new(*kind, &key_value.0.0));
         Ok(Ticket {
-            client: (reply.cname.0, reply.crealm.0),
+            client_name: reply.cname.0,
+            client_realm: reply.crealm.0,
             sealed: reply.ticket.0,
-            key: key.ok_or_else(|| invalid("the session key is no AES key"))?,
+            session_key: session_key.ok_or_else(|| invalid("the session key is no AES key"))?,
             lifetime: LIFETIME.min(lifetime.try_into()?),
         })
+    }
+
+    /// The nonce rules out an old reply. The name rules out a ticket for another service, such as a
+    /// referral to another realm.
+    fn is_answered_by(&self, reply: &EncKdcRepPart) -> bool {
+        let requested_service = self.body.sname.0.as_ref();
+        reply.nonce.0 == self.body.nonce.0
+            && requested_service.is_some_and(|name| name.0.name_string == reply.sname.0.name_string)
     }
 }

@@ -2,8 +2,11 @@
 //! lifetime. Must not connect to brokers.
 
 mod kdc;
+mod kept_ticket;
 mod keytab;
 mod messages;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +17,8 @@ use truemirror_config::{Keytab, read_limited};
 use truemirror_host::wall_clock;
 use truemirror_wire::api::sasl::SaslAuthenticateResponse;
 
-use self::messages::{MessageError, Ticket, TicketRequest};
+use self::kept_ticket::KeptTicket;
+use self::messages::{Key, MessageError, Ticket, TicketRequest};
 use super::refusals::PAUSES;
 use super::{Exchange, LoginError};
 
@@ -24,43 +28,54 @@ pub(super) struct Kerberos {
     principal: String,
     keytab: Keytab,
     timeout: Duration,
-    /// By service, with the time of the request. Logins share one request.
-    tickets: tokio::sync::Mutex<BTreeMap<String, Kept>>,
+    /// The tickets by service. The lock is held during a request, so logins share that request.
+    tickets: tokio::sync::Mutex<BTreeMap<String, KeptTicket>>,
 }
 
-#[derive(Default)]
-struct Kept {
-    ticket: Option<(Ticket, Instant)>,
-    /// The last error, and the end of the pause after it. A KDC can lock a principal after many
-    /// refusals.
-    failure: Option<(String, Instant)>,
-    failures: u32,
+/// What a request for a ticket needs from files.
+struct Credentials {
+    /// The principal without its realm.
+    name: String,
+    realm: String,
+    key: Key,
+    kdcs: Vec<String>,
 }
 
-fn explained(error: MessageError, service: &str) -> String {
-    match error {
-        MessageError::Refused(6 | 68) => {
-            "the KDC does not know this principal: check its name and its realm".to_owned()
-        }
-        MessageError::Refused(7) => format!(
-            "the KDC does not know {service}: check the service name, and use the broker's full \
-             host name"
-        ),
-        MessageError::Refused(14) => {
-            "the KDC has no AES key with SHA-1 for this principal or for the brokers".to_owned()
-        }
-        MessageError::Refused(18 | 23) => {
-            "the KDC has locked this principal, or its key has expired".to_owned()
-        }
-        MessageError::Refused(24 | 25 | 31) => {
-            "the KDC has another key than the keytab: export the keytab again".to_owned()
-        }
-        MessageError::Refused(11 | 32 | 33 | 37) => {
-            "the clocks of this host and of the KDC differ too much: set both".to_owned()
-        }
-        MessageError::Refused(code) => format!("the KDC responds with error {code} of RFC 4120"),
-        MessageError::Invalid(why) => why,
+impl Credentials {
+    /// Blocks while the file system does. The files are read for each ticket, so that a new keytab
+    /// needs no restart.
+    fn read(principal: &str, settings: Keytab) -> Result<Self, String> {
+        let file = settings.file.display();
+        let bytes = read_limited(&settings.file, kdc::LARGEST_BYTES)
+            .map_err(|error| format!("{file} cannot be read: {error}"))?;
+        let (principal, key) =
+            keytab::key_of(&bytes, principal).map_err(|why| format!("{file} {why}"))?;
+        let (name, realm) = principal.rsplit_once('@').unwrap_or_default();
+
+        let kdcs = if settings.kdcs.is_empty() {
+            kdc::configured(realm)
+        } else {
+            settings.kdcs
+        };
+        Ok(Self {
+            name: name.to_owned(),
+            realm: realm.to_owned(),
+            key,
+            kdcs,
+        })
     }
+}
+
+/// The principal of the broker at this address, without the realm.
+fn service_name(service: &str, broker: &str) -> String {
+    let host = broker.rsplit_once(':').map_or(broker, |(host, _)| host);
+    let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
+    format!("{service}/{host}")
+}
+
+/// A nonce of 31 bits, which is the same number for a KDC that reads it with a sign.
+fn random_nonce() -> u32 {
+    rand::random::<u32>() >> 1
 }
 
 impl Kerberos {
@@ -80,87 +95,56 @@ impl Kerberos {
         ))
     }
 
-    fn service(&self, broker: &str) -> String {
-        let host = broker.rsplit_once(':').map_or(broker, |(host, _)| host);
-        format!(
-            "{}/{}",
-            self.keytab.service,
-            host.trim_matches(['[', ']']).to_ascii_lowercase()
-        )
-    }
-
     /// Gets a ticket for `broker` if necessary. An old ticket serves until its end while the KDC
     /// gives none.
     #[truemirror_host::boxed]
     pub(super) async fn prepare(&self, broker: &str) -> Result<(), LoginError> {
-        let service = self.service(broker);
-        let mut all = self.tickets.lock().await;
-        let kept = all.entry(service.clone()).or_default();
+        let service = service_name(&self.keytab.service, broker);
+        let mut tickets = self.tickets.lock().await;
+        let kept = tickets.entry(service.clone()).or_default();
+
         let now = Instant::now();
-        let is_fresh = kept
-            .ticket
-            .as_ref()
-            .is_some_and(|(ticket, at)| at.elapsed() < ticket.lifetime / 2);
-        if !is_fresh && kept.failure.as_ref().is_none_or(|(_, until)| *until <= now) {
-            match self.obtain(&service).await {
+        if kept.needs_request(now) {
+            match self.request_ticket(&service).await {
                 Ok(ticket) => {
                     debug!(service, lifetime = ?ticket.lifetime, "got a Kerberos ticket");
-                    *kept = Kept {
-                        ticket: Some((ticket, now)),
-                        ..Kept::default()
-                    };
+                    *kept = KeptTicket::new(ticket, now);
                 }
                 Err(why) => {
-                    kept.failures = kept.failures.saturating_add(1);
-                    kept.failure = Some((
-                        why,
-                        Instant::now() + PAUSES.pause(kept.failures, rand::random()),
-                    ));
+                    let pause = |failures| PAUSES.pause(failures, rand::random());
+                    kept.fail(why, Instant::now(), pause);
                 }
             }
         }
-        let is_valid = kept
-            .ticket
-            .as_ref()
-            .is_some_and(|(ticket, at)| at.elapsed() < ticket.lifetime);
-        kept.failure
-            .as_ref()
-            .filter(|_| !is_valid)
-            .map_or(Ok(()), |(why, _)| Err(self.failed(why)))
+
+        match kept.obstacle(Instant::now()) {
+            Some(why) => Err(self.failed(why)),
+            None => Ok(()),
+        }
     }
 
-    async fn obtain(&self, service: &str) -> Result<Ticket, String> {
-        let Keytab { file, kdcs, .. } = self.keytab.clone();
+    async fn request_ticket(&self, service: &str) -> Result<Ticket, String> {
+        let settings = self.keytab.clone();
         let principal = self.principal.clone();
-        let read = tokio::task::spawn_blocking(move || {
-            let bytes = read_limited(&file, kdc::LARGEST_BYTES)
-                .map_err(|error| format!("cannot be read: {error}"));
-            let (principal, key) = bytes
-                .and_then(|bytes| keytab::key_of(&bytes, &principal))
-                .map_err(|why| format!("{} {why}", file.display()))?;
-            let (name, realm) = principal.rsplit_once('@').unwrap_or_default();
-            Ok::<_, String>((
-                name.to_owned(),
-                realm.to_owned(),
-                key,
-                if kdcs.is_empty() {
-                    kdc::configured(realm)
-                } else {
-                    kdcs
-                },
-            ))
-        });
-        let (name, realm, key, kdcs) = read.await.map_err(|error| error.to_string())??;
-        let explain = |error| explained(error, &format!("{service}@{realm}"));
-        let request = TicketRequest::initial(&name, &realm, key, wall_clock()).map_err(explain)?;
-        let granting = request
-            .ticket(&kdc::ask(&kdcs, &request.bytes, self.timeout).await?)
+        let read = tokio::task::spawn_blocking(move || Credentials::read(&principal, settings));
+        let Credentials {
+            name,
+            realm,
+            key,
+            kdcs,
+        } = read.await.map_err(|error| error.to_string())??;
+        let explain = |error: MessageError| error.explain(&format!("{service}@{realm}"));
+
+        let request = TicketRequest::initial(&name, &realm, key, wall_clock(), random_nonce())
             .map_err(explain)?;
+        let reply = kdc::ask(&kdcs, &request.bytes, self.timeout).await?;
+        let granting = request.ticket(&reply).map_err(explain)?;
+
         let request =
-            TicketRequest::for_service(service, &realm, granting, wall_clock()).map_err(explain)?;
-        request
-            .ticket(&kdc::ask(&kdcs, &request.bytes, self.timeout).await?)
-            .map_err(explain)
+            TicketRequest::for_service(service, &realm, granting, wall_clock(), random_nonce())
+                .map_err(explain)?;
+        let reply = kdc::ask(&kdcs, &request.bytes, self.timeout).await?;
+        request.ticket(&reply).map_err(explain)
     }
 
     /// Sends the messages of a login with the prepared ticket.
@@ -169,25 +153,29 @@ impl Kerberos {
         &self,
         exchange: &Exchange<'_>,
     ) -> Result<SaslAuthenticateResponse, LoginError> {
-        let service = self.service(exchange.connection.peer());
-        let ticket = self
-            .tickets
-            .lock()
-            .await
-            .get(&service)
-            .and_then(|kept| kept.ticket.clone());
-        let (ticket, _) = ticket.ok_or_else(|| {
-            self.failed("the broker has refused the ticket on another connection")
-        })?;
-        let failed = |error| self.failed(&explained(error, &service));
-        let (first, key) = ticket.first_message(wall_clock()).map_err(failed)?;
-        let offer = exchange.send(&first).await;
-        // The broker may have a new key.
+        let service = service_name(&self.keytab.service, exchange.connection.peer());
+        let failed = |error: MessageError| self.failed(&error.explain(&service));
+        let ticket = {
+            let tickets = self.tickets.lock().await;
+            tickets.get(&service).and_then(KeptTicket::ticket).cloned()
+        };
+        let Some(ticket) = ticket else {
+            return Err(self.failed("the broker has refused the ticket on another connection"));
+        };
+
+        let login_key = ticket.new_login_key(rand::fill);
+        let first_message = ticket
+            .first_message(&login_key, wall_clock())
+            .map_err(failed)?;
+        let offer = exchange.send(&first_message).await;
+        // A broker that refuses the ticket may have a new key, so the next login gets a new ticket.
         if matches!(offer, Err(LoginError::Message(_))) {
             self.tickets.lock().await.remove(&service);
         }
-        exchange
-            .send(&key.answer_offer(&offer?.auth_bytes.0).map_err(failed)?)
-            .await
+
+        let answer = login_key
+            .answer_offer(&offer?.auth_bytes.0)
+            .map_err(failed)?;
+        exchange.send(&answer).await
     }
 }
