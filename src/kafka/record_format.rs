@@ -27,6 +27,7 @@ pub fn describe(record: &Record) -> String {
     } else {
         content
     };
+
     format!(
         "key {}, value {}, timestamp {}, {} header{}",
         content(record.key.as_ref()),
@@ -51,6 +52,7 @@ fn content(bytes: Option<&Bytes>) -> String {
     let Some(bytes) = bytes else {
         return "null".to_owned();
     };
+
     let printable = std::str::from_utf8(bytes)
         .ok()
         .filter(|text| !text.chars().any(char::is_control));
@@ -66,6 +68,7 @@ fn content(bytes: Option<&Bytes>) -> String {
             format!("0x{hex}{more}")
         }
     };
+
     let length = bytes.len();
     let crc = crc32c::crc32c(bytes);
     format!("{shown} ({length} bytes, CRC {crc:08x})")

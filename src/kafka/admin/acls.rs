@@ -43,7 +43,7 @@ pub async fn describe_acls(
     connection: &Connection,
     timeout: Duration,
 ) -> Result<BTreeSet<AclRule>, AdminError> {
-    let all = DescribeAclsRequest::default()
+    let request = DescribeAclsRequest::default()
         .with_resource_type_filter(ANY)
         .with_resource_name_filter(None)
         .with_principal_filter(None)
@@ -51,7 +51,7 @@ pub async fn describe_acls(
         .with_pattern_type_filter(ANY)
         .with_operation(ANY)
         .with_permission_type(ANY);
-    describe(connection, &all, timeout).await
+    describe(connection, &request, timeout).await
 }
 
 /// Reads the rules that are in force at the broker at the other end and that equal `rule`. With
@@ -66,10 +66,10 @@ pub async fn describe_acls_like(
     of_any_name: bool,
     timeout: Duration,
 ) -> Result<BTreeSet<AclRule>, AdminError> {
-    let like = of_kind(rule)
+    let request = request_of_kind(rule)
         .with_resource_name_filter((!of_any_name).then(|| text(&rule.resource_name)))
         .with_principal_filter(Some(text(&rule.principal)));
-    describe(connection, &like, timeout).await
+    describe(connection, &request, timeout).await
 }
 
 /// Like [`describe_acls_like`], for any name of the resource and any principal.
@@ -78,10 +78,10 @@ pub async fn describe_acls_of_kind(
     rule: &AclRule,
     timeout: Duration,
 ) -> Result<BTreeSet<AclRule>, AdminError> {
-    describe(connection, &of_kind(rule), timeout).await
+    describe(connection, &request_of_kind(rule), timeout).await
 }
 
-fn of_kind(rule: &AclRule) -> DescribeAclsRequest {
+fn request_of_kind(rule: &AclRule) -> DescribeAclsRequest {
     DescribeAclsRequest::default()
         .with_resource_type_filter(rule.resource_type.number())
         .with_resource_name_filter(None)
@@ -94,8 +94,9 @@ fn of_kind(rule: &AclRule) -> DescribeAclsRequest {
 
 /// True if the cluster says that it has no authorizer.
 pub async fn has_no_authorizer(connection: &Connection, timeout: Duration) -> bool {
-    let found = describe_acls_like(connection, &probe(&probe_group(0)), false, timeout).await;
-    found.is_err_and(|error| error.code() == Some(ErrorCode::SECURITY_DISABLED))
+    let probe_rule = probe(&probe_group(0));
+    let rules = describe_acls_like(connection, &probe_rule, false, timeout).await;
+    rules.is_err_and(|error| error.code() == Some(ErrorCode::SECURITY_DISABLED))
 }
 
 async fn describe(
@@ -114,7 +115,10 @@ fn rules(resource: DescribeAclsResource) -> impl Iterator<Item = AclRule> {
     let acls = resource.acls.into_iter();
     acls.filter_map(move |acl| {
         let names = [&resource.resource_name, &acl.principal, &acl.host];
-        names.iter().all(|name| is_short(name)).then_some(())?;
+        if !names.iter().all(|name| is_short(name)) {
+            return None;
+        }
+
         let [resource_name, principal, host] = names.map(|name| name.as_str().into());
         Some(AclRule {
             resource_type: ResourceType::from_number(resource.resource_type)?,
@@ -149,10 +153,12 @@ pub async fn create_acls(
             .with_permission_type(rule.permission.number())
     });
     let request = CreateAclsRequest::default().with_creations(creations.collect());
+
     let response = connection.call(&request, timeout).await?;
     if response.results.len() != rules.len() {
         return Err(left_out("CreateAcls", SUBJECT));
     }
+
     let results = response.results.into_iter();
     Ok(results
         .map(|result| outcome(result.error_code, result.error_message.as_ref()))
@@ -181,10 +187,12 @@ pub async fn delete_acls(
             .with_permission_type(rule.permission.number())
     });
     let request = DeleteAclsRequest::default().with_filters(filters.collect());
+
     let response = connection.call(&request, timeout).await?;
     if response.filter_results.len() != rules.len() {
         return Err(left_out("DeleteAcls", SUBJECT));
     }
+
     // The response has no error code for the whole request: each filter has the code instead.
     if let Some(first) = response.filter_results.first()
         && first.error_code == ErrorCode::SECURITY_DISABLED.0
@@ -192,6 +200,7 @@ pub async fn delete_acls(
         let message = first.error_message.as_ref();
         granted("DeleteAcls", SUBJECT, first.error_code, message)?;
     }
+
     let results = response.filter_results.into_iter().map(|result| {
         outcome(result.error_code, result.error_message.as_ref())?;
         let mut matching = result.matching_acls.into_iter();
@@ -242,8 +251,9 @@ pub async fn no_super_user(
             names.join(", ")
         )));
     }
-    let may = may_describe_group(connection, group, timeout).await?;
-    Ok((!may).then(|| "it may not describe every group".to_owned()))
+
+    let may_describe = may_describe_group(connection, group, timeout).await?;
+    Ok((!may_describe).then(|| "it may not describe every group".to_owned()))
 }
 
 #[cfg(test)]

@@ -25,6 +25,9 @@ pub const CLUSTER_ACTION: Operation = ("ClusterAction", 9);
 pub const DESCRIBE_CONFIGS: Operation = ("DescribeConfigs", 10);
 pub const ALTER_CONFIGS: Operation = ("AlterConfigs", 11);
 
+/// What a broker sends in place of the allowed operations if it does not show them.
+const NOT_SHOWN: i32 = i32::MIN;
+
 /// Topics of one request.
 const AT_ONCE: usize = 500;
 
@@ -35,14 +38,15 @@ pub async fn allowed(
     topics: &[Arc<str>],
     timeout: Duration,
 ) -> Result<BTreeMap<Arc<str>, i32>, RequestError> {
-    let mut found = BTreeMap::new();
-    for some in topics.chunks(AT_ONCE) {
+    let mut operations = BTreeMap::new();
+    for chunk in topics.chunks(AT_ONCE) {
         let named = |name: &Arc<str>| MetadataRequestTopic::default().with_name(Some(text(name)));
         let request = MetadataRequest::default()
-            .with_topics(Some(some.iter().map(named).collect()))
+            .with_topics(Some(chunk.iter().map(named).collect()))
             .with_allow_auto_topic_creation(false)
             .with_include_topic_authorized_operations(true);
         let response = connection.call(&request, timeout).await?;
+
         for topic in response.topics {
             // Brokers list no operations to a user without Describe, which every other right on a
             // topic implies.
@@ -51,13 +55,13 @@ pub async fn allowed(
                 _ => topic.topic_authorized_operations,
             };
             if let Some(name) = topic.name
-                && allowed != i32::MIN
+                && allowed != NOT_SHOWN
             {
-                found.insert(name.as_str().into(), allowed);
+                operations.insert(name.as_str().into(), allowed);
             }
         }
     }
-    Ok(found)
+    Ok(operations)
 }
 
 /// The names of the operations of `needed` that `allowed` lacks.
@@ -67,10 +71,9 @@ pub fn missing(allowed: i32, needed: &[Operation]) -> Vec<&'static str> {
     missing.map(|(name, _)| *name).collect()
 }
 
-/// True if `allowed` certainly lacks the operation. A broker that does not show our rights sends
-/// `i32::MIN`.
+/// True if `allowed` certainly lacks the operation.
 pub fn lacks(allowed: i32, operation: Operation) -> bool {
-    allowed != i32::MIN && !missing(allowed, &[operation]).is_empty()
+    allowed != NOT_SHOWN && !missing(allowed, &[operation]).is_empty()
 }
 
 /// True if Alter on the cluster is enough for WriteTxnMarkers: from Kafka 3.8 on (KIP-1037).

@@ -32,6 +32,7 @@ pub async fn describe_quotas(
         response.error_code,
         response.error_message.as_ref(),
     )?;
+
     let entries = response.entries.unwrap_or_default().into_iter();
     let quotas = entries.map(|entry| {
         let values = entry.values.into_iter();
@@ -67,6 +68,7 @@ pub async fn alter_quotas(
         let operations = entries.entry(&change.entity).or_default();
         operations.push(operation.with_value(change.to.0));
     }
+
     let entries = entries.into_iter().map(|(entity, operations)| {
         let parts = entity.0.iter().map(|(kind, name)| {
             EntityData::default()
@@ -77,6 +79,7 @@ pub async fn alter_quotas(
         entry.with_ops(operations)
     });
     let request = AlterClientQuotasRequest::default().with_entries(entries.collect());
+
     let response = connection.call(&request, timeout).await?;
     let altered = response.entries.iter().map(|entry| {
         let parts = entry.entity.iter();
@@ -106,6 +109,7 @@ pub async fn describe_scram_users(
         response.error_code,
         response.error_message.as_ref(),
     )?;
+
     let users = response.results.into_iter().map(|user| {
         let mechanisms = user.credential_infos.iter();
         let mechanisms = mechanisms.filter_map(|info| mechanism(info.mechanism));

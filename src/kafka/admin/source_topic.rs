@@ -23,20 +23,27 @@ impl SourceTopic {
     pub fn new(described: Configs, restored: &[Wanted]) -> Self {
         let mut in_force = effective(&described);
         undo_filling(&mut in_force, restored);
+
         let held = held_configs(&Values::new(), &in_force);
         let is_held = |key: &Arc<str>, value: &str| match &**key {
             "cleanup.policy" => value.contains("delete"),
             _ => held.get(key).is_none_or(|rule| rule.is_met_by(value)),
         };
+
         let mut owned = described;
         for (key, value) in restored {
             // A value that is not the held one is the owner's: the stop has restored it, or the
             // owner has released the copy by hand.
-            let entry = owned.get_mut(key);
-            let is_ours = in_force.get(key).is_some_and(|found| is_held(key, found));
-            let Some(entry) = entry.filter(|_| is_ours) else {
+            let is_ours = in_force
+                .get(key)
+                .is_some_and(|current| is_held(key, current));
+            if !is_ours {
+                continue;
+            }
+            let Some(entry) = owned.get_mut(key) else {
                 continue;
             };
+
             entry.value = value.clone().or_else(|| entry.default.clone());
             entry.source = match value {
                 Some(_) => ConfigSource::TOPIC,

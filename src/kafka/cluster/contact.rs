@@ -46,12 +46,13 @@ impl Contact {
 
     /// Notes that a broker of the cluster answered.
     pub fn answered(&self) {
-        let was = {
+        let earlier_error = {
             let mut seen = self.seen();
             seen.last_answer = Some(Instant::now());
             seen.error.take()
         };
-        if was.is_some() {
+
+        if earlier_error.is_some() {
             info!(mirror = %self.mirror, side = %self.side, "cluster answers again");
         }
     }
@@ -67,11 +68,12 @@ impl Contact {
     /// response.
     pub fn failed(&self, error: &(dyn std::error::Error + 'static)) {
         let message = chain(error).to_string();
-        let first = {
+        let is_first_failure = {
             let mut seen = self.seen();
             seen.error.replace(message.clone()).is_none()
         };
-        if first {
+
+        if is_first_failure {
             warn!(
                 mirror = %self.mirror,
                 side = %self.side,

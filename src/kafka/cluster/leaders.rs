@@ -78,10 +78,12 @@ impl Metadata {
             let rack = broker.rack.as_deref().map(Arc::from);
             Some((BrokerId(broker.node_id.0), Node { address, rack }))
         });
+
         let topics = response.topics.into_iter().filter_map(|topic| {
             let name = topic.name.as_ref()?.as_str().into();
             Some((name, TopicMetadata::from_response(topic)))
         });
+
         Self {
             brokers: brokers.collect(),
             cluster_id: response.cluster_id.as_deref().map(Arc::from),
@@ -95,11 +97,21 @@ impl Metadata {
     pub fn topic_id(&self, topic: &str) -> TopicId {
         id_of(&self.topics, topic)
     }
+
+    /// The id of a topic, unless the cluster lacks it. The id is zero if the cluster hides the
+    /// topic, or cannot describe it.
+    #[doc(hidden)]
+    pub fn id_of(&self, topic: &str) -> Option<TopicId> {
+        let topic = self.topics.get(topic)?;
+        (topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION).then_some(topic.topic_id)
+    }
 }
 
 fn id_of(topics: &BTreeMap<Arc<str>, TopicMetadata>, topic: &str) -> TopicId {
-    let found = topics.get(topic);
-    found.map(|topic| topic.topic_id).unwrap_or_default()
+    topics
+        .get(topic)
+        .map(|topic| topic.topic_id)
+        .unwrap_or_default()
 }
 
 impl TopicMetadata {
@@ -127,10 +139,13 @@ impl TopicMetadata {
     /// Answers come from different brokers, and an outdated one must not bring an old leader back.
     /// If the topic id has changed, it is another topic, and nothing of `known` stays.
     fn newer_of(mut self, known: &Self) -> Self {
-        if self.topic_id != known.topic_id && !self.error_only() {
+        if self.topic_id != known.topic_id && !self.has_only_error() {
             return self;
         }
-        if self.error_only() {
+
+        // A response with only an error says nothing about the id. The leaders stay too, unless the
+        // topic is gone.
+        if self.has_only_error() {
             self.topic_id = known.topic_id;
             self.is_internal = known.is_internal;
             if self.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
@@ -138,6 +153,7 @@ impl TopicMetadata {
             }
             return self;
         }
+
         for (index, partition) in &mut self.partitions {
             if let Some(known) = known.partitions.get(index)
                 && known.leader_epoch > partition.leader_epoch
@@ -148,7 +164,7 @@ impl TopicMetadata {
         self
     }
 
-    fn error_only(&self) -> bool {
+    fn has_only_error(&self) -> bool {
         !self.error.is_none() && self.partitions.is_empty()
     }
 }
@@ -200,6 +216,7 @@ impl Leaders {
             self.topics
                 .retain(|name, _| metadata.topics.contains_key(name));
         }
+
         for (name, response) in &metadata.topics {
             let newest = match self.topics.get(name) {
                 Some(known) => response.clone().newer_of(known),
@@ -227,35 +244,31 @@ impl LowerEpochs {
         now: Instant,
     ) -> Vec<Arc<str>> {
         self.0.retain(|name, _| known.topics.contains_key(name));
+
         let mut expired = Vec::new();
         for (name, topic) in &response.topics {
             let known = known
                 .topics
                 .get(name)
                 .filter(|known| known.topic_id == topic.topic_id);
-            let is_lower = |(index, found): (&i32, &PartitionMetadata)| {
+            let is_lower = |(index, partition): (&i32, &PartitionMetadata)| {
                 known
                     .and_then(|known| known.partitions.get(index))
-                    .is_some_and(|known| known.leader_epoch > found.leader_epoch)
+                    .is_some_and(|known| known.leader_epoch > partition.leader_epoch)
             };
+
             if !topic.partitions.iter().any(is_lower) {
                 self.0.remove(name);
-            } else if *self.0.entry(Arc::clone(name)).or_insert(now) + OUTDATED_FOR <= now {
+                continue;
+            }
+
+            let lower_since = *self.0.entry(Arc::clone(name)).or_insert(now);
+            if lower_since + OUTDATED_FOR <= now {
                 self.0.remove(name);
                 expired.push(Arc::clone(name));
             }
         }
         expired
-    }
-}
-
-impl Metadata {
-    /// The id of a topic, unless the cluster lacks it. The id is zero if the cluster hides the
-    /// topic, or cannot describe it.
-    #[doc(hidden)]
-    pub fn id_of(&self, topic: &str) -> Option<TopicId> {
-        let found = self.topics.get(topic)?;
-        (found.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION).then_some(found.topic_id)
     }
 }
 

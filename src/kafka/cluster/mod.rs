@@ -165,12 +165,15 @@ pub enum ClusterError {
     },
 }
 
-struct Inner {
+/// What all handles on a cluster and its background refresh share.
+struct ClusterState {
     options: ClusterOptions,
     bootstrap: Vec<Address>,
     pool: Pool,
+    /// The id in the first response. Responses with another id are refused.
     cluster_id: Arc<OnceLock<Arc<str>>>,
     leaders: watch::Sender<Arc<Leaders>>,
+    /// The topics that a background refresh asks for.
     interest: Mutex<Vec<Arc<str>>>,
     lower_epochs: Mutex<LowerEpochs>,
     refresh_wanted: Notify,
@@ -184,7 +187,7 @@ struct Inner {
 /// A handle on a cluster. Cheap to clone. The background refresh ends with the last handle.
 #[derive(Clone)]
 pub struct Cluster {
-    inner: Arc<Inner>,
+    inner: Arc<ClusterState>,
     stop: CancellationToken,
     _stop_with_last: Arc<DropGuard>,
 }
@@ -220,6 +223,7 @@ impl Cluster {
     ) -> Result<Self, BadAddress> {
         let bootstrap = options.bootstrap_servers.iter().map(|text| text.parse());
         let bootstrap = bootstrap.collect::<Result<_, _>>()?;
+
         let tasks = TaskTracker::new();
         let cluster_id = Arc::new(OnceLock::new());
         let pool_options = PoolOptions {
@@ -233,7 +237,8 @@ impl Cluster {
             setup_timeout: options.request_timeout,
             backoff: options.backoff,
         };
-        let inner = Arc::new(Inner {
+
+        let inner = Arc::new(ClusterState {
             bootstrap,
             pool: Pool::new(connector, pool_options, tasks.clone()),
             cluster_id,
@@ -246,6 +251,7 @@ impl Cluster {
             tasks,
             options,
         });
+
         let stop = CancellationToken::new();
         inner
             .tasks
@@ -330,9 +336,10 @@ impl Cluster {
         {
             return Ok(connection);
         }
+
         let side = self.side();
-        let any = self.any(Lane::Control).await;
-        any.map_err(|source| ClusterError::Connect { side, source })
+        let connection = self.any(Lane::Control).await;
+        connection.map_err(|source| ClusterError::Connect { side, source })
     }
 
     /// Asks a broker for metadata now, and passes the response on to [`Cluster::watch`].
@@ -370,21 +377,23 @@ impl Cluster {
     /// of them is new. Forgets all other topics.
     pub fn set_topics(&self, topics: impl IntoIterator<Item = Arc<str>>) {
         let topics: BTreeSet<_> = topics.into_iter().collect();
-        let news = {
+        let has_new_topic = {
             let known = &self.inner.leaders.borrow().topics;
             topics.iter().any(|topic| !known.contains_key(topic))
         };
+
         self.inner.leaders.send_if_modified(|leaders| {
-            let stale = leaders.topics.keys().any(|name| !topics.contains(name));
-            if stale {
+            let has_stale_topic = leaders.topics.keys().any(|name| !topics.contains(name));
+            if has_stale_topic {
                 Arc::make_mut(leaders)
                     .topics
                     .retain(|name, _| topics.contains(name));
             }
-            stale
+            has_stale_topic
         });
+
         *self.inner.interest() = topics.into_iter().collect();
-        if news {
+        if has_new_topic {
             self.request_refresh();
         }
     }
@@ -404,7 +413,7 @@ impl Cluster {
     }
 }
 
-impl Inner {
+impl ClusterState {
     fn interest(&self) -> std::sync::MutexGuard<'_, Vec<Arc<str>>> {
         self.interest.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -421,12 +430,15 @@ impl Inner {
         let mut bootstrap: Vec<(Key, Address)> = servers
             .map(|(position, address)| (Key::Bootstrap(position, lane), address.clone()))
             .collect();
+
         let preferred = self.preferred().map(|id| Key::Broker(id, lane));
         known.sort_by_key(|(key, _)| Some(*key) != preferred);
-        let standing = known.iter().chain(&bootstrap);
-        if let Some(open) = standing.filter_map(|(key, _)| self.pool.open(*key)).next() {
-            return Ok(open);
+        let candidates = known.iter().chain(&bootstrap);
+        let mut open_connections = candidates.filter_map(|(key, _)| self.pool.open(*key));
+        if let Some(connection) = open_connections.next() {
+            return Ok(connection);
         }
+
         shuffle(&mut known);
         shuffle(&mut bootstrap);
         let tried = known.len() + bootstrap.len();
@@ -439,29 +451,35 @@ impl Inner {
             candidates.extend(bootstrap.next());
         }
         candidates.extend(bootstrap);
+
         let mut attempts = futures::stream::iter(candidates)
             .map(|(key, address)| async move { self.pool.connection(key, &address).await })
             .buffer_unordered(TRIED_AT_ONCE);
-        let mut last = None;
+        let mut last_error = None;
         while let Some(attempt) = attempts.next().await {
             match attempt {
                 Ok(connection) => return Ok(connection),
-                Err(error) => last = Some(Box::new(error)),
+                Err(error) => last_error = Some(Box::new(error)),
             }
         }
-        Err(ConnectError::Nobody { tried, last })
+        Err(ConnectError::Nobody {
+            tried,
+            last: last_error,
+        })
     }
 
     async fn refresh(&self, topics: Topics) -> Result<Arc<Metadata>, ClusterError> {
         let side = self.options.side;
         let everything = topics == Topics::All;
         let named = |name: &Arc<str>| MetadataRequestTopic::default().with_name(Some(text(name)));
+        let named_topics = match topics {
+            Topics::All => None,
+            Topics::Named(names) => Some(names.iter().map(named).collect()),
+        };
         let request = MetadataRequest::default()
-            .with_topics(match topics {
-                Topics::All => None,
-                Topics::Named(names) => Some(names.iter().map(named).collect()),
-            })
+            .with_topics(named_topics)
             .with_allow_auto_topic_creation(false);
+
         let mut tries = 0;
         loop {
             tries += 1;
@@ -475,6 +493,7 @@ impl Inner {
                 }
                 ClusterError::Connect { side, source }
             })?;
+
             let (connection, response) = self
                 .ask_any(connection, &request, self.options.request_timeout)
                 .await;
@@ -501,8 +520,8 @@ impl Inner {
     /// True if the broker probably asks for a login: it closed the connection, we have no login,
     /// and the cluster has never answered.
     fn wants_login(&self, error: &RequestError) -> bool {
-        let closed = matches!(error.lost_reason(), Some(LostReason::ClosedByPeer));
-        closed && self.options.secured.has_no_login() && self.cluster_id.get().is_none()
+        let is_closed = matches!(error.lost_reason(), Some(LostReason::ClosedByPeer));
+        is_closed && self.options.secured.has_no_login() && self.cluster_id.get().is_none()
     }
 
     fn check_cluster_id(
@@ -511,16 +530,19 @@ impl Inner {
         connection: &Connection,
     ) -> Result<(), ClusterError> {
         let found = metadata.cluster_id.as_ref();
-        let expected = found.map(|found| {
+        let expected = found.map(|cluster_id| {
             self.cluster_id.get_or_init(|| {
-                info!(side = %self.options.side, cluster_id = %found, peer = connection.peer(), "first contact");
-                Arc::clone(found)
+                let side = self.options.side;
+                info!(%side, %cluster_id, peer = connection.peer(), "first contact");
+                Arc::clone(cluster_id)
             })
         });
+
         let expected = expected.or_else(|| self.cluster_id.get());
         let Some(expected) = expected.filter(|expected| Some(*expected) != found) else {
             return Ok(());
         };
+
         // The connection leads to another cluster, so nothing more is sent on it.
         connection.close();
         Err(ClusterError::AnotherCluster {
@@ -533,21 +555,28 @@ impl Inner {
 
     fn absorb(&self, metadata: &Metadata, everything: bool) {
         self.close_unlisted(metadata);
+
         self.leaders.send_if_modified(|leaders| {
-            let mut lower = self.lower_epochs.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut lower = self
+                .lower_epochs
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
             for topic in lower.expired(leaders, metadata, Instant::now()) {
                 info!(
                     side = %self.options.side, %topic,
-                    "leader epochs have gone back, as after a restore of disks; truemirror follows them"
+                    "leader epochs have gone back, as after a restore of disks; truemirror follows \
+                     them"
                 );
                 Arc::make_mut(leaders).topics.remove(&topic);
             }
+
             let changed = leaders.lacks(metadata, everything);
             if changed {
                 Arc::make_mut(leaders).absorb(metadata, everything);
             }
             changed
         });
+
         self.pool.close_moved(|id| {
             let node = metadata.brokers.get(&id)?;
             Some(node.address.clone())
@@ -556,7 +585,7 @@ impl Inner {
 }
 
 /// Refreshes metadata when a caller requests it, and when it is old.
-async fn keep_fresh(inner: Arc<Inner>, stop: CancellationToken) {
+async fn keep_fresh(inner: Arc<ClusterState>, stop: CancellationToken) {
     let work = async {
         loop {
             tokio::select! {
@@ -564,6 +593,7 @@ async fn keep_fresh(inner: Arc<Inner>, stop: CancellationToken) {
                 () = inner.until_stalled() => {}
                 () = sleep(inner.options.metadata_max_age) => {}
             }
+
             let mut failures = 0_u32;
             loop {
                 let topics = inner.interest().clone();
@@ -571,9 +601,11 @@ async fn keep_fresh(inner: Arc<Inner>, stop: CancellationToken) {
                     break;
                 };
                 failures = failures.saturating_add(1);
-                debug!(side = %inner.options.side, failures, error = %error, "metadata not refreshed");
+                let side = inner.options.side;
+                debug!(%side, failures, error = %error, "metadata not refreshed");
                 sleep(inner.options.backoff.pause(failures, random())).await;
             }
+
             sleep(REFRESH_SPACING).await;
         }
     };

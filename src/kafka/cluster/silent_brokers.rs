@@ -1,5 +1,6 @@
-//! A broker that falls silent closes no connection. This file keeps it from costing more than the
-//! time in which Kafka notices it.
+//! Asks further brokers when one is slow, and closes the connections to a broker that Metadata has
+//! dropped. A broker that falls silent closes no connection, so each request to it would otherwise
+//! wait for its whole time limit.
 
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use tokio::time::sleep;
 use truemirror_domain::types::BrokerId;
 use truemirror_wire::schema::Request;
 
-use super::{Cluster, Inner, Lane, Metadata};
+use super::{Cluster, ClusterState, Lane, Metadata};
 use crate::network::connection::{Connection, RequestError};
 use crate::network::pool::Key;
 
@@ -30,11 +31,12 @@ impl Cluster {
         request: &R,
         limit: Duration,
     ) -> Outcome<R> {
-        self.inner.ask_any(first.clone(), request, limit).await.1
+        let (_, outcome) = self.inner.ask_any(first.clone(), request, limit).await;
+        outcome
     }
 }
 
-impl Inner {
+impl ClusterState {
     pub(super) fn preferred(&self) -> MutexGuard<'_, Option<BrokerId>> {
         self.preferred
             .lock()
@@ -54,30 +56,30 @@ impl Inner {
             let has_choice = brokers.len() > 1;
             brokers.retain(|(_, node)| has_choice && node.address.to_string() != first.peer());
             super::shuffle(&mut brokers);
+
             let mut requests = FuturesUnordered::new();
             for (place, (id, node)) in (0..FURTHER_BROKERS).zip(brokers) {
                 requests.push(async move {
                     sleep(SHORT_WAIT * place).await;
-                    let connection = self
-                        .pool
-                        .connection(Key::Broker(id, Lane::Control), &node.address)
-                        .await
-                        .ok()?;
+                    let key = Key::Broker(id, Lane::Control);
+                    let connection = self.pool.connection(key, &node.address).await.ok()?;
                     let response = connection.call(request, limit).await.ok()?;
                     *self.preferred() = Some(id);
                     Some((connection, Ok(response)))
                 });
             }
+
             loop {
-                if let Some(found) = requests.next().await? {
-                    return Some(found);
+                if let Some(answered) = requests.next().await? {
+                    return Some(answered);
                 }
             }
         };
+
         tokio::select! {
             biased;
             outcome = first.call(request, limit) => (first.clone(), outcome),
-            Some(found) = others => found,
+            Some(answered) = others => answered,
         }
     }
 
@@ -86,11 +88,9 @@ impl Inner {
     pub(super) fn close_unlisted(&self, metadata: &Metadata) {
         let known = Arc::clone(&self.leaders.borrow());
         for (id, node) in &known.brokers {
+            let mut listed = metadata.brokers.values();
             let is_listed = metadata.brokers.contains_key(id)
-                || metadata
-                    .brokers
-                    .values()
-                    .any(|other| other.address == node.address);
+                || listed.any(|other| other.address == node.address);
             if !is_listed && !metadata.brokers.is_empty() {
                 self.pool.close_at(&node.address);
             }

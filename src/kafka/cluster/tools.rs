@@ -121,30 +121,33 @@ impl Tools {
     /// or `--group` and a name. With IAM no command does that, so the result is an instruction in
     /// words.
     pub fn grant(&self, operations: &[&str], resources: &[&str]) -> String {
-        let flags = [""].iter().chain(resources);
-        let resources: &[&str] = &resources
-            .iter()
-            .zip(flags)
-            .map(|(word, flag)| {
-                if *flag == "--topic" {
-                    self.topic(word)
-                } else {
-                    word
-                }
-            })
-            .collect::<Vec<_>>();
+        let resources = &self.with_own_topic_names(resources);
         if self.has_iam() {
             let operations = operations.join(", ");
             let resources = in_words(resources);
             return format!("allow {operations} on {resources} in the IAM policy");
         }
+
         let principal = self.own_principal();
-        let principal = principal.map_or_else(|| UNKNOWN_PRINCIPAL.to_owned(), |it| quoted(&it));
+        let principal =
+            principal.map_or_else(|| UNKNOWN_PRINCIPAL.to_owned(), |name| quoted(&name));
         let command = self.command("kafka-acls.sh");
         let mut words = vec![format!("{command} --add --allow-principal {principal}")];
         words.extend(operations.iter().map(|name| format!("--operation {name}")));
         words.extend(resources.iter().map(|word| quoted(word)));
         words.join(" ")
+    }
+
+    /// The arguments, with the name that this cluster has in place of each name behind `--topic`.
+    fn with_own_topic_names<'w>(&self, arguments: &[&'w str]) -> Vec<&'w str> {
+        let mut translated = Vec::new();
+        let mut previous = "";
+        for &word in arguments {
+            let is_topic = previous == "--topic";
+            translated.push(if is_topic { self.topic(word) } else { word });
+            previous = word;
+        }
+        translated
     }
 
     /// The command that grants operations on several resources. `kind` is `--topic` or `--group`.
@@ -208,6 +211,7 @@ fn in_words(resources: &[&str]) -> String {
         Some(pairs) => (pairs, "*"),
         None => (resources, ""),
     };
+
     let named = pairs.chunks(2).map(|pair| match pair {
         [kind, name] => {
             let name = in_prose(&format!("{name}{ending}"));
@@ -235,6 +239,7 @@ pub fn quoted(word: &str) -> String {
     if !word.is_empty() && word.chars().all(plain) && !word.ends_with(['.', ':']) {
         return word.to_owned();
     }
+
     // A terminal acts on a pasted control character, also between quotes: it could drop the opening
     // quote.
     if word.contains(char::is_control) {

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{DescribeGroupsRequest, ListConfigResourcesRequest
 use truemirror_domain::topics::desired::{Values, Wanted};
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::admin::{AdminError, ConfigSource, Refusal, alter_configs, describe, left_out};
+use crate::admin::{AdminError, ConfigSource, Configs, Refusal, alter_configs, describe, left_out};
 use crate::cluster::{Cluster, Lane};
 use crate::consumer_groups::offsets::{GroupCallError, list_groups};
 use crate::network::connection::{Connection, RequestError};
@@ -31,14 +31,14 @@ const GROUPS_AT_ONCE: usize = 100;
 /// The values that are set for each group itself, or the broker's refusal.
 pub type GroupConfigs = BTreeMap<Arc<str>, Result<Values, Refusal>>;
 
-/// Reads the configs of the `wanted` groups that have any, and of the groups in `more`. `None` if
-/// the cluster is too old.
+/// Reads the configs of the selected groups that have any, or that are in `more`. `None` if the
+/// cluster is too old.
 ///
 /// # Errors
 /// [`GroupCallError`].
 pub async fn find_group_configs(
     cluster: &Cluster,
-    wanted: impl Fn(&str) -> bool + Send,
+    is_selected: impl Fn(&str) -> bool + Send,
     more: impl Iterator<Item = Arc<str>> + Send,
     timeout: Duration,
 ) -> Result<Option<GroupConfigs>, GroupCallError> {
@@ -46,13 +46,17 @@ pub async fn find_group_configs(
     if !knows_group_configs(&connection) {
         return Ok(None);
     }
-    let mut groups = match configured(&connection, timeout).await? {
+
+    let mut groups = match groups_with_configs(&connection, timeout).await? {
         Some(groups) => groups,
-        None => configurable(cluster, timeout).await?,
+        None => configurable_groups(cluster, timeout).await?,
     };
     groups.extend(more);
-    let groups: Vec<_> = groups.into_iter().filter(|group| wanted(group)).collect();
-    Ok(Some(read(&connection, &groups, timeout).await?))
+    let groups: Vec<_> = groups
+        .into_iter()
+        .filter(|group| is_selected(group))
+        .collect();
+    Ok(Some(read_own_configs(&connection, &groups, timeout).await?))
 }
 
 /// Reads the configs of these groups. `None` if the cluster is too old.
@@ -68,7 +72,7 @@ pub async fn read_group_configs(
     if !knows_group_configs(&connection) {
         return Ok(None);
     }
-    Ok(Some(read(&connection, groups, timeout).await?))
+    Ok(Some(read_own_configs(&connection, groups, timeout).await?))
 }
 
 /// True from Kafka 4.0 on.
@@ -77,7 +81,7 @@ pub fn knows_group_configs(connection: &Connection) -> bool {
 }
 
 /// The groups with configs. `None` before Kafka 4.1, and without DescribeConfigs on the cluster.
-async fn configured(
+async fn groups_with_configs(
     connection: &Connection,
     timeout: Duration,
 ) -> Result<Option<BTreeSet<Arc<str>>>, RequestError> {
@@ -87,17 +91,20 @@ async fn configured(
     {
         return Ok(None);
     }
+
     let request = ListConfigResourcesRequest::default().with_resource_types(vec![GROUP]);
     let response = connection.call(&request, timeout).await?;
+    if !ErrorCode(response.error_code).is_none() {
+        return Ok(None);
+    }
+
     let resources = response.config_resources.iter();
     let groups = resources.map(|resource| resource.resource_name.as_str().into());
-    Ok(ErrorCode(response.error_code)
-        .is_none()
-        .then(|| groups.collect()))
+    Ok(Some(groups.collect()))
 }
 
 /// The existing groups on which configs have an effect: all but classic groups.
-async fn configurable(
+async fn configurable_groups(
     cluster: &Cluster,
     timeout: Duration,
 ) -> Result<BTreeSet<Arc<str>>, GroupCallError> {
@@ -114,23 +121,27 @@ async fn configurable(
         .collect())
 }
 
-async fn read(
+async fn read_own_configs(
     connection: &Connection,
     groups: &[Arc<str>],
     timeout: Duration,
 ) -> Result<GroupConfigs, RequestError> {
-    let mut all = GroupConfigs::new();
+    let mut own_configs = GroupConfigs::new();
     for groups in groups.chunks(GROUPS_AT_ONCE) {
-        for (group, configs) in describe(connection, GROUP, groups, None, timeout).await? {
-            let own = configs.map(|configs| {
-                let own = (configs.into_iter()).filter(|(_, entry)| entry.source == SET_FOR_GROUP);
-                own.filter_map(|(key, entry)| Some((key, entry.value?)))
-                    .collect()
-            });
-            all.insert(group, own);
+        let described = describe(connection, GROUP, groups, None, timeout).await?;
+        for (group, configs) in described {
+            own_configs.insert(group, configs.map(own_values));
         }
     }
-    Ok(all)
+    Ok(own_configs)
+}
+
+fn own_values(configs: Configs) -> Values {
+    configs
+        .into_iter()
+        .filter(|(_, entry)| entry.source == SET_FOR_GROUP)
+        .filter_map(|(key, entry)| Some((key, entry.value?)))
+        .collect()
 }
 
 /// Sets configs of a group, `None` for the broker's default. The broker makes all changes or none.
@@ -160,9 +171,10 @@ pub async fn denied_to_alter(
     let connection = cluster.any(Lane::Control).await?;
     let unchanged: Vec<(_, &[Wanted])> = groups.iter().map(|group| (group, &[][..])).collect();
     let results = alter_configs(&connection, GROUP, unchanged, true, timeout).await?;
+
     let denied = results.into_iter().filter(|(_, response)| {
-        (response.as_ref())
-            .is_err_and(|refusal| refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED)
+        let refusal = response.as_ref().err();
+        refusal.is_some_and(|refusal| refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED)
     });
     Ok(denied.map(|(group, _)| group).collect())
 }

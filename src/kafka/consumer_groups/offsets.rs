@@ -72,6 +72,7 @@ pub async fn list_groups(
     let response = connection
         .call(&ListGroupsRequest::default(), timeout)
         .await?;
+
     let refused = |code| GroupCallError::Refused {
         api: "ListGroups",
         code,
@@ -112,44 +113,46 @@ pub struct BrokerGroups {
     pub open: Vec<Arc<str>>,
 }
 
-/// Asks a broker for its groups, and for the committed offsets of those that are `wanted`.
+/// Asks a broker for its groups, and for the committed offsets of the selected ones.
 ///
 /// # Errors
 /// [`GroupCallError`].
 pub async fn read_groups(
     connection: &Connection,
-    wanted: impl Fn(&str) -> bool,
+    is_selected: impl Fn(&str) -> bool,
     timeout: Duration,
 ) -> Result<BrokerGroups, GroupCallError> {
     let knows_shares = knows_share_groups(connection);
     let mut consumers = Vec::new();
-    let mut response = BrokerGroups::default();
+    let mut groups = BrokerGroups::default();
     for listed in list_groups(connection, timeout).await? {
-        let is_wanted = wanted(&listed.group_id);
+        let is_wanted = is_selected(&listed.group_id);
         let group = listed.group_id.as_str().into();
         match group_kind(&listed.protocol_type, &listed.group_type) {
             GroupKind::Consumer if is_wanted => consumers.push(group),
-            GroupKind::Share if is_wanted && knows_shares => response.shares.push(group),
+            GroupKind::Share if is_wanted && knows_shares => groups.shares.push(group),
             GroupKind::Consumer | GroupKind::Share if !is_wanted => {}
-            GroupKind::Consumer | GroupKind::Share | GroupKind::Other => response.others += 1,
+            GroupKind::Consumer | GroupKind::Share | GroupKind::Other => groups.others += 1,
         }
     }
+
     // Only a request for stable offsets shows open commits. It hides the finished commits of their
     // partitions.
     let mut unstable = Vec::new();
     for names in consumers.chunks(GROUPS_AT_ONCE) {
-        for (group, offsets) in fetch(connection, names, true, timeout).await? {
+        for (group, offsets) in fetch_committed(connection, names, true, timeout).await? {
             match offsets {
                 Err(ErrorCode::UNSTABLE_OFFSET_COMMIT) => unstable.push(group),
-                offsets => response.offsets.push((group, offsets)),
+                offsets => groups.offsets.push((group, offsets)),
             }
         }
     }
-    response.unstable = u64::try_from(unstable.len()).unwrap_or(u64::MAX);
-    let rest = read_offsets(connection, &unstable, &response.shares, timeout).await?;
-    response.offsets.extend(rest);
-    response.open = unstable;
-    Ok(response)
+
+    groups.unstable = u64::try_from(unstable.len()).unwrap_or(u64::MAX);
+    let rest = read_offsets(connection, &unstable, &groups.shares, timeout).await?;
+    groups.offsets.extend(rest);
+    groups.open = unstable;
+    Ok(groups)
 }
 
 /// Reads the committed offsets of consumer groups and share groups, in as many requests as
@@ -164,14 +167,14 @@ pub async fn read_offsets(
     shares: &[Arc<str>],
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
-    let mut all = Vec::with_capacity(consumers.len().saturating_add(shares.len()));
+    let mut offsets = Vec::with_capacity(consumers.len().saturating_add(shares.len()));
     for names in consumers.chunks(GROUPS_AT_ONCE) {
-        all.extend(fetch_offsets(connection, names, timeout).await?);
+        offsets.extend(fetch_offsets(connection, names, timeout).await?);
     }
     for names in shares.chunks(GROUPS_AT_ONCE) {
-        all.extend(fetch_share_offsets(connection, names, timeout).await?);
+        offsets.extend(fetch_share_offsets(connection, names, timeout).await?);
     }
-    Ok(all)
+    Ok(offsets)
 }
 
 /// Asks a broker for the committed offsets of groups that it coordinates. Leaves out share groups
@@ -208,10 +211,11 @@ pub async fn logs(
     let names: Vec<_> = names.into_iter().collect();
     let kinds = [OffsetKind::LogStart, OffsetKind::HighWatermark];
     let ends = LogEnds::new(cluster, Lane::Groups, timeout, kinds);
+
     let mut logs = Logs::new();
     let mut silent = BTreeMap::new();
-    for (name, found) in ends.of_all(&names).await {
-        match found {
+    for (name, result) in ends.of_all(&names).await {
+        match result {
             Ok([start, end]) => logs.extend([(name, start..=end)]),
             Err(EndsError::Connect(_, leader, error)) => silent.extend([(leader, error.into())]),
             Err(EndsError::Request(_, leader, error)) => silent.extend([(leader, error.into())]),
@@ -231,13 +235,13 @@ pub async fn fetch_offsets(
     groups: &[Arc<str>],
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
-    fetch(connection, groups, false, timeout).await
+    fetch_committed(connection, groups, false, timeout).await
 }
 
 /// With `require_stable`, the result of a group with an open transactional commit is
 /// UNSTABLE_OFFSET_COMMIT.
 #[truemirror_host::boxed]
-async fn fetch(
+async fn fetch_committed(
     connection: &Connection,
     groups: &[Arc<str>],
     require_stable: bool,
@@ -251,19 +255,21 @@ async fn fetch(
                 .with_topics(None)
                 .with_require_stable(require_stable);
             let response = connection.call(&request, timeout).await?;
-            let all = response.topics.iter().flat_map(|topic| {
-                let partitions = topic.partitions.iter();
-                partitions.map(|one| {
-                    let metadata = one.metadata.as_ref();
-                    let index = one.partition_index;
-                    let offset = one.committed_offset;
-                    (&*topic.name, index, offset, metadata, one.error_code)
+            let partitions = response.topics.iter().flat_map(|topic| {
+                topic.partitions.iter().map(|partition| FetchedOffset {
+                    topic: &topic.name,
+                    partition: partition.partition_index,
+                    offset: partition.committed_offset,
+                    metadata: partition.metadata.as_ref(),
+                    error_code: ErrorCode(partition.error_code),
                 })
             });
-            Ok((Arc::clone(group), offsets(response.error_code, all)))
+            let offsets = group_offsets(response.error_code, partitions);
+            Ok((Arc::clone(group), offsets))
         });
         return join_all(calls).await.into_iter().collect();
     }
+
     let requested = groups.iter().map(|group| {
         let requested = OffsetFetchRequestGroup::default().with_group_id(text(group));
         requested.with_topics(None)
@@ -271,49 +277,68 @@ async fn fetch(
     let request = OffsetFetchRequest::default()
         .with_groups(requested.collect())
         .with_require_stable(require_stable);
+
     let response = connection.call(&request, timeout).await?;
     let groups = response.groups.iter().map(|group| {
-        let all = group.topics.iter().flat_map(|topic| {
-            let partitions = topic.partitions.iter();
-            partitions.map(|one| {
-                let metadata = one.metadata.as_ref();
-                let index = one.partition_index;
-                let offset = one.committed_offset;
-                (&*topic.name, index, offset, metadata, one.error_code)
+        let partitions = group.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|partition| FetchedOffset {
+                topic: &topic.name,
+                partition: partition.partition_index,
+                offset: partition.committed_offset,
+                metadata: partition.metadata.as_ref(),
+                error_code: ErrorCode(partition.error_code),
             })
         });
-        (
-            group.group_id.as_str().into(),
-            offsets(group.error_code, all),
-        )
+        let offsets = group_offsets(group.error_code, partitions);
+        (group.group_id.as_str().into(), offsets)
     });
     Ok(groups.collect())
 }
 
-/// Topic, partition, offset, metadata and error code.
-type FetchedOffset<'a> = (&'a StrBytes, i32, i64, Option<&'a StrBytes>, i16);
-
-fn offsets<'a>(code: i16, partitions: impl Iterator<Item = FetchedOffset<'a>>) -> GroupOffsets {
-    ErrorCode(code).ok()?;
-    // The partitions of a topic share their texts.
-    let (mut last_topic, mut last_metadata) = Default::default();
-    let mut found = BTreeMap::new();
-    for (topic, partition, offset, metadata, code) in partitions {
-        if ErrorCode(code) == ErrorCode::UNSTABLE_OFFSET_COMMIT {
-            return Err(ErrorCode(code));
-        }
-        // A refused partition is treated like one without an offset: nothing is copied for it.
-        if ErrorCode(code).is_none() && offset >= 0 {
-            let topic = shared(topic, &mut last_topic);
-            let metadata = shared(metadata.map_or("", StrBytes::as_str), &mut last_metadata);
-            let committed = Committed { offset, metadata };
-            found.insert(TopicPartition { topic, partition }, committed);
-        }
-    }
-    Ok(found)
+/// A partition in a response to OffsetFetch. The versions for one group and for many groups have
+/// different types with these fields.
+struct FetchedOffset<'a> {
+    topic: &'a StrBytes,
+    partition: i32,
+    offset: i64,
+    metadata: Option<&'a StrBytes>,
+    error_code: ErrorCode,
 }
 
-fn shared(text: &str, last: &mut Arc<str>) -> Arc<str> {
+fn group_offsets<'a>(
+    group_code: i16,
+    partitions: impl Iterator<Item = FetchedOffset<'a>>,
+) -> GroupOffsets {
+    ErrorCode(group_code).ok()?;
+
+    let mut last_topic = Arc::default();
+    let mut last_metadata = Arc::default();
+    let mut offsets = BTreeMap::new();
+    for fetched in partitions {
+        let FetchedOffset {
+            topic,
+            partition,
+            offset,
+            metadata,
+            error_code,
+        } = fetched;
+        if error_code == ErrorCode::UNSTABLE_OFFSET_COMMIT {
+            return Err(error_code);
+        }
+
+        // A refused partition is treated like one without an offset: nothing is copied for it.
+        if error_code.is_none() && offset >= 0 {
+            let topic = reuse_text(topic, &mut last_topic);
+            let metadata = reuse_text(metadata.map_or("", StrBytes::as_str), &mut last_metadata);
+            let committed = Committed { offset, metadata };
+            offsets.insert(TopicPartition { topic, partition }, committed);
+        }
+    }
+    Ok(offsets)
+}
+
+/// Saves an allocation if the text equals the last one, as for the partitions of one topic.
+fn reuse_text(text: &str, last: &mut Arc<str>) -> Arc<str> {
     if **last != *text {
         *last = text.into();
     }
@@ -337,6 +362,7 @@ pub async fn coordinators(
         ..MANY_COORDINATORS => 1,
         _ => GROUPS_AT_ONCE,
     };
+
     let calls = groups.chunks(at_once).map(async |groups| {
         let request = FindCoordinatorRequest {
             key: groups.first().cloned().unwrap_or_default(),
@@ -344,38 +370,44 @@ pub async fn coordinators(
             coordinator_keys: groups.to_vec(),
         };
         let response = cluster.ask_any(&connection, &request, timeout).await?;
-        Ok::<_, RequestError>(found(groups, response))
+        Ok::<_, RequestError>(coordinators_in(groups, response))
     });
-    let mut all = BTreeMap::new();
-    for found in join_all(calls).await {
-        all.extend(found?);
+
+    let mut coordinators = BTreeMap::new();
+    for response in join_all(calls).await {
+        coordinators.extend(response?);
     }
+
     let known = cluster.leaders();
     let is_unknown = |broker: &BrokerId| !known.brokers.contains_key(broker);
-    if all.values().flatten().any(is_unknown) {
+    if coordinators.values().flatten().any(is_unknown) {
         cluster.request_refresh();
     }
-    Ok(all)
+    Ok(coordinators)
 }
 
-fn found(
+fn coordinators_in(
     groups: &[Arc<str>],
     response: FindCoordinatorResponse,
 ) -> Vec<(Arc<str>, Result<BrokerId, ErrorCode>)> {
-    let one = |code: ErrorCode, broker: BrokerId| {
-        let unknown = Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-        code.ok()
-            .and(if broker.0 < 0 { unknown } else { Ok(broker) })
+    let coordinator = |code: ErrorCode, broker: BrokerId| {
+        code.ok()?;
+        if broker.0 < 0 {
+            return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        }
+        Ok(broker)
     };
+
+    // An old version answers for one group, and has no list.
     if response.coordinators.is_empty() {
-        let groups = groups.iter().take(1).cloned();
-        return groups
-            .map(|group| (group, one(response.error_code, response.node_id)))
-            .collect();
+        let result = coordinator(response.error_code, response.node_id);
+        let group = groups.iter().take(1).cloned();
+        return group.map(|group| (group, result)).collect();
     }
-    let found = response.coordinators.into_iter();
-    found
-        .map(|each| (each.key, one(each.error_code, each.node_id)))
+
+    let entries = response.coordinators.into_iter();
+    entries
+        .map(|entry| (entry.key, coordinator(entry.error_code, entry.node_id)))
         .collect()
 }
 
@@ -392,6 +424,7 @@ pub async fn commit_at(
     if offsets.is_empty() {
         return Ok(Vec::new());
     }
+
     let connection = cluster.broker(coordinator, Lane::Groups).await?;
     if is_share {
         return Ok(alter_share_offsets(&connection, group, offsets, timeout).await?);
@@ -426,12 +459,13 @@ pub async fn commit_offsets(
     let request = OffsetCommitRequest::default()
         .with_group_id(text(group))
         .with_topics(topics);
+
     let response = connection.call(&request, timeout).await?;
     let results = response.topics.into_iter().flat_map(|topic| {
         let name: Arc<str> = topic.name.as_str().into();
         topic.partitions.into_iter().map(move |partition| {
-            let tp = TopicPartition::of(&name, partition.partition_index);
-            (tp, ErrorCode(partition.error_code))
+            let committed_at = TopicPartition::of(&name, partition.partition_index);
+            (committed_at, ErrorCode(partition.error_code))
         })
     });
     Ok(results.collect())

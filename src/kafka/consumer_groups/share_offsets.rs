@@ -8,9 +8,11 @@ use std::time::Duration;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
-use kafka_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseTopic;
-use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest};
+use kafka_protocol::messages::{
+    AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
+    describe_share_group_offsets_request as describe_request,
+    describe_share_group_offsets_response as describe_response,
+};
 use truemirror_domain::types::{TopicPartition, by_topic};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::error_code::ErrorCode;
@@ -35,10 +37,12 @@ pub async fn fetch_share_offsets(
     groups: &[Arc<str>],
     timeout: Duration,
 ) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
-    let response = connection.call(&describe_request(groups), timeout).await?;
+    let response = connection
+        .call(&request_for_all_topics(groups), timeout)
+        .await?;
     let groups = response.groups.into_iter().map(|group| {
         let offsets = match ErrorCode(group.error_code) {
-            ErrorCode::NONE => offsets(group.topics),
+            ErrorCode::NONE => start_offsets(group.topics),
             ErrorCode::GROUP_ID_NOT_FOUND => Ok(BTreeMap::new()),
             code => Err(code),
         };
@@ -47,10 +51,11 @@ pub async fn fetch_share_offsets(
     Ok(groups.collect())
 }
 
-fn describe_request(groups: &[Arc<str>]) -> DescribeShareGroupOffsetsRequest {
+fn request_for_all_topics(groups: &[Arc<str>]) -> DescribeShareGroupOffsetsRequest {
     let requested = groups.iter().map(|group| {
-        let requested = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(text(group));
-        requested.with_topics(None)
+        describe_request::DescribeShareGroupOffsetsRequestGroup::default()
+            .with_group_id(text(group))
+            .with_topics(None)
     });
     DescribeShareGroupOffsetsRequest::default().with_groups(requested.collect())
 }
@@ -62,45 +67,46 @@ pub async fn shared_topics(
     groups: &[Arc<str>],
     timeout: Duration,
 ) -> Result<Option<Vec<Arc<str>>>, RequestError> {
-    let groups = connection
-        .call(&describe_request(groups), timeout)
-        .await?
-        .groups;
-    let is_known = !groups
-        .iter()
-        .any(|group| passes(ErrorCode(group.error_code)));
+    let request = request_for_all_topics(groups);
+    let groups = connection.call(&request, timeout).await?.groups;
+
+    let mut codes = groups.iter().map(|group| ErrorCode(group.error_code));
+    if codes.any(passes) {
+        return Ok(None);
+    }
+
     let topics = groups.iter().flat_map(|group| &group.topics);
-    Ok(is_known.then(|| {
-        topics
-            .map(|topic| topic.topic_name.as_str().into())
-            .collect()
-    }))
+    let names = topics.map(|topic| topic.topic_name.as_str().into());
+    Ok(Some(names.collect()))
 }
 
-fn offsets(topics: Vec<DescribeShareGroupOffsetsResponseTopic>) -> GroupOffsets {
-    // Each partition has its own share coordinator. An offset that is unknown now must not look
-    // like no offset.
+fn start_offsets(
+    topics: Vec<describe_response::DescribeShareGroupOffsetsResponseTopic>,
+) -> GroupOffsets {
+    // Each partition has its own share coordinator. An offset that is unknown for the moment must
+    // not look like no offset.
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    let mut codes = partitions.map(|one| ErrorCode(one.error_code));
-    if let Some(code) =
-        codes.find(|code| *code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && passes(*code))
-    {
+    let mut codes = partitions.map(|partition| ErrorCode(partition.error_code));
+    let is_retriable =
+        |code: &ErrorCode| *code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && passes(*code);
+    if let Some(code) = codes.find(is_retriable) {
         return Err(code);
     }
-    let found = topics.into_iter().flat_map(|topic| {
+
+    let mut offsets = BTreeMap::new();
+    for topic in topics {
         let name: Arc<str> = topic.topic_name.as_str().into();
-        let partitions = topic.partitions.into_iter();
-        let known = partitions.filter(|one| one.error_code == 0 && one.start_offset >= 0);
-        known.map(move |one| {
-            let place = TopicPartition::of(&name, one.partition_index);
-            let start = Committed {
-                offset: one.start_offset,
-                metadata: "".into(),
-            };
-            (place, start)
-        })
-    });
-    Ok(found.collect())
+        for partition in topic.partitions {
+            if partition.error_code == 0 && partition.start_offset >= 0 {
+                let start = Committed {
+                    offset: partition.start_offset,
+                    metadata: "".into(),
+                };
+                offsets.insert(TopicPartition::of(&name, partition.partition_index), start);
+            }
+        }
+    }
+    Ok(offsets)
 }
 
 /// Sets the start offsets of a share group without members, at its coordinator. Returns an error
@@ -125,13 +131,15 @@ pub async fn alter_share_offsets(
         let topic = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(text(&name));
         topic.with_partitions(partitions)
     });
-    let request = AlterShareGroupOffsetsRequest::default().with_group_id(text(group));
-    let response = connection
-        .call(&request.with_topics(topics), timeout)
-        .await?;
+    let request = AlterShareGroupOffsetsRequest::default()
+        .with_group_id(text(group))
+        .with_topics(topics);
+
+    let response = connection.call(&request, timeout).await?;
     if let Err(code) = ErrorCode(response.error_code).ok() {
         return Ok(offsets.keys().map(|name| (name.clone(), code)).collect());
     }
+
     let results = response.responses.into_iter().flat_map(|topic| {
         let name: Arc<str> = topic.topic_name.as_str().into();
         topic.partitions.into_iter().map(move |partition| {

@@ -1,6 +1,7 @@
 //! The requests of a member to the coordinator of the group, one function for each, and their
 //! errors. Must not choose the member's next step.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -109,7 +110,7 @@ impl Calls {
 
     /// The time limit of requests that are answered at once. It leaves time to repeat a lost
     /// heartbeat before the lease ends.
-    pub(super) fn short(&self) -> Duration {
+    pub(super) fn short_timeout(&self) -> Duration {
         self.session_timeout / 4
     }
 
@@ -122,8 +123,8 @@ impl Calls {
     }
 
     /// The time limit of requests that wait for other members.
-    fn long(&self) -> Duration {
-        self.rebalance_timeout() + self.short()
+    fn long_timeout(&self) -> Duration {
+        self.rebalance_timeout() + self.short_timeout()
     }
 
     /// Forgets the coordinator. The next request finds it again.
@@ -132,23 +133,30 @@ impl Calls {
     }
 
     async fn find_coordinator(&self) -> Result<BrokerId, CallError> {
-        let any = self.cluster.any(Lane::Control).await?;
+        let connection = self.cluster.any(Lane::Control).await?;
         let request = FindCoordinatorRequest {
             key: Arc::clone(&self.group_id),
             key_type: GROUP,
             coordinator_keys: vec![Arc::clone(&self.group_id)],
         };
-        let found = coordinator(self.cluster.ask_any(&any, &request, self.short()).await?)?;
+
+        let response = self
+            .cluster
+            .ask_any(&connection, &request, self.short_timeout())
+            .await?;
+        let coordinator = read_coordinator(response)?;
+
+        // The connection goes to the address in the metadata, so that must be the coordinator's.
         let address = Address {
-            host: found.host,
-            port: u16::try_from(found.port).unwrap_or_default(),
+            host: coordinator.host,
+            port: u16::try_from(coordinator.port).unwrap_or_default(),
         };
-        let known = self.cluster.leaders();
-        let known = known.brokers.get(&found.node_id);
+        let leaders = self.cluster.leaders();
+        let known = leaders.brokers.get(&coordinator.node_id);
         if known.is_none_or(|node| node.address != address) {
             self.cluster.refresh(Topics::Named(Vec::new())).await?;
         }
-        Ok(found.node_id)
+        Ok(coordinator.node_id)
     }
 
     /// Returns a connection to the coordinator, and finds the coordinator first if it is unknown.
@@ -157,7 +165,8 @@ impl Calls {
             Some(broker) => broker,
             None => self.find_coordinator().await?,
         };
-        let after = self.short();
+
+        let after = self.short_timeout();
         let connected = timeout(after, self.cluster.broker(broker, lane)).await;
         let connection = connected.map_err(|_| CallError::Slow { broker, after })??;
         self.coordinator = Some(broker);
@@ -180,7 +189,7 @@ impl Calls {
             group_instance_id: Some(Arc::clone(&self.instance_id)),
         };
         let sent = boot_time();
-        let response = connection.call(&request, self.short()).await?;
+        let response = connection.call(&request, self.short_timeout()).await?;
         Ok((sent, response.error_code))
     }
 
@@ -198,6 +207,7 @@ impl Calls {
             generation_id: claim.generation,
             rack_id: None,
         };
+
         let request = JoinGroupRequest {
             group_id: Arc::clone(&self.group_id),
             session_timeout_ms: millis(self.session_timeout),
@@ -211,7 +221,7 @@ impl Calls {
             }],
             reason: Some(claim.reason.into()),
         };
-        Ok(connection.enqueue(&request, self.long()))
+        Ok(connection.enqueue(&request, self.long_timeout()))
     }
 
     /// Queues a SyncGroup; only the leader has `assignments`.
@@ -231,7 +241,7 @@ impl Calls {
             protocol_name: Some(PROTOCOL.into()),
             assignments,
         };
-        connection.enqueue(&request, self.long())
+        connection.enqueue(&request, self.long_timeout())
     }
 
     /// Removes this member from the group.
@@ -245,9 +255,12 @@ impl Calls {
                 reason: Some("the sidecar was told to leave".into()),
             }],
         };
-        let response = connection.call(&request, self.short()).await?;
-        let ours = response.members.first().map(|member| member.error_code);
-        match response.error_code.ok().err().or(ours).unwrap_or_default() {
+        let response = connection.call(&request, self.short_timeout()).await?;
+
+        // An error of the whole request counts before the error of our member.
+        let member_code = response.members.first().map(|member| member.error_code);
+        let code = response.error_code.ok().err().or(member_code);
+        match code.unwrap_or_default() {
             // A member that the coordinator does not know has already left.
             ErrorCode::NONE | ErrorCode::UNKNOWN_MEMBER_ID => Ok(()),
             code => Err(CallError::Refused {
@@ -260,32 +273,37 @@ impl Calls {
 
 /// The data that a member sends in its JoinGroup request.
 pub(super) struct Claim<'a> {
-    pub(super) owned: &'a std::collections::BTreeSet<TopicPartition>,
+    pub(super) owned: &'a BTreeSet<TopicPartition>,
     pub(super) generation: i32,
     pub(super) user_data: Bytes,
     pub(super) reason: &'a str,
 }
 
 /// Reads the coordinator from a response of any version.
-fn coordinator(response: FindCoordinatorResponse) -> Result<Coordinator, CallError> {
-    let old = Coordinator {
+fn read_coordinator(response: FindCoordinatorResponse) -> Result<Coordinator, CallError> {
+    let of_old_version = Coordinator {
         node_id: response.node_id,
         host: response.host,
         port: response.port,
         error_code: response.error_code,
         ..Default::default()
     };
-    let found = response.coordinators.into_iter().next().unwrap_or(old);
-    if let Err(code) = found.error_code.ok() {
+    let coordinator = response
+        .coordinators
+        .into_iter()
+        .next()
+        .unwrap_or(of_old_version);
+
+    if let Err(code) = coordinator.error_code.ok() {
         return Err(CallError::Refused {
             api: FindCoordinatorRequest::NAME,
             code,
         });
     }
-    if found.host.is_empty() || found.node_id.0 < 0 {
+    if coordinator.host.is_empty() || coordinator.node_id.0 < 0 {
         return Err(CallError::NoCoordinator);
     }
-    Ok(found)
+    Ok(coordinator)
 }
 
 fn millis(time: Duration) -> i32 {

@@ -47,9 +47,11 @@ impl GroupMember {
             Ok((_, code)) => self.refused("Heartbeat", code),
             Err(error) => error.into(),
         };
+
         let MemberError::Retry(error) = error else {
             return Err(error);
         };
+
         // The member keeps its place. Only the coordinator is missing, and the same generation goes
         // on at the next one.
         self.calls.forget_coordinator();
@@ -62,9 +64,9 @@ impl GroupMember {
     /// Sets the time of the next heartbeat, one interval from now.
     pub(super) fn schedule_heartbeat(&mut self) {
         let now = Instant::now();
-        let moving = self.moving_until.is_some_and(|until| now < until);
+        let is_moving = self.moving_until.is_some_and(|until| now < until);
         let usual = self.calls.heartbeat_interval();
-        let interval = if moving {
+        let interval = if is_moving {
             MOVING_INTERVAL.min(usual)
         } else {
             usual
@@ -82,19 +84,26 @@ impl GroupMember {
     ) -> Result<R::Response, MemberError> {
         let mut response = pin!(response);
         loop {
-            let known = self.generation >= 0 && self.continuous;
-            let due = known.then_some(self.heartbeat_due);
+            // The coordinator knows us only if we have an assignment, and have missed no generation.
+            let is_known = self.generation >= 0 && self.continuous;
+            let due = is_known.then_some(self.heartbeat_due);
             tokio::select! {
-                response = &mut response => return response.map_err(|error| self.lost(error.into())),
+                response = &mut response => {
+                    return response.map_err(|error| self.lost(error.into()));
+                }
                 () = until(due) => {}
             }
+
             self.heartbeat_due = Instant::now() + self.calls.heartbeat_interval();
             let member_id = Arc::clone(&self.member_id);
             let heartbeat = self.calls.heartbeat(&member_id, generation);
             let heartbeat = tokio::select! {
-                response = &mut response => return response.map_err(|error| self.lost(error.into())),
+                response = &mut response => {
+                    return response.map_err(|error| self.lost(error.into()));
+                }
                 heartbeat = heartbeat => heartbeat,
             };
+
             match heartbeat {
                 Ok((sent, ErrorCode::NONE | ErrorCode::REBALANCE_IN_PROGRESS)) => {
                     self.lease.renew(sent);
@@ -121,7 +130,7 @@ impl GroupMember {
         self.continuous = false;
         // The assignment of an old generation does not show who owns a partition now.
         self.leading = None;
-        self.shared.set_unowned(0);
+        self.mailbox.set_unowned(0);
     }
 
     pub(super) fn fenced(&mut self) -> MemberError {
@@ -168,17 +177,20 @@ impl GroupMember {
     pub(super) fn failed(&mut self, error: &CallError) {
         self.failures = self.failures.saturating_add(1);
         let message = chain(error);
-        let settles = matches!(error, CallError::Refused { code, .. } if code.is_of_coordinator());
-        let enough = if settles {
+        let is_settling =
+            matches!(error, CallError::Refused { code, .. } if code.is_of_coordinator());
+        let warning_threshold = if is_settling {
             SETTLING_FAILURES_BEFORE_WARNING
         } else {
             FAILURES_BEFORE_WARNING
         };
-        if self.failures >= enough && !self.warned {
+
+        let group = &self.options.group_id;
+        if self.failures >= warning_threshold && !self.warned {
             self.warned = true;
-            warn!(group = %self.options.group_id, error = %message, "cannot take part in the group: truemirror retries");
+            warn!(%group, error = %message, "cannot take part in the group: truemirror retries");
         } else {
-            debug!(group = %self.options.group_id, failures = self.failures, error = %message, "group call failed");
+            debug!(%group, failures = self.failures, error = %message, "group call failed");
         }
     }
 

@@ -34,13 +34,15 @@ pub async fn describe_members(cluster: &Cluster, group: &Arc<str>) -> Option<Vec
         };
         requests.push(request.boxed());
     }
-    let (described, _) = select_ok(Some(requests).filter(|all| !all.is_empty())?)
-        .await
-        .ok()?;
+    if requests.is_empty() {
+        return None;
+    }
+
+    // Only the coordinator of the group answers without an error.
+    let (described, _) = select_ok(requests).await.ok()?;
     let members = described.members.into_iter().map(|member| {
-        let bytes = decode::<ConsumerProtocolSubscription>(member.member_metadata)
-            .ok()?
-            .user_data?;
+        let subscription: ConsumerProtocolSubscription = decode(member.member_metadata).ok()?;
+        let bytes = subscription.user_data?;
         let data: MemberData = decode(bytes.clone()).ok()?;
         Some(DescribedMember {
             offer: offer_of(&data, &paths::decode::<MemberData>(Some(bytes))),

@@ -83,9 +83,10 @@ pub struct Membership {
     pub gaps: u64,
 }
 
+/// The values that the member and its handles leave for each other.
 #[derive(Debug, Default)]
-pub(super) struct Shared {
-    /// The revoking partitions, each with the round in which it was revoked.
+pub(super) struct Mailbox {
+    /// The revoking partitions, each with the [`Membership::round`] in which it was revoked.
     revoking: Mutex<BTreeMap<TopicPartition, u64>>,
     /// Wakes the member when partitions were released.
     pub(super) given_up: Notify,
@@ -95,17 +96,19 @@ pub(super) struct Shared {
     pub(super) reconfigured: Notify,
     /// The mirrors of this process.
     offer: Mutex<Option<Arc<Offer>>>,
+    /// The report on the network paths of this process.
     pub(super) paths: watch::Sender<Paths>,
     /// The offers of all members in the last generation, without topics.
     pub(super) offers: watch::Sender<Arc<Offers>>,
     /// Wakes the member when the offer has changed.
     pub(super) offered: Notify,
+    /// True if the member leaves the group when it stops.
     leave: AtomicBool,
     /// The number of partitions without an owner, as far as this member knows.
     unowned: AtomicUsize,
 }
 
-impl Shared {
+impl Mailbox {
     fn revoking(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, u64>> {
         self.revoking.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -116,9 +119,8 @@ impl Shared {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()?;
-        Some(Arc::new(
-            Offer::clone(&offer).with(self.paths.borrow().clone()),
-        ))
+        let paths = self.paths.borrow().clone();
+        Some(Arc::new(Offer::clone(&offer).with(paths)))
     }
 
     pub(super) fn leaves(&self) -> bool {
@@ -143,7 +145,7 @@ impl Shared {
 /// clone.
 #[derive(Clone, Debug)]
 pub struct GroupHandle {
-    pub(super) shared: Arc<Shared>,
+    pub(super) mailbox: Arc<Mailbox>,
     pub(super) membership: watch::Receiver<Arc<Membership>>,
     pub(super) lease: Lease,
 }
@@ -161,13 +163,13 @@ impl GroupHandle {
 
     /// The fingerprint of the configuration that is in force here.
     pub fn config_fingerprint(&self) -> u64 {
-        self.shared.config_fingerprint()
+        self.mailbox.config_fingerprint()
     }
 
     /// Sets the fingerprint of a new configuration. The member joins again to tell the others.
     pub fn set_config_fingerprint(&self, fingerprint: u64) {
-        self.shared.set_config_fingerprint(fingerprint);
-        self.shared.reconfigured.notify_one();
+        self.mailbox.set_config_fingerprint(fingerprint);
+        self.mailbox.reconfigured.notify_one();
     }
 
     /// Sets the mirrors of this process. The member joins again if the leader of the group must
@@ -175,39 +177,39 @@ impl GroupHandle {
     #[doc(hidden)]
     pub fn set_offer(&self, offer: Offer) {
         let offer = Some(Arc::new(offer));
-        let known = self.shared.offer.lock();
+        let known = self.mailbox.offer.lock();
         let mut known = known.unwrap_or_else(PoisonError::into_inner);
         if *known != offer {
             *known = offer;
-            self.shared.offered.notify_one();
+            self.mailbox.offered.notify_one();
         }
     }
 
     /// Sets the report on the paths of this process. The member joins again to tell the others.
     #[doc(hidden)]
     pub fn set_paths(&self, paths: &Paths) {
-        if *self.shared.paths.borrow() != *paths {
-            self.shared.paths.send_replace(paths.clone());
-            self.shared.offered.notify_one();
+        if *self.mailbox.paths.borrow() != *paths {
+            self.mailbox.paths.send_replace(paths.clone());
+            self.mailbox.offered.notify_one();
         }
     }
 
     #[doc(hidden)]
     pub fn paths(&self) -> watch::Receiver<Paths> {
-        self.shared.paths.subscribe()
+        self.mailbox.paths.subscribe()
     }
 
     /// The offers of all members, without topics.
     #[doc(hidden)]
     pub fn offers(&self) -> Arc<Offers> {
-        Arc::clone(&self.shared.offers.borrow())
+        Arc::clone(&self.mailbox.offers.borrow())
     }
 
     /// The number of partitions that have no owner in the last assignment, if this member leads the
     /// group: partitions that move between members, and new ones. Zero if another member leads, or
     /// if the assignment is from before a restart of this one.
     pub fn unowned_partitions(&self) -> usize {
-        self.shared.unowned.load(Ordering::Relaxed)
+        self.mailbox.unowned.load(Ordering::Relaxed)
     }
 
     /// True while this process may decide about a partition: it owns the partition or has not
@@ -219,13 +221,14 @@ impl GroupHandle {
         if !self.lease.may_decide() {
             return false;
         }
-        let now = self.membership.borrow();
-        let held = if &*tp.topic == STATE_TOPIC {
-            now.state.contains(&tp.partition)
+
+        let membership = self.membership.borrow();
+        let is_held = if &*tp.topic == STATE_TOPIC {
+            membership.state.contains(&tp.partition)
         } else {
-            now.mirror.contains(tp)
+            membership.mirror.contains(tp)
         };
-        held || now.revoking.contains(tp)
+        is_held || membership.revoking.contains(tp)
     }
 
     /// Reports that this process has released `partitions`, which were revoking in the membership
@@ -235,21 +238,22 @@ impl GroupHandle {
         round: u64,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) {
-        let mut revoking = self.shared.revoking();
+        let mut revoking = self.mailbox.revoking();
         for tp in partitions {
             if revoking.get(tp).is_some_and(|since| *since <= round) {
                 revoking.remove(tp);
             }
         }
+
         drop(revoking);
-        self.shared.given_up.notify_one();
+        self.mailbox.given_up.notify_one();
     }
 
     /// Makes the member leave the group when it stops: it releases its partitions and gives up its
     /// place, so that the others need not wait for the end of its session. Without this call it
     /// keeps its place for a restart.
     pub fn leave_on_stop(&self) {
-        self.shared.leave.store(true, Ordering::Release);
+        self.mailbox.leave.store(true, Ordering::Release);
     }
 }
 
@@ -262,7 +266,7 @@ impl GroupHandle {
         let lease = Lease::new(session_timeout);
         lease.open(super::lease::boot_time());
         let handle = Self {
-            shared: Arc::default(),
+            mailbox: Arc::default(),
             membership,
             lease,
         };
@@ -280,19 +284,19 @@ impl GroupHandle {
 
     /// Marks the partition as revoking since this round.
     pub fn revoke(&self, partition: &TopicPartition, round: u64) {
-        self.shared.revoking().insert(partition.clone(), round);
+        self.mailbox.revoking().insert(partition.clone(), round);
     }
 
     /// True until the partition is released.
     pub fn is_revoking(&self, partition: &TopicPartition) -> bool {
-        self.shared.revoking().contains_key(partition)
+        self.mailbox.revoking().contains_key(partition)
     }
 }
 
 /// The partitions that the member owns. Only the member changes them.
 #[derive(Debug)]
 pub(super) struct Holdings {
-    shared: Arc<Shared>,
+    mailbox: Arc<Mailbox>,
     published: watch::Sender<Arc<Membership>>,
     held: BTreeSet<TopicPartition>,
     round: u64,
@@ -300,23 +304,23 @@ pub(super) struct Holdings {
 }
 
 impl Holdings {
-    pub(super) fn new() -> (Self, Arc<Shared>, watch::Receiver<Arc<Membership>>) {
-        let shared = Arc::<Shared>::default();
+    pub(super) fn new() -> (Self, Arc<Mailbox>, watch::Receiver<Arc<Membership>>) {
+        let mailbox = Arc::<Mailbox>::default();
         let (published, membership) = watch::channel(Arc::default());
         let holdings = Self {
-            shared: Arc::clone(&shared),
+            mailbox: Arc::clone(&mailbox),
             published,
             held: BTreeSet::new(),
             round: 0,
             gaps: 0,
         };
-        (holdings, shared, membership)
+        (holdings, mailbox, membership)
     }
 
     /// The partitions that no other member may get yet: those that are owned, and those that are
     /// not released.
     pub(super) fn claims(&self) -> BTreeSet<TopicPartition> {
-        let revoking = self.shared.revoking();
+        let revoking = self.mailbox.revoking();
         self.held.iter().chain(revoking.keys()).cloned().collect()
     }
 
@@ -326,7 +330,7 @@ impl Holdings {
     }
 
     pub(super) fn is_giving_up(&self) -> bool {
-        !self.shared.revoking().is_empty()
+        !self.mailbox.revoking().is_empty()
     }
 
     /// Puts a new assignment in force. Owned partitions that it does not contain become revoking.
@@ -334,7 +338,7 @@ impl Holdings {
     /// then they are dropped at once.
     pub(super) fn assigned(&mut self, assigned: BTreeSet<TopicPartition>, continuous: bool) {
         self.round += 1;
-        let mut revoking = self.shared.revoking();
+        let mut revoking = self.mailbox.revoking();
         if continuous {
             for lost in std::mem::take(&mut self.held) {
                 revoking.entry(lost).or_insert(self.round);
@@ -344,13 +348,14 @@ impl Holdings {
             revoking.clear();
             self.gaps += 1;
         }
+
         drop(revoking);
         self.held = assigned;
     }
 
     /// Treats all revoking partitions as released, and returns them.
     pub(super) fn force(&mut self) -> Vec<TopicPartition> {
-        std::mem::take(&mut *self.shared.revoking())
+        std::mem::take(&mut *self.mailbox.revoking())
             .into_keys()
             .collect()
     }
@@ -362,6 +367,7 @@ impl Holdings {
         change(&mut next);
         next.round = self.round;
         next.gaps = self.gaps;
+
         let (state, mirror): (Vec<_>, Vec<_>) = self
             .held
             .iter()
@@ -369,7 +375,8 @@ impl Holdings {
             .partition(|tp| &*tp.topic == STATE_TOPIC);
         next.state = state.into_iter().map(|tp| tp.partition).collect();
         next.mirror = mirror.into_iter().collect();
-        next.revoking = self.shared.revoking().keys().cloned().collect();
+        next.revoking = self.mailbox.revoking().keys().cloned().collect();
+
         self.published.send_replace(Arc::new(next));
     }
 }
@@ -384,10 +391,10 @@ mod tests {
     }
 
     fn handle() -> (Holdings, GroupHandle) {
-        let (holdings, shared, membership) = Holdings::new();
+        let (holdings, mailbox, membership) = Holdings::new();
         let lease = Lease::new(std::time::Duration::from_secs(9));
         let handle = GroupHandle {
-            shared,
+            mailbox,
             membership,
             lease,
         };

@@ -6,18 +6,14 @@ use std::sync::Arc;
 
 use tracing::warn;
 use truemirror_domain::assign::offers::{Offer, Offers, assign_offered};
-use truemirror_domain::assign::{
-    Assignment, Member, Shares, Work, {self},
-};
+use truemirror_domain::assign::{self, Assignment, Member, Shares, Work};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_wire::api::groups::{JoinGroupResponseMember, SyncGroupRequestAssignment};
-use truemirror_wire::bounded::EncodeError;
+use truemirror_wire::bounded::{DecodeError, EncodeError};
 use truemirror_wire::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupData, MemberData, decode, encode,
 };
-use truemirror_wire::paths::{
-    Reports, {self},
-};
+use truemirror_wire::paths::{self, Reports};
 
 use super::offering::offer_of;
 use super::{Identity, StateTopicName, Wanted};
@@ -39,7 +35,9 @@ struct Plan {
     members: Vec<Member>,
     offers: Offers,
     state_topic: StateTopicName,
+    /// The partitions of each member in this generation.
     given: Shares,
+    /// The partitions of each member when all moves have ended.
     target: Shares,
 }
 
@@ -69,6 +67,8 @@ impl Leading {
             return false;
         }
         let Some(plan) = &self.plan else { return true };
+
+        // The members as they will be when all moves have ended.
         let arrived: Vec<Member> = plan
             .members
             .iter()
@@ -77,10 +77,12 @@ impl Leading {
                 ..member.clone()
             })
             .collect();
-        let own = own.map(|own| inside(own.clone(), &plan.state_topic));
-        if share(&arrived, &plan.offers, own.as_ref(), work).target != plan.target {
+        let own = own.map(|own| with_inner_name(own.clone(), &plan.state_topic));
+        let assignment = share_work(&arrived, &plan.offers, own.as_ref(), work);
+        if assignment.target != plan.target {
             return true;
         }
+
         self.work_fingerprint = fingerprint;
         false
     }
@@ -92,14 +94,19 @@ fn fingerprint(work: &[Work]) -> u64 {
 }
 
 /// An offer with the name that its state topic has inside of this process.
-fn inside(offer: Offer, names: &StateTopicName) -> Offer {
+fn with_inner_name(offer: Offer, names: &StateTopicName) -> Offer {
     Offer {
         state_topic: names.swapped(&offer.state_topic),
         ..offer
     }
 }
 
-fn share(members: &[Member], offers: &Offers, own: Option<&Offer>, work: &[Work]) -> Assignment {
+fn share_work(
+    members: &[Member],
+    offers: &Offers,
+    own: Option<&Offer>,
+    work: &[Work],
+) -> Assignment {
     match own {
         Some(own) => assign_offered(members, offers, own, work),
         None => assign::assign(members, work),
@@ -107,7 +114,7 @@ fn share(members: &[Member], offers: &Offers, own: Option<&Offer>, work: &[Work]
 }
 
 /// The offers of members, by id.
-fn offers<'d>(members: impl Iterator<Item = &'d MemberData>, reports: &Reports) -> Offers {
+fn offers_by_id<'d>(members: impl Iterator<Item = &'d MemberData>, reports: &Reports) -> Offers {
     let offers =
         members.filter_map(|data| Some((Arc::clone(&data.sidecar_id), offer_of(data, reports)?)));
     offers.collect()
@@ -126,7 +133,11 @@ struct Joined {
 
 /// Reads the subscription of a member when `generation` begins. A member with an unreadable
 /// subscription counts as one without a broker and without partitions.
-fn read(joined: &JoinGroupResponseMember, generation: i32, state_topic: &StateTopicName) -> Joined {
+fn read_subscription(
+    joined: &JoinGroupResponseMember,
+    generation: i32,
+    state_topic: &StateTopicName,
+) -> Joined {
     let id = joined
         .group_instance_id
         .as_ref()
@@ -135,22 +146,25 @@ fn read(joined: &JoinGroupResponseMember, generation: i32, state_topic: &StateTo
         .unwrap_or_else(|error| {
             warn!(
                 member = %id, %error,
-                "cannot decode the subscription of a group member: truemirror assigns partitions to this member anyway"
+                "cannot decode the subscription of a group member: truemirror assigns partitions \
+                 to this member anyway"
             );
             ConsumerProtocolSubscription::default()
         });
+
     let reports = paths::decode::<MemberData>(subscription.user_data.clone());
     let data = subscription.user_data.and_then(|data| decode(data).ok());
     let mut data: MemberData = data.unwrap_or_default();
     // The coordinator makes sure that these ids are unique.
     data.sidecar_id = Arc::clone(id);
+
     let member = Member {
         id: Arc::clone(id),
         broker_id: Some(data.broker_id).filter(|broker| *broker >= BrokerId(0)),
         // No member can know a generation that has not begun yet. This member slept while the group
         // became empty, was forgotten and was created again. Its claims are older than all others.
         generation: Some(subscription.generation_id)
-            .filter(|told| *told < generation)
+            .filter(|claimed| *claimed < generation)
             .unwrap_or(BEFORE_ALL),
         owned: state_topic
             .inside(&subscription.owned_partitions)
@@ -165,63 +179,62 @@ fn read(joined: &JoinGroupResponseMember, generation: i32, state_topic: &StateTo
     }
 }
 
-/// Computes the assignment of every member of `generation`. `before` is the assignment of the
-/// generation before, if this member led that one too.
+/// What the leader knows besides the subscriptions of the members.
+#[derive(Clone, Copy)]
+pub(super) struct LeaderInputs<'a> {
+    pub(super) wanted: &'a Wanted,
+    pub(super) own_offer: Option<&'a Offer>,
+    /// The generation before, if this member led that one too.
+    pub(super) before: Option<&'a Leading>,
+    pub(super) state_topic: &'a StateTopicName,
+}
+
+/// Computes the assignment of every member of `generation`.
 ///
 /// # Errors
 /// If an assignment is too large for the protocol.
 pub(super) fn lead(
     generation: i32,
-    joined: &[JoinGroupResponseMember],
-    (wanted, own): (&Wanted, Option<&Offer>),
-    before: Option<&Leading>,
-    state_topic: &StateTopicName,
+    subscriptions: &[JoinGroupResponseMember],
+    inputs: LeaderInputs<'_>,
 ) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), EncodeError> {
-    let read = |one| read(one, generation, state_topic);
-    let mut all: Vec<Joined> = joined.iter().map(read).collect();
-    let reports: Reports = all.iter().flat_map(|one| one.reports.clone()).collect();
-    let offers = offers(all.iter().map(|one| &one.data), &reports).into_iter();
-    let offers: Offers = offers
-        .map(|(id, offer)| (id, inside(offer, state_topic)))
-        .collect();
-    let own = own.map(|own| inside(own.clone(), state_topic));
-    let assignment = decide(
-        &mut all,
+    let LeaderInputs {
         wanted,
-        |members, work| share(members, &offers, own.as_ref(), work),
+        own_offer,
+        before,
+        state_topic,
+    } = inputs;
+    let read = |subscription| read_subscription(subscription, generation, state_topic);
+    let mut members: Vec<Joined> = subscriptions.iter().map(read).collect();
+
+    let reports: Reports = members
+        .iter()
+        .flat_map(|joined| joined.reports.clone())
+        .collect();
+    let offers: Offers = offers_by_id(members.iter().map(|joined| &joined.data), &reports)
+        .into_iter()
+        .map(|(id, offer)| (id, with_inner_name(offer, state_topic)))
+        .collect();
+    let own_offer = own_offer.map(|offer| with_inner_name(offer.clone(), state_topic));
+
+    let assignment = decide(
+        &mut members,
+        wanted,
+        |members, work| share_work(members, &offers, own_offer.as_ref(), work),
         before.and_then(|leading| leading.plan.as_ref()),
     );
     let work_fingerprint = wanted.as_ref().map_or(0, |work| fingerprint(work));
-    let given: BTreeSet<&TopicPartition> = assignment.now.values().flatten().collect();
-    let planned: BTreeSet<&TopicPartition> = assignment.target.values().flatten().collect();
-    let mut data: Vec<MemberData> = all.iter().map(|one| one.data.clone()).collect();
-    data.sort_by(|a, b| a.sidecar_id.cmp(&b.sidecar_id));
-    // Only the leader needs the topics.
-    for mirror in data.iter_mut().flat_map(|one| &mut one.mirrors) {
-        mirror.topics = None;
-    }
-    let mut assignments = Vec::with_capacity(all.len());
-    for one in &all {
-        let share = assignment.now.get(&one.member.id);
-        let awaits = |tp: &TopicPartition| planned.contains(tp) && !given.contains(tp);
-        let group = GroupData {
-            work_fingerprint: work_fingerprint.cast_signed(),
-            awaited: one.member.owned.iter().any(awaits),
-            moving: given.len() < planned.len(),
-            members: data.clone(),
-        };
-        let envelope = ConsumerProtocolAssignment {
-            assigned_partitions: state_topic.outside(share.into_iter().flatten()),
-            user_data: Some(paths::encode(&group, &reports)?),
-        };
-        assignments.push(SyncGroupRequestAssignment {
-            member_id: Arc::clone(&one.member_id),
-            assignment: encode(&envelope)?,
-        });
-    }
+    let messages = encode_assignments(
+        &members,
+        &assignment,
+        work_fingerprint,
+        &reports,
+        state_topic,
+    )?;
+
     let plan = Plan {
         generation,
-        members: all.into_iter().map(|one| one.member).collect(),
+        members: members.into_iter().map(|joined| joined.member).collect(),
         offers,
         state_topic: state_topic.clone(),
         given: assignment.now,
@@ -231,52 +244,107 @@ pub(super) fn lead(
         work_fingerprint,
         plan: Some(plan),
     };
-    Ok((leading, assignments))
+    Ok((leading, messages))
 }
 
-/// Computes the assignment. If the claims of a member are older than the last assignment, the
-/// partitions that this assignment gave to the member count as claimed too.
+/// The message for each member: its partitions, and the data of all members.
+fn encode_assignments(
+    members: &[Joined],
+    assignment: &Assignment,
+    work_fingerprint: u64,
+    reports: &Reports,
+    state_topic: &StateTopicName,
+) -> Result<Vec<SyncGroupRequestAssignment>, EncodeError> {
+    let given: BTreeSet<&TopicPartition> = assignment.now.values().flatten().collect();
+    let planned: BTreeSet<&TopicPartition> = assignment.target.values().flatten().collect();
+    let is_moving = |tp: &TopicPartition| planned.contains(tp) && !given.contains(tp);
+
+    let mut member_data: Vec<_> = members.iter().map(|joined| joined.data.clone()).collect();
+    member_data.sort_by(|a, b| a.sidecar_id.cmp(&b.sidecar_id));
+    // Only the leader needs the topics.
+    for mirror in member_data.iter_mut().flat_map(|data| &mut data.mirrors) {
+        mirror.topics = None;
+    }
+
+    let mut messages = Vec::with_capacity(members.len());
+    for joined in members {
+        let share = assignment.now.get(&joined.member.id);
+        let group = GroupData {
+            work_fingerprint: work_fingerprint.cast_signed(),
+            awaited: joined.member.owned.iter().any(is_moving),
+            moving: given.len() < planned.len(),
+            members: member_data.clone(),
+        };
+        let envelope = ConsumerProtocolAssignment {
+            assigned_partitions: state_topic.outside(share.into_iter().flatten()),
+            user_data: Some(paths::encode(&group, reports)?),
+        };
+        messages.push(SyncGroupRequestAssignment {
+            member_id: Arc::clone(&joined.member_id),
+            assignment: encode(&envelope)?,
+        });
+    }
+    Ok(messages)
+}
+
+/// Computes the assignment. While the work is unknown, all members keep their partitions.
 fn decide(
-    all: &mut [Joined],
+    members: &mut [Joined],
     wanted: &Wanted,
     share: impl Fn(&[Member], &[Work]) -> Assignment,
     before: Option<&Plan>,
 ) -> Assignment {
-    let mut restarted: BTreeMap<Arc<str>, BTreeSet<TopicPartition>> = BTreeMap::new();
-    for one in all.iter_mut() {
-        let Some(plan) = before else { break };
-        let given = plan.given.get(&one.member.id);
-        let Some(given) = given.filter(|_| one.member.generation < plan.generation) else {
+    let restarted = before
+        .map(|plan| update_old_claims(members, plan))
+        .unwrap_or_default();
+    let claims = |members: &[Joined]| -> Vec<Member> {
+        members.iter().map(|joined| joined.member.clone()).collect()
+    };
+
+    let Some(work) = wanted else {
+        return assign::keep(&claims(members));
+    };
+    let assignment = share(&claims(members), work);
+    if restarted.is_empty() {
+        return assignment;
+    }
+
+    // If a restarted process does not get a partition back, no process works on this partition. So
+    // its claim is dropped, and the new owner need not wait.
+    for Joined { member, .. } in members.iter_mut() {
+        if let Some(earlier) = restarted.get(&member.id) {
+            let target = assignment.target.get(&member.id).into_iter().flatten();
+            member.owned = target.filter(|tp| earlier.contains(tp)).cloned().collect();
+        }
+    }
+    share(&claims(members), work)
+}
+
+/// If the claims of a member are older than the last assignment, adds the partitions that this
+/// assignment gave to the member. Returns these partitions for each restarted process.
+fn update_old_claims(
+    members: &mut [Joined],
+    last_plan: &Plan,
+) -> BTreeMap<Arc<str>, BTreeSet<TopicPartition>> {
+    let mut restarted = BTreeMap::new();
+    for Joined { member, .. } in members {
+        if member.generation >= last_plan.generation {
+            continue;
+        }
+        let Some(given) = last_plan.given.get(&member.id) else {
             continue;
         };
-        if one.member.generation < 0 {
+
+        if member.generation < 0 {
             // A new process owns nothing, and should get the partitions of the process before it.
-            restarted.insert(Arc::clone(&one.member.id), given.iter().cloned().collect());
+            restarted.insert(Arc::clone(&member.id), given.iter().cloned().collect());
         }
         // Otherwise the member has not joined this time, and the coordinator repeats its old
         // claims. It owns the partitions of the last assignment until the coordinator removes it.
-        one.member.generation = plan.generation;
-        one.member.owned.extend(given.iter().cloned());
+        member.generation = last_plan.generation;
+        member.owned.extend(given.iter().cloned());
     }
-    let members =
-        |all: &[Joined]| -> Vec<Member> { all.iter().map(|one| one.member.clone()).collect() };
-    let found = match wanted {
-        Some(work) => share(&members(all), work),
-        None => assign::keep(&members(all)),
-    };
-    let Some(work) = wanted.as_ref().filter(|_| !restarted.is_empty()) else {
-        return found;
-    };
-    // If a restarted process does not get a partition back, no process works on this partition. Its
-    // new owner need not wait.
-    for one in all.iter_mut() {
-        if let Some(had) = restarted.get(&one.member.id) {
-            let target = found.target.get(&one.member.id);
-            let back = target.into_iter().flatten().filter(|tp| had.contains(tp));
-            one.member.owned = back.cloned().collect();
-        }
-    }
-    share(&members(all), work)
+    restarted
 }
 
 /// The content of a member's assignment.
@@ -284,7 +352,9 @@ fn decide(
 pub(super) struct MemberAssignment {
     pub(super) partitions: BTreeSet<TopicPartition>,
     pub(super) work_fingerprint: u64,
+    /// True if another member waits for a partition that this member must release.
     pub(super) awaited: bool,
+    /// True if a partition of any member is on its way to another one.
     pub(super) moving: bool,
     pub(super) members: Vec<Identity>,
     pub(super) offers: Offers,
@@ -295,20 +365,22 @@ impl MemberAssignment {
     pub(super) fn read(
         assignment: bytes::Bytes,
         state_topic: &StateTopicName,
-    ) -> Result<Self, truemirror_wire::bounded::DecodeError> {
+    ) -> Result<Self, DecodeError> {
         if assignment.is_empty() {
             return Ok(Self::default());
         }
+
         let envelope: ConsumerProtocolAssignment = decode(assignment)?;
         let reports = paths::decode::<GroupData>(envelope.user_data.clone());
         let group = envelope.user_data.map(decode::<GroupData>).transpose()?;
         let group = group.unwrap_or_default();
+
         Ok(Self {
             partitions: state_topic.inside(&envelope.assigned_partitions),
             work_fingerprint: group.work_fingerprint.cast_unsigned(),
             awaited: group.awaited,
             moving: group.moving,
-            offers: offers(group.members.iter(), &reports),
+            offers: offers_by_id(group.members.iter(), &reports),
             members: group.members.into_iter().map(Identity::from_data).collect(),
         })
     }
@@ -328,16 +400,20 @@ mod tests {
         wanted: &Wanted,
         before: Option<&Leading>,
     ) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), EncodeError> {
-        super::lead(generation, joined, (wanted, None), before, &named())
+        let inputs = LeaderInputs {
+            wanted,
+            own_offer: None,
+            before,
+            state_topic: &named(),
+        };
+        super::lead(generation, joined, inputs)
     }
 
     fn named() -> StateTopicName {
         StateTopicName("states".into())
     }
 
-    fn read(
-        assignment: bytes::Bytes,
-    ) -> Result<MemberAssignment, truemirror_wire::bounded::DecodeError> {
+    fn read(assignment: bytes::Bytes) -> Result<MemberAssignment, DecodeError> {
         MemberAssignment::read(assignment, &named())
     }
 

@@ -48,15 +48,17 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use truemirror_domain::assign::spacing::check_spacing;
 use truemirror_domain::error_chain::chain;
-use truemirror_wire::api::groups::{JoinGroupRequest, JoinGroupResponse, SyncGroupRequest};
+use truemirror_wire::api::groups::{
+    JoinGroupRequest, JoinGroupResponse, SyncGroupRequest, SyncGroupRequestAssignment,
+};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::schema::Request;
 
 use self::calls::{CallError, Calls, Claim, MemberError};
 use self::contact::MOVING_INTERVAL;
 pub use self::holdings::{GroupHandle, Identity, Membership};
-use self::holdings::{Holdings, Shared};
-use self::leading::{Leading, MemberAssignment};
+use self::holdings::{Holdings, Mailbox};
+use self::leading::{LeaderInputs, Leading, MemberAssignment};
 pub use self::lease::{Lease, boot_time};
 use self::offering::Offering;
 pub use self::options::{GroupError, GroupOptions, StateTopicName, Wanted};
@@ -80,7 +82,7 @@ pub struct GroupMember {
     /// False when the sender of `wanted` is gone, so that no news can come.
     wanted_open: bool,
     holdings: Holdings,
-    shared: Arc<Shared>,
+    mailbox: Arc<Mailbox>,
     lease: Lease,
     /// The id that the coordinator gave this process; empty before the first response.
     member_id: Arc<str>,
@@ -91,17 +93,22 @@ pub struct GroupMember {
     /// True if other members wait until we join again, mostly because they get partitions that we
     /// release.
     awaited: bool,
+    /// When revoked partitions count as released, even if their work has not ended.
     give_up_by: Option<Instant>,
     heartbeat_due: Instant,
     /// Until this time the next generation may begin at any moment.
     moving_until: Option<Instant>,
+    /// `None` unless this member leads the group.
     leading: Option<Leading>,
     offering: Offering,
+    /// When the leader next checks whether the assignment still fits the work.
     work_check_due: Option<Instant>,
     work_checked: Instant,
     /// The shortest time between two checks at changes of the work.
     work_check_spacing: Duration,
+    /// The number of failed requests in a row.
     failures: u32,
+    /// True if the log has a warning about these failures.
     warned: bool,
 }
 
@@ -119,22 +126,24 @@ impl GroupMember {
         options: GroupOptions,
         wanted: watch::Receiver<Wanted>,
     ) -> (Self, GroupHandle) {
-        let (holdings, shared, membership) = Holdings::new();
-        shared.set_config_fingerprint(options.identity.config_fingerprint);
+        let (holdings, mailbox, membership) = Holdings::new();
+        mailbox.set_config_fingerprint(options.identity.config_fingerprint);
         let lease = Lease::new(options.session_timeout);
         let now = Instant::now();
+
         let handle = GroupHandle {
-            shared: Arc::clone(&shared),
+            mailbox: Arc::clone(&mailbox),
             membership,
             lease: lease.clone(),
         };
+
         let member = Self {
             calls: Calls::new(cluster, &options),
             options,
             wanted,
             wanted_open: true,
             holdings,
-            shared,
+            mailbox,
             lease,
             member_id: "".into(),
             generation: -1,
@@ -166,8 +175,9 @@ impl GroupMember {
             () = stop.cancelled() => Ok(()),
             error = self.serve() => Err(error),
         };
+
         match &ended {
-            Ok(()) if self.shared.leaves() => self.leave().await,
+            Ok(()) if self.mailbox.leaves() => self.leave().await,
             Ok(()) => {}
             Err(_) => {
                 // Another member may own our partitions now.
@@ -187,12 +197,14 @@ impl GroupMember {
                 address,
             };
         }
+
         let mut reason = "started";
         loop {
-            match self.one_generation(reason).await {
+            match self.run_generation(reason).await {
                 Err(MemberError::Fatal(error)) => return error,
                 Ok(next) | Err(MemberError::Rejoin(next)) => {
-                    debug!(group = %self.options.group_id, reason = next, "joining the group again");
+                    let group = &self.options.group_id;
+                    debug!(%group, reason = next, "joining the group again");
                     reason = next;
                     // The first retry has no pause.
                     self.failures = self.failures.saturating_add(1);
@@ -207,7 +219,7 @@ impl GroupMember {
     }
 
     /// Joins, takes the assignment, and stays until there is a reason to join again.
-    async fn one_generation(&mut self, reason: &str) -> Result<&'static str, MemberError> {
+    async fn run_generation(&mut self, reason: &str) -> Result<&'static str, MemberError> {
         let (connection, joined) = self.join(reason).await?;
         self.sync(&connection, joined).await?;
         self.stay().await
@@ -223,11 +235,13 @@ impl GroupMember {
                 user_data: self.member_data().map_err(CallError::from)?,
                 reason,
             };
+
             let sent = boot_time();
             let pending = self.calls.join(&connection, &self.member_id, claim)?;
             let response = self
                 .await_with_heartbeats(&connection, pending, self.generation)
                 .await?;
+
             match response.error_code {
                 ErrorCode::NONE => {
                     self.lease.renew(sent);
@@ -258,21 +272,13 @@ impl GroupMember {
     ) -> Result<(), MemberError> {
         let generation = joined.generation_id;
         let leads = joined.leader == joined.member_id;
-        let mut assignments = Vec::new();
-        let mut leading = None;
-        if leads && !joined.skip_assignment {
-            self.wait_for_work().await;
-            let wanted = self.wanted.borrow_and_update().clone();
-            let before = self.leading.as_ref();
-            let state_topic = &self.options.state_topic;
-            let offer = self.shared.offer();
-            let work = (&wanted, offer.as_deref());
-            let (decided, found) =
-                leading::lead(generation, &joined.members, work, before, state_topic)
-                    .map_err(CallError::from)?;
-            assignments = found;
-            leading = Some(decided);
-        }
+        let (decided, assignments) = if leads && !joined.skip_assignment {
+            let (decided, assignments) = self.compute_assignments(&joined).await?;
+            (Some(decided), assignments)
+        } else {
+            (None, Vec::new())
+        };
+
         // SyncGroup counts as a heartbeat.
         self.heartbeat_due = Instant::now() + self.calls.heartbeat_interval();
         let sent = boot_time();
@@ -285,18 +291,41 @@ impl GroupMember {
         if let Err(code) = response.error_code.ok() {
             return Err(self.refused(SyncGroupRequest::NAME, code));
         }
+
         let given = MemberAssignment::read(response.assignment, &self.options.state_topic)
             .map_err(CallError::from)?;
         let inherited = || Leading::inherited(given.work_fingerprint);
-        self.leading = leads.then(|| leading.unwrap_or_else(inherited));
+        self.leading = leads.then(|| decided.unwrap_or_else(inherited));
         self.count_unowned();
         self.work_check_spacing = check_spacing(given.members.len(), given.partitions.len());
         self.schedule_work_check();
+
         // The new membership is published before the lease opens, so that no decision uses the old
         // one.
-        self.take(generation, given);
+        self.put_in_force(generation, given);
         self.lease.open(sent);
         Ok(())
+    }
+
+    async fn compute_assignments(
+        &mut self,
+        joined: &JoinGroupResponse,
+    ) -> Result<(Leading, Vec<SyncGroupRequestAssignment>), CallError> {
+        self.wait_for_work().await;
+
+        let wanted = self.wanted.borrow_and_update().clone();
+        let offer = self.mailbox.offer();
+        let inputs = LeaderInputs {
+            wanted: &wanted,
+            own_offer: offer.as_deref(),
+            before: self.leading.as_ref(),
+            state_topic: &self.options.state_topic,
+        };
+        Ok(leading::lead(
+            joined.generation_id,
+            &joined.members,
+            inputs,
+        )?)
     }
 
     /// Waits until the work is known. A process that has just started may lead before it knows the
@@ -311,35 +340,49 @@ impl GroupMember {
     }
 
     /// Puts an assignment in force, and publishes it.
-    fn take(&mut self, generation: i32, given: MemberAssignment) {
+    fn put_in_force(&mut self, generation: i32, given: MemberAssignment) {
         let leads = self.leading.is_some();
         let us = &self.options.identity;
-        let known_as = given.members.iter().find(|m| m.sidecar_id == us.sidecar_id);
+        let known_as = given
+            .members
+            .iter()
+            .find(|member| member.sidecar_id == us.sidecar_id);
         // The group may know our place with old data, such as the address before a restart. Then we
         // join again to tell the others.
-        let outdated = self.generation < 0 && known_as.is_some_and(|known| known != us);
-        let needs_leaders = given.members.iter().any(|one| one.broker_id.is_some());
+        let is_outdated = self.generation < 0 && known_as.is_some_and(|known| known != us);
+        let needs_leaders = given
+            .members
+            .iter()
+            .any(|member| member.broker_id.is_some());
+
         self.take_offers(given.offers, needs_leaders);
         self.holdings.assigned(given.partitions, self.continuous);
-        self.awaited = given.awaited || outdated;
+        self.awaited = given.awaited || is_outdated;
+
         // Members that release partitions join again within this time.
-        let soon = self.options.give_up_timeout + MOVING_INTERVAL * 4;
-        let moving = given.moving.then(|| Instant::now() + soon);
-        self.moving_until = moving;
-        if moving.is_some() {
+        let release_time = self.options.give_up_timeout + MOVING_INTERVAL * 4;
+        self.moving_until = given.moving.then(|| Instant::now() + release_time);
+        if given.moving {
             self.schedule_heartbeat();
         }
+
         self.generation = generation;
         self.continuous = true;
+
+        // The time to release partitions runs from the first generation that revoked one.
         let giving_up = self.holdings.is_giving_up();
-        let by = self.give_up_by.filter(|_| giving_up);
-        self.give_up_by =
-            by.or_else(|| giving_up.then(|| Instant::now() + self.options.give_up_timeout));
+        if !giving_up {
+            self.give_up_by = None;
+        } else if self.give_up_by.is_none() {
+            self.give_up_by = Some(Instant::now() + self.options.give_up_timeout);
+        }
+
         self.holdings.publish(|membership| {
             membership.generation = generation;
             membership.leads = leads;
             membership.members = given.members;
         });
+
         self.succeeded();
         info!(
             group = %self.options.group_id,
@@ -362,20 +405,21 @@ impl GroupMember {
                     return Ok("others wait for our word");
                 }
             }
+
             tokio::select! {
                 () = sleep_until(self.heartbeat_due) => self.heartbeat().await?,
-                () = self.shared.given_up.notified() => {}
-                () = self.shared.reconfigured.notified() => {
-                    self.options.identity.config_fingerprint = self.shared.config_fingerprint();
+                () = self.mailbox.given_up.notified() => {}
+                () = self.mailbox.reconfigured.notified() => {
+                    self.options.identity.config_fingerprint = self.mailbox.config_fingerprint();
                     return Ok("the configuration has changed");
                 }
-                () = until(self.give_up_by) => self.force(),
+                () = until(self.give_up_by) => self.force_release(),
                 () = until(self.work_check_due) => {
                     if self.needs_rebalance() {
                         return Ok("the work or its leaders have changed");
                     }
                 }
-                () = self.shared.offered.notified() => self.schedule_work_check(),
+                () = self.mailbox.offered.notified() => self.schedule_work_check(),
                 changed = self.wanted.changed(), if self.wanted_open => {
                     self.wanted_open = changed.is_ok();
                     self.schedule_work_check();
@@ -388,26 +432,36 @@ impl GroupMember {
     async fn leave(&mut self) {
         self.holdings.assigned(Default::default(), true);
         self.holdings.publish(|membership| membership.leads = false);
-        let by = Instant::now() + self.options.give_up_timeout;
-        while self.holdings.is_giving_up() && Instant::now() < by {
+
+        let deadline = Instant::now() + self.options.give_up_timeout;
+        while self.holdings.is_giving_up() && Instant::now() < deadline {
             tokio::select! {
-                () = sleep_until(self.heartbeat_due) => {
-                    self.heartbeat_due = Instant::now() + self.calls.heartbeat_interval();
-                    let heartbeat = self.calls.heartbeat(&self.member_id, self.generation);
-                    if let Ok((sent, ErrorCode::NONE | ErrorCode::REBALANCE_IN_PROGRESS)) = heartbeat.await {
-                        self.lease.renew(sent);
-                    }
-                }
-                () = self.shared.given_up.notified() => {}
-                () = sleep_until(by) => self.force(),
+                () = sleep_until(self.heartbeat_due) => self.heartbeat_while_leaving().await,
+                () = self.mailbox.given_up.notified() => {}
+                () = sleep_until(deadline) => self.force_release(),
             }
         }
+
         self.lease.close();
         self.holdings.publish(|_| {});
-        let after = self.calls.short();
-        let mut last = String::new();
+
+        self.send_leave_group().await;
+    }
+
+    /// Keeps the lease while the last partitions are released. An error is no reason to join again.
+    async fn heartbeat_while_leaving(&mut self) {
+        self.heartbeat_due = Instant::now() + self.calls.heartbeat_interval();
+        let outcome = self.calls.heartbeat(&self.member_id, self.generation).await;
+        if let Ok((sent, ErrorCode::NONE | ErrorCode::REBALANCE_IN_PROGRESS)) = outcome {
+            self.lease.renew(sent);
+        }
+    }
+
+    async fn send_leave_group(&mut self) {
+        let after = self.calls.short_timeout();
+        let mut last_error = String::new();
         for attempt in 1..=LEAVE_TRIES {
-            last = match timeout(after, self.calls.leave(&self.member_id)).await {
+            last_error = match timeout(after, self.calls.leave(&self.member_id)).await {
                 Ok(Ok(())) => {
                     info!(group = %self.options.group_id, "left the group");
                     return;
@@ -418,8 +472,9 @@ impl GroupMember {
             self.calls.forget_coordinator();
             self.pause(attempt).await;
         }
+
         info!(
-            group = %self.options.group_id, error = %last,
+            group = %self.options.group_id, error = %last_error,
             "cannot leave the group: the coordinator removes this process when its session expires"
         );
     }
@@ -431,7 +486,7 @@ impl GroupMember {
             (Some(leading), Some(work)) => leading.unowned(work),
             _ => 0,
         };
-        self.shared.set_unowned(unowned);
+        self.mailbox.set_unowned(unowned);
     }
 
     fn schedule_work_check(&mut self) {
@@ -442,24 +497,27 @@ impl GroupMember {
         self.work_check_due = None;
         self.work_checked = Instant::now();
         self.count_unowned();
+
         if self.has_new_offer() {
             return true;
         }
+
         let wanted = self.wanted.borrow_and_update().clone();
         let (Some(leading), Some(work)) = (&mut self.leading, wanted) else {
             return false;
         };
-        leading.wants_another(&work, self.shared.offer().as_deref())
+        leading.wants_another(&work, self.mailbox.offer().as_deref())
     }
 
-    fn force(&mut self) {
+    fn force_release(&mut self) {
         let forced = self.holdings.force();
         if let Some(example) = forced.first() {
             warn!(
                 partitions = forced.len(),
                 example = %example,
                 after = ?self.options.give_up_timeout,
-                "revoked partitions were not released in time: this process gives up their ownership anyway"
+                "revoked partitions were not released in time: this process gives up their \
+                 ownership anyway"
             );
         }
     }

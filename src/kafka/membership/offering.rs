@@ -9,9 +9,7 @@ use truemirror_domain::assign::offers::{Offer, OfferedTopic, Offers};
 use truemirror_domain::types::BrokerId;
 use truemirror_wire::bounded::EncodeError;
 use truemirror_wire::consumer_protocol::{MemberData, MemberMirror, MemberTopic};
-use truemirror_wire::paths::{
-    Reports, {self},
-};
+use truemirror_wire::paths::{self, Reports};
 
 use super::GroupMember;
 
@@ -40,6 +38,7 @@ pub(super) fn offer_of(data: &MemberData, reports: &Reports) -> Option<Offer> {
         let topics = topics.map(|topics| topics.iter().map(topic).collect());
         (Arc::clone(&mirror.name), topics)
     });
+
     Some(Offer {
         state_topic: data.state_topic.clone()?,
         paths: reports.get(&data.sidecar_id).cloned(),
@@ -48,7 +47,7 @@ pub(super) fn offer_of(data: &MemberData, reports: &Reports) -> Option<Offer> {
     })
 }
 
-fn put(offer: &Offer, data: &mut MemberData) {
+fn write_offer(offer: &Offer, data: &mut MemberData) {
     let topic = |topic: &OfferedTopic| MemberTopic {
         name: Arc::clone(&topic.name),
         leaders: (topic.leaders.iter())
@@ -60,6 +59,7 @@ fn put(offer: &Offer, data: &mut MemberData) {
         name: Arc::clone(name),
         topics: (topics.as_ref()).map(|topics| topics.iter().map(topic).collect()),
     });
+
     data.state_topic = Some(Arc::clone(&offer.state_topic));
     data.state_partitions = i16::try_from(offer.state_partitions).unwrap_or(i16::MAX);
     data.mirrors = mirrors.collect();
@@ -69,18 +69,21 @@ impl GroupMember {
     fn offer_to_send(&self) -> Option<Offer> {
         let id = &self.options.identity.sidecar_id;
         let known = &self.offering;
-        let offer = self.shared.offer()?;
+        let offer = self.mailbox.offer()?;
         Some(offer.sent(id, &known.group, known.needs_leaders))
     }
 
     /// A restarted process goes on with the report that the group has of it, so its work stays
     /// where it is.
     fn resume_report(&self, group: &Offers) {
-        let known = group
-            .get(&self.options.identity.sidecar_id)
-            .and_then(|offer| offer.paths.clone());
-        if let Some(paths) = known.filter(|_| self.generation < 0) {
-            self.shared.paths.send_replace(paths);
+        let has_had_assignment = self.generation >= 0;
+        if has_had_assignment {
+            return;
+        }
+
+        let own_offer = group.get(&self.options.identity.sidecar_id);
+        if let Some(paths) = own_offer.and_then(|offer| offer.paths.clone()) {
+            self.mailbox.paths.send_replace(paths);
         }
     }
 
@@ -88,15 +91,13 @@ impl GroupMember {
     pub(super) fn member_data(&mut self) -> Result<Bytes, EncodeError> {
         let mut reports = Reports::new();
         let mut data = self.options.identity.to_data();
+
         self.offering.sent = self.offer_to_send();
         if let Some(offer) = &self.offering.sent {
-            put(offer, &mut data);
-            reports.extend(
-                offer
-                    .paths
-                    .clone()
-                    .map(|paths| (Arc::clone(&data.sidecar_id), paths)),
-            );
+            write_offer(offer, &mut data);
+            if let Some(paths) = &offer.paths {
+                reports.insert(Arc::clone(&data.sidecar_id), paths.clone());
+            }
         }
         paths::encode(&data, &reports)
     }
@@ -108,18 +109,20 @@ impl GroupMember {
 
     /// Takes the offers of a new generation.
     pub(super) fn take_offers(&mut self, group: Offers, needs_leaders: bool) {
-        let clash = |group| self.shared.offer()?.clash(group);
-        let before = clash(&self.offering.group);
-        if let Some((mirror, other)) = clash(&group).filter(|found| Some(found) != before.as_ref())
-        {
+        let clash = |group| self.mailbox.offer()?.clash(group);
+        let known_clash = clash(&self.offering.group);
+        let new_clash = clash(&group).filter(|clash| Some(clash) != known_clash.as_ref());
+        if let Some((mirror, other)) = new_clash {
             error!(
                 %mirror, %other, group = %self.options.group_id,
-                "two mirrors need the same partition of the state topic, and no process has both. The newer mirror cannot begin: rename \
-                 it, or give its processes their own group.id and state.topic"
+                "two mirrors need the same partition of the state topic, and no process has both. \
+                 The newer mirror cannot begin: rename it, or give its processes their own \
+                 group.id and state.topic"
             );
         }
+
         self.resume_report(&group);
-        self.shared.offers.send_replace(Arc::new(group.clone()));
+        self.mailbox.offers.send_replace(Arc::new(group.clone()));
         self.offering.group = group;
         self.offering.needs_leaders = needs_leaders;
     }

@@ -77,19 +77,19 @@ impl StateTopicName {
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) -> Vec<TopicPartitions> {
         let mut topics = by_topic(partitions);
-        for one in &mut topics {
-            one.topic = self.swapped(&one.topic);
+        for entry in &mut topics {
+            entry.topic = self.swapped(&entry.topic);
         }
         topics
     }
 
     /// Converts partitions of the group to the names that this process uses.
     pub(super) fn inside(&self, topics: &[TopicPartitions]) -> BTreeSet<TopicPartition> {
-        let known = |tp: TopicPartition| TopicPartition {
+        let with_inner_name = |tp: TopicPartition| TopicPartition {
             topic: self.swapped(&tp.topic),
             partition: tp.partition,
         };
-        one_by_one(topics).map(known).collect()
+        one_by_one(topics).map(with_inner_name).collect()
     }
 }
 

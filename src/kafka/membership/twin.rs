@@ -25,17 +25,22 @@ impl GroupMember {
         let connection = self.calls.connection(Lane::Control).await.ok()?;
         let group = text(&self.options.group_id);
         let request = DescribeGroupsRequest::default().with_groups(vec![group]);
-        let response = connection.call(&request, self.calls.short()).await.ok()?;
+        let response = connection
+            .call(&request, self.calls.short_timeout())
+            .await
+            .ok()?;
+
         let us = &self.options.identity;
         let mut members = response.groups.into_iter().flat_map(|group| group.members);
         let known =
-            members.find(|one| one.group_instance_id.as_deref() == Some(&*us.sidecar_id))?;
+            members.find(|member| member.group_instance_id.as_deref() == Some(&*us.sidecar_id))?;
         let subscription: ConsumerProtocolSubscription = decode(known.member_metadata).ok()?;
         let data: MemberData = decode(subscription.user_data?).ok()?;
         let address = Identity::from_data(data).advertised;
         if address == us.advertised {
             return None;
         }
+
         let tasks = TaskTracker::new();
         let client_id = "truemirror-peer".into();
         let listener = peer::connect(&address, &self.options.peers, client_id, TIMEOUT, &tasks);
@@ -43,10 +48,13 @@ impl GroupMember {
         let request = DescribeClusterMirrorsRequest::default();
         let response = listener.call(&request, TIMEOUT).await;
         listener.close();
+
         // Another process may have the port now. Version 0.1 does not name its group.
         let response = response.ok()?;
         let is_twin = response.answering.as_ref() == Some(&us.sidecar_id)
-            && (response.group_id).is_none_or(|id| id == self.options.group_id);
+            && response
+                .group_id
+                .is_none_or(|id| id == self.options.group_id);
         is_twin.then_some(address)
     }
 }

@@ -64,8 +64,8 @@ impl TcpConnector {
             socket_buffer_bytes,
             resolve: Arc::new(|host, port| {
                 Box::pin(async move {
-                    let found = tokio::net::lookup_host((&*host, port)).await?;
-                    Ok(found.collect())
+                    let addresses = tokio::net::lookup_host((&*host, port)).await?;
+                    Ok(addresses.collect())
                 })
             }),
         }
@@ -81,6 +81,7 @@ impl TcpConnector {
             socket.set_send_buffer_size(bytes)?;
             socket.set_recv_buffer_size(bytes)?;
         }
+
         let stream = socket.connect(to).await?;
         // A request is one write of whole frames, so a delay to collect more data gains nothing.
         stream.set_nodelay(true)?;
@@ -98,22 +99,24 @@ impl Connect for TcpConnector {
             if truemirror_host::simulated::is_active() {
                 return simulated(address);
             }
+
             let after = self.connect_timeout;
             let host = &address.host;
             let resolving = (self.resolve)(Arc::clone(host), address.port);
-            let found = timeout(after, resolving)
+            let socket_addresses = timeout(after, resolving)
                 .await
                 .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
                 .map_err(|source| ConnectError::Resolve {
                     host: Arc::clone(host),
                     source: Arc::new(source),
                 })?;
-            let mut last = ConnectError::NoAddress {
+
+            let mut last_error = ConnectError::NoAddress {
                 host: Arc::clone(host),
             };
-            for to in found {
+            for to in socket_addresses {
                 let name = || format!("{host} ({to})");
-                last = match timeout(after, self.tcp(to)).await {
+                last_error = match timeout(after, self.tcp(to)).await {
                     Ok(Ok(stream)) => {
                         let stream: BoxStream = Box::new(stream);
                         return Ok(stream);
@@ -128,7 +131,7 @@ impl Connect for TcpConnector {
                     },
                 };
             }
-            Err(last)
+            Err(last_error)
         })
     }
 }

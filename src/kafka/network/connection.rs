@@ -30,7 +30,7 @@ use truemirror_wire::frame::{RequestFrame, SegmentedFrame, decode_response};
 use truemirror_wire::schema::{Message, Request};
 
 pub use crate::network::driver::Throttling;
-use crate::network::driver::{Held, Shared, Waiter, run};
+use crate::network::driver::{Held, Link, Waiter, run};
 pub use crate::network::errors::{LostReason, RequestError, UnsupportedVersion};
 use crate::network::view::{ResponseChange, View};
 
@@ -120,7 +120,7 @@ type Versions = BTreeMap<i16, (i16, i16)>;
 
 struct Handle {
     frames: mpsc::Sender<SegmentedFrame>,
-    shared: Arc<Shared>,
+    link: Arc<Link>,
     options: ConnectionOptions,
     peer: Arc<str>,
 }
@@ -164,12 +164,12 @@ impl Connection {
         // The queue has room for every request that may wait for a response, and for those of a
         // login. So it is never full before that limit is reached.
         let (frames, queue) = mpsc::channel(options.max_in_flight.saturating_add(LOGIN_FRAMES));
-        let shared = Arc::<Shared>::default();
+        let link = Arc::<Link>::default();
         let peer: Arc<str> = peer.into();
-        tasks.spawn(run(stream, queue, Arc::clone(&shared), Arc::clone(&peer)));
+        tasks.spawn(run(stream, queue, Arc::clone(&link), Arc::clone(&peer)));
         let handle = Arc::new(Handle {
             frames,
-            shared,
+            link,
             options,
             peer,
         });
@@ -299,7 +299,7 @@ impl Connection {
     /// they are sent.
     #[doc(hidden)]
     pub fn hold(&self) -> HoldGuard {
-        let mut state = self.handle.shared.state();
+        let mut state = self.handle.link.state();
         if state.lost.is_none() {
             state.held.get_or_insert_default();
         }
@@ -315,8 +315,8 @@ impl Connection {
 
     /// Ends the connection for this reason.
     pub(crate) fn poison(&self, reason: LostReason) {
-        self.handle.shared.poison(reason);
-        self.handle.shared.close.notify_one();
+        self.handle.link.poison(reason);
+        self.handle.link.close.notify_one();
     }
 
     /// A handle that does not keep the connection open.
@@ -326,7 +326,7 @@ impl Connection {
             versions: Arc::clone(&self.versions),
             view: Arc::clone(&self.view),
             round_trip: self.round_trip,
-            ended: self.handle.shared.ended.clone(),
+            ended: self.handle.link.ended.clone(),
         }
     }
 
@@ -357,12 +357,12 @@ impl Connection {
 
     /// True until the connection is poisoned.
     pub fn is_usable(&self) -> bool {
-        self.handle.shared.state().lost.is_none()
+        self.handle.link.state().lost.is_none()
     }
 
     /// Why the connection is poisoned; `None` if it is usable.
     pub fn lost_reason(&self) -> Option<Arc<LostReason>> {
-        self.handle.shared.state().lost.clone()
+        self.handle.link.state().lost.clone()
     }
 
     /// Closes the connection for all its handles. Requests in flight end with
@@ -373,13 +373,13 @@ impl Connection {
 
     /// The number of requests that wait for responses.
     pub fn in_flight(&self) -> usize {
-        self.handle.shared.state().waiters.len()
+        self.handle.link.state().waiters.len()
     }
 
     /// How long the oldest request has waited for its response, without the pauses that the broker
     /// has asked for.
     pub(crate) fn waited(&self) -> Duration {
-        let state = self.handle.shared.state();
+        let state = self.handle.link.state();
         let oldest = state.waiters.front();
         oldest.map_or(Duration::ZERO, |waiter| {
             let time_left = waiter.deadline.saturating_duration_since(Instant::now());
@@ -389,13 +389,13 @@ impl Connection {
 
     /// The end of the pause that the broker asked for, if there is one now.
     pub fn throttled_until(&self) -> Option<Instant> {
-        let until = self.handle.shared.state().throttled_until;
+        let until = self.handle.link.state().throttled_until;
         until.filter(|until| *until > Instant::now())
     }
 
     /// The number and the sum of the pauses that the broker has asked for on this connection.
     pub fn throttling(&self) -> Throttling {
-        self.handle.shared.state().throttling
+        self.handle.link.state().throttling
     }
 
     /// Sends a request that needs no right and no work of the broker.
@@ -454,7 +454,7 @@ pub struct HoldGuard(Connection);
 impl Drop for HoldGuard {
     fn drop(&mut self) {
         let handle = &self.0.handle;
-        let mut state = handle.shared.state();
+        let mut state = handle.link.state();
         for Held { frame, waiter } in state.held.take().into_iter().flatten() {
             // The queue has room: held requests count towards the limit of requests in flight.
             if handle.frames.try_send(frame).is_ok() {
@@ -463,7 +463,7 @@ impl Drop for HoldGuard {
         }
 
         drop(state);
-        handle.shared.deadlines_changed.notify_one();
+        handle.link.deadlines_changed.notify_one();
     }
 }
 
@@ -498,22 +498,20 @@ impl Handle {
         let frame = encoded.map_err(unencodable)?;
 
         let (sender, receiver) = oneshot::channel();
-        let complete = Box::new(
-            move |shared: &Shared, outcome: Result<Bytes, RequestError>| {
-                let outcome = outcome.and_then(|body| {
-                    decode(version, &mut Reader::new(body)).map_err(|source| RequestError::Decode {
-                        api,
-                        version,
-                        source,
-                    })
-                });
-                shared.throttle(outcome.as_ref().map_or(0, Message::throttle_time_ms));
-                // If the caller has given up, the response is dropped.
-                drop(sender.send(outcome));
-            },
-        );
+        let complete = Box::new(move |link: &Link, outcome: Result<Bytes, RequestError>| {
+            let outcome = outcome.and_then(|body| {
+                decode(version, &mut Reader::new(body)).map_err(|source| RequestError::Decode {
+                    api,
+                    version,
+                    source,
+                })
+            });
+            link.throttle(outcome.as_ref().map_or(0, Message::throttle_time_ms));
+            // If the caller has given up, the response is dropped.
+            drop(sender.send(outcome));
+        });
 
-        let mut state = self.shared.state();
+        let mut state = self.link.state();
         if let Some(reason) = state.lost.clone() {
             return Err(RequestError::NotSent { api, reason });
         }
@@ -564,7 +562,7 @@ impl Handle {
         state.waiters.push_back(waiter);
         drop(state);
         if has_earliest_deadline {
-            self.shared.deadlines_changed.notify_one();
+            self.link.deadlines_changed.notify_one();
         }
         Ok(receiver)
     }

@@ -5,9 +5,7 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::io::{
-    IoSlice, {self},
-};
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -50,11 +48,13 @@ pub struct Throttling {
 }
 
 /// Passes a response or an error to the caller, after the pause in the response is in force.
-pub(super) type Complete = Box<dyn FnOnce(&Shared, Result<Bytes, RequestError>) + Send>;
+pub(super) type Complete = Box<dyn FnOnce(&Link, Result<Bytes, RequestError>) + Send>;
 
+/// A request that waits for its response.
 pub(super) struct Waiter {
     pub(super) correlation_id: i32,
     pub(super) api: &'static str,
+    /// The time limit that the caller gave. The deadline is later if the broker asks for pauses.
     pub(super) after: Duration,
     pub(super) deadline: Instant,
     pub(super) expected_bytes: usize,
@@ -83,7 +83,7 @@ pub(super) struct State {
 
 /// The state that the handles and the task of a connection share.
 #[derive(Default)]
-pub(super) struct Shared {
+pub(super) struct Link {
     state: Mutex<State>,
     /// The earliest deadline may have changed.
     pub(super) deadlines_changed: Notify,
@@ -93,7 +93,7 @@ pub(super) struct Shared {
     pub(super) ended: CancellationToken,
 }
 
-impl Shared {
+impl Link {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -111,6 +111,8 @@ impl Shared {
             (std::mem::take(&mut state.waiters), state.held.take())
         };
         self.ended.cancel();
+
+        // The held requests were never written, so their callers may send them again.
         for Held { waiter, .. } in held.into_iter().flatten() {
             let error = RequestError::NotSent {
                 api: waiter.api,
@@ -118,6 +120,7 @@ impl Shared {
             };
             (waiter.complete)(self, Err(error));
         }
+
         let now = Instant::now();
         for waiter in waiters {
             let api = waiter.api;
@@ -158,12 +161,14 @@ impl Shared {
         };
         let pause = Duration::from_millis(millis).min(MAX_THROTTLE);
         let now = Instant::now();
+
         let mut state = self.state();
         let before = state.throttled_until.map_or(now, |until| until.max(now));
         let until = before.max(now + pause);
         for waiter in &mut state.waiters {
             waiter.deadline += until - before;
         }
+
         state.throttled_until = Some(until);
         state.throttling.count += 1;
         state.throttling.total += pause;
@@ -183,7 +188,7 @@ impl Shared {
 
 /// Poisons the connection when the task ends, also when the task is dropped. So no caller waits for
 /// ever.
-pub(super) struct PoisonAtEnd(Arc<Shared>);
+pub(super) struct PoisonAtEnd(Arc<Link>);
 
 impl Drop for PoisonAtEnd {
     fn drop(&mut self) {
@@ -195,23 +200,25 @@ impl Drop for PoisonAtEnd {
 pub(super) async fn run<S>(
     stream: S,
     mut queue: mpsc::Receiver<SegmentedFrame>,
-    shared: Arc<Shared>,
+    link: Arc<Link>,
     peer: Arc<str>,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let poison = PoisonAtEnd(Arc::clone(&shared));
+    let poison = PoisonAtEnd(Arc::clone(&link));
     // Only this task uses the two halves.
     let (read, write) = tokio::io::split(stream);
+
     // The queue stays open until the reason is stored. A caller would take a closed queue for a
     // full queue.
     let reason = tokio::select! {
-        Err(reason) = read_responses(read, &shared) => reason,
-        reason = write_frames(write, &mut queue, &shared) => reason,
-        reason = watch_deadlines(&shared) => reason,
-        () = shared.close.notified() => LostReason::Closed,
+        Err(reason) = read_responses(read, &link) => reason,
+        reason = write_frames(write, &mut queue, &link) => reason,
+        reason = watch_deadlines(&link) => reason,
+        () = link.close.notified() => LostReason::Closed,
     };
-    let in_flight = shared.state().waiters.len();
+
+    let in_flight = link.state().waiters.len();
     match &reason {
         // No request is lost: we closed the connection, or the broker closed an idle one
         // (`connections.max.idle.ms`).
@@ -221,17 +228,18 @@ pub(super) async fn run<S>(
         }
         reason => info!(%peer, in_flight, %reason, "connection lost"),
     }
-    shared.poison(reason);
+
+    link.poison(reason);
     drop(poison);
 }
 
 async fn write_frames(
     mut write: impl AsyncWrite + Unpin,
     queue: &mut mpsc::Receiver<SegmentedFrame>,
-    shared: &Shared,
+    link: &Link,
 ) -> LostReason {
     while let Some(mut frames) = queue.recv().await {
-        shared.unthrottled().await;
+        link.unthrottled().await;
         while frames.len() < JOINED_WRITE_BYTES {
             let Ok(next) = queue.try_recv() else { break };
             frames.append(next);
@@ -254,6 +262,7 @@ async fn write_all(
             Pin::new(&mut *write).poll_write_vectored(cx, slices.get(..count).unwrap_or_default())
         })
         .await;
+
         match written {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(bytes) => frames.advance(bytes),
@@ -264,14 +273,14 @@ async fn write_all(
     write.flush().await
 }
 
-async fn watch_deadlines(shared: &Shared) -> LostReason {
+async fn watch_deadlines(link: &Link) -> LostReason {
     loop {
-        match shared.next_deadline() {
+        match link.next_deadline() {
             Err(timed_out) => return timed_out,
-            Ok(None) => shared.deadlines_changed.notified().await,
+            Ok(None) => link.deadlines_changed.notified().await,
             Ok(Some(deadline)) => tokio::select! {
                 () = sleep_until(deadline) => {}
-                () = shared.deadlines_changed.notified() => {}
+                () = link.deadlines_changed.notified() => {}
             },
         }
     }
@@ -279,19 +288,21 @@ async fn watch_deadlines(shared: &Shared) -> LostReason {
 
 async fn read_responses(
     mut read: impl AsyncRead + Unpin,
-    shared: &Shared,
+    link: &Link,
 ) -> Result<Infallible, LostReason> {
     let mut buffer = BytesMut::new();
     loop {
-        let mut r = Reader::new(read_frame(&mut read, &mut buffer, shared).await?);
-        let answered = response_correlation_id(&mut r).map_err(LostReason::Header)?;
+        let frame = read_frame(&mut read, &mut buffer, link).await?;
+        let mut reader = Reader::new(frame);
+        let answered = response_correlation_id(&mut reader).map_err(LostReason::Header)?;
+
         let waiter = {
-            let waiters = &mut shared.state().waiters;
+            let waiters = &mut link.state().waiters;
             let expected = waiters.front().map(|waiter| waiter.correlation_id);
             let waiter = waiters.pop_front_if(|_| expected == Some(answered));
             waiter.ok_or(LostReason::Unexpected { answered, expected })?
         };
-        (waiter.complete)(shared, Ok(r.rest()));
+        (waiter.complete)(link, Ok(reader.rest()));
     }
 }
 
@@ -301,24 +312,27 @@ async fn read_responses(
 async fn read_frame(
     read: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
-    shared: &Shared,
+    link: &Link,
 ) -> Result<Bytes, LostReason> {
     fill(read, buffer, LENGTH_BYTES, READ_BYTES).await?;
     let mut prefix = [0; LENGTH_BYTES];
     prefix.copy_from_slice(&buffer.split_to(LENGTH_BYTES));
+
     if let Some(other) = other_protocol(prefix) {
         return Err(LostReason::OtherProtocol(other));
     }
+
     // If no request waits, a short frame is enough: the header already shows that the response is
     // unexpected.
-    let (expected, limit) = {
-        let state = shared.state();
+    let (expected_bytes, max_frame_bytes) = {
+        let state = link.state();
         state.waiters.front().map_or((0, READ_BYTES), |waiter| {
             (waiter.expected_bytes, waiter.max_frame_bytes)
         })
     };
-    let length = checked_length(prefix, limit).map_err(LostReason::Length)?;
-    fill(read, buffer, length, expected.max(READ_BYTES)).await?;
+    let length = checked_length(prefix, max_frame_bytes).map_err(LostReason::Length)?;
+
+    fill(read, buffer, length, expected_bytes.max(READ_BYTES)).await?;
     let frame = buffer.split_to(length).freeze();
     if length > READ_BYTES {
         // An idle connection must not keep the memory of its last large frame.
@@ -339,17 +353,17 @@ fn other_protocol(prefix: [u8; LENGTH_BYTES]) -> Option<&'static str> {
     }
 }
 
-/// Reads until `buffer` has `wanted` bytes. Reserves at most `ahead` bytes more, or as many more as
+/// Reads until `buffer` has `length` bytes. Reserves at most `ahead` bytes more, or as many more as
 /// have already arrived, whichever is larger.
 async fn fill(
     read: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
-    wanted: usize,
+    length: usize,
     ahead: usize,
 ) -> Result<(), LostReason> {
-    while buffer.len() < wanted {
-        let missing = wanted - buffer.len();
-        if buffer.capacity() == buffer.len() || buffer.capacity() < wanted.min(ahead) {
+    while buffer.len() < length {
+        let missing = length - buffer.len();
+        if buffer.capacity() == buffer.len() || buffer.capacity() < length.min(ahead) {
             buffer.reserve(missing.min(ahead.max(buffer.len())).max(READ_BYTES));
         }
         if read.read_buf(buffer).await.map_err(LostReason::Io)? == 0 {

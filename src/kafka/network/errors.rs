@@ -65,7 +65,10 @@ pub enum LostReason {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{api}: truemirror speaks versions {min} to {max}, the broker {}",
-    .broker.map_or_else(|| "does not know this API".to_owned(), |(min, max)| format!("{min} to {max}"))
+    .broker.map_or_else(
+        || "does not know this API".to_owned(),
+        |(min, max)| format!("{min} to {max}")
+    )
 )]
 pub struct UnsupportedVersion {
     /// The API.
@@ -336,7 +339,10 @@ pub enum LoginError {
     },
     /// The last login was refused a moment ago. The next one waits, so that the broker does not
     /// lock the account.
-    #[error("no new login for {} s, because the last login failed: {last}", pause.as_secs_f64().ceil())]
+    #[error(
+        "no new login for {} s, because the last login failed: {last}",
+        pause.as_secs_f64().ceil()
+    )]
     Paused {
         /// The rest of the pause.
         pause: Duration,

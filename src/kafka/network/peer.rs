@@ -36,8 +36,8 @@ pub enum PeerError {
     },
 }
 
-/// Connects to the listener at `address`, within `patience`. The task of the connection belongs to
-/// `tasks`.
+/// Connects to the listener at `address`, within `time_limit`. The task of the connection belongs
+/// to `tasks`.
 ///
 /// # Errors
 /// If nothing listens there, if the listener does not speak Kafka's protocol, or if it refuses the
@@ -46,14 +46,14 @@ pub async fn connect(
     address: &Address,
     secured: &Secured,
     client_id: Arc<str>,
-    patience: Duration,
+    time_limit: Duration,
     tasks: &TaskTracker,
 ) -> Result<Connection, ConnectError> {
     let options = ConnectionOptions {
         client_id,
         ..ConnectionOptions::default()
     };
-    let limit = patience.min(CONNECT_TIMEOUT);
+    let limit = time_limit.min(CONNECT_TIMEOUT);
     secured.dial(address, options, tasks, limit).await
 }
 
@@ -84,39 +84,37 @@ impl Peers {
         &self,
         address: &Address,
         request: &R,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<R::Response, PeerError> {
-        let connection = timeout(patience, self.connection(address, patience))
+        let connection = timeout(time_limit, self.connection(address, time_limit))
             .await
             .map_err(|_| PeerError::Waited {
                 address: address.clone(),
-                waited: patience,
+                waited: time_limit,
             })??;
-        Ok(connection.call(request, patience).await?)
+        Ok(connection.call(request, time_limit).await?)
     }
 
     async fn connection(
         &self,
         address: &Address,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Connection, ConnectError> {
         let slot = {
             let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
             Arc::clone(slots.entry(address.clone()).or_default())
         };
         let mut slot = slot.lock().await;
-        if let Some(open) = slot.as_ref().filter(|open| open.is_usable()) {
-            return Ok(open.clone());
+        if let Some(connection) = slot.as_ref()
+            && connection.is_usable()
+        {
+            return Ok(connection.clone());
         }
-        let made = connect(
-            address,
-            &self.secured,
-            "truemirror-peer".into(),
-            patience,
-            &self.tasks,
-        )
-        .await?;
-        *slot = Some(made.clone());
-        Ok(made)
+
+        let client_id = "truemirror-peer".into();
+        let connection =
+            connect(address, &self.secured, client_id, time_limit, &self.tasks).await?;
+        *slot = Some(connection.clone());
+        Ok(connection)
     }
 }

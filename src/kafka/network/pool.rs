@@ -97,12 +97,33 @@ struct Slot {
     dialing: tokio::sync::Mutex<Dialing>,
 }
 
+/// The outcome of the last attempts at one address.
 #[derive(Default)]
 struct Dialing {
     address: Option<Address>,
     failures: u32,
     not_before: Option<Instant>,
-    last: Option<ConnectError>,
+    last_error: Option<ConnectError>,
+}
+
+impl Dialing {
+    fn note_success(&mut self) {
+        self.failures = 0;
+        self.not_before = None;
+        self.last_error = None;
+    }
+
+    fn note_failure(&mut self, address: &Address, error: &ConnectError, mut backoff: Backoff) {
+        if is_connection_refused(error) {
+            backoff.cap = backoff.cap.min(REFUSED_PAUSE);
+        }
+
+        self.failures = self.failures.saturating_add(1);
+        let pause = backoff.pause(self.failures, random());
+        self.not_before = Some(Instant::now() + pause);
+        self.last_error = Some(error.clone());
+        debug!(%address, failures = self.failures, ?pause, %error, "cannot connect");
+    }
 }
 
 impl Slot {
@@ -169,22 +190,26 @@ impl Pool {
         if let Some(connection) = slot.usable() {
             return Ok(connection);
         }
-        let seen = slot.attempts.load(Ordering::Acquire);
+
+        let attempts_before = slot.attempts.load(Ordering::Acquire);
         let mut dialing = slot.dialing.lock().await;
         if let Some(connection) = slot.usable() {
             return Ok(connection);
         }
+
         if dialing.address.as_ref() != Some(address) {
             *dialing = Dialing {
                 address: Some(address.clone()),
                 ..Dialing::default()
             };
         }
-        if slot.attempts.load(Ordering::Acquire) != seen
-            && let Some(last) = &dialing.last
+        // Another caller has made an attempt while this one waited for the lock.
+        if slot.attempts.load(Ordering::Acquire) != attempts_before
+            && let Some(error) = &dialing.last_error
         {
-            return Err(last.clone());
+            return Err(error.clone());
         }
+
         if let Some(not_before) = dialing.not_before {
             sleep_until(not_before).await;
         }
@@ -192,21 +217,9 @@ impl Pool {
         match &dialed {
             Ok(connection) => {
                 *slot.open() = Some((address.clone(), connection.clone()));
-                dialing.failures = 0;
-                dialing.not_before = None;
-                dialing.last = None;
+                dialing.note_success();
             }
-            Err(error) => {
-                dialing.failures = dialing.failures.saturating_add(1);
-                let mut backoff = self.options.backoff;
-                if is_connection_refused(error) {
-                    backoff.cap = backoff.cap.min(REFUSED_PAUSE);
-                }
-                let pause = backoff.pause(dialing.failures, random());
-                dialing.not_before = Some(Instant::now() + pause);
-                dialing.last = Some(error.clone());
-                debug!(%address, failures = dialing.failures, ?pause, %error, "cannot connect");
-            }
+            Err(error) => dialing.note_failure(address, error, self.options.backoff),
         }
         slot.attempts.fetch_add(1, Ordering::Release);
         dialed
@@ -217,6 +230,7 @@ impl Pool {
         if self.tasks.is_closed() {
             return Err(ConnectError::Closed);
         }
+
         let stream = self.connector.connect(address).await?;
         let limit = self.options.setup_timeout;
         let options = self.options.connection.clone();
@@ -224,6 +238,7 @@ impl Pool {
         let connection = secured
             .establish(stream, address, options, &self.tasks, limit)
             .await?;
+
         // Another cluster may answer at an address that a broker advertises. It may have topics of
         // the same names.
         if let Some(expected) = self.options.cluster_id.get() {
@@ -269,7 +284,9 @@ impl Pool {
     pub(crate) fn has_wait(&self, limit: Duration) -> bool {
         self.slots().values().any(|slot| {
             slot.dialing.try_lock().is_err()
-                || slot.usable().is_some_and(|open| open.waited() > limit)
+                || slot
+                    .usable()
+                    .is_some_and(|connection| connection.waited() > limit)
         })
     }
 

@@ -1,9 +1,7 @@
 //! Turns the small reads of rustls into large reads of the socket. Must not keep a buffer while it
 //! waits for the socket.
 
-use std::io::{
-    IoSlice, {self},
-};
+use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
@@ -46,6 +44,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
                 return read.map_ok(drop);
             }
         }
+
         let count = buffer.len().min(into.remaining());
         into.put_slice(buffer.get(..count).unwrap_or_default());
         buffer.advance(count);

@@ -34,20 +34,20 @@ pub async fn epoch_ends(
     for query in queries {
         by_leader.entry(query.leader.0).or_default().push(query);
     }
+
     let mut calls = Vec::new();
     for (leader, queries) in by_leader {
-        calls.push(timeout(
-            limit,
-            call(cluster, leader, request(&queries), limit),
-        ));
+        let response = call(cluster, leader, request(&queries), limit);
+        calls.push(timeout(limit, response));
     }
+
     let mut ends = BTreeMap::new();
     let responses = join_all(calls).await.into_iter().flatten().flatten();
     for topic in responses.flat_map(|response| response.topics) {
-        for one in topic.partitions {
-            if one.error_code.is_none() && one.end_offset >= 0 {
-                let partition = TopicPartition::of(&topic.topic, one.partition);
-                ends.insert(partition, (one.leader_epoch, one.end_offset));
+        for end in topic.partitions {
+            if end.error_code.is_none() && end.end_offset >= 0 {
+                let partition = TopicPartition::of(&topic.topic, end.partition);
+                ends.insert(partition, (end.leader_epoch, end.end_offset));
             }
         }
     }

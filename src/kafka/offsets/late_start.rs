@@ -29,26 +29,23 @@ pub async fn first_offsets(
     let Start::Time(time) = start else {
         return ends;
     };
+
     let mut look_ups = Vec::new();
     for (topic, mut offsets) in ends {
         look_ups.push(async move {
             for (index, offset) in &mut offsets {
-                let found = look_up(
-                    source,
-                    &TopicPartition::of(&topic, *index),
-                    time,
-                    source.options().request_timeout,
-                )
-                .await
-                .ok()?;
-                *offset = found.map_or(*offset, |record| record.offset.min(*offset));
+                let partition = TopicPartition::of(&topic, *index);
+                let timeout = source.options().request_timeout;
+                let first_record = look_up(source, &partition, time, timeout).await.ok()?;
+                *offset = first_record.map_or(*offset, |record| record.offset.min(*offset));
             }
             Some((topic, offsets))
         });
     }
-    let found: Vec<_> = stream::iter(look_ups)
+
+    let starts: Vec<_> = stream::iter(look_ups)
         .buffered(TOPICS_AT_ONCE)
         .collect()
         .await;
-    found.into_iter().flatten().collect()
+    starts.into_iter().flatten().collect()
 }

@@ -40,108 +40,140 @@ pub type InEpoch = (TopicPartition, LeaderEpoch);
 /// The partitions of each leader. Leaves out partitions without a leader.
 pub fn by_leader(cluster: &Cluster, names: &[TopicPartition]) -> BTreeMap<BrokerId, Vec<InEpoch>> {
     let known = cluster.leaders();
-    let mut found = BTreeMap::<_, Vec<_>>::new();
+    let mut partitions_by_leader = BTreeMap::<_, Vec<_>>::new();
     for name in names {
         if let Some((leader, epoch)) = known.leader(name) {
-            found.entry(leader).or_default().push((name.clone(), epoch));
+            partitions_by_leader
+                .entry(leader)
+                .or_default()
+                .push((name.clone(), epoch));
         }
     }
-    found
+    partitions_by_leader
 }
 
-/// A cluster, the lane and the time limit of the requests, and the kinds of offsets.
+/// A question for some kinds of offsets, which can be put for any partitions of a cluster.
 #[derive(Clone, Copy, Debug)]
-pub struct LogEnds<'c, const N: usize>(&'c Cluster, Lane, Duration, [OffsetKind; N]);
+pub struct LogEnds<'c, const N: usize> {
+    route: Route<'c>,
+    kinds: [OffsetKind; N],
+}
 
 impl<'c, const N: usize> LogEnds<'c, N> {
-    pub fn new(cluster: &'c Cluster, lane: Lane, limit: Duration, kinds: [OffsetKind; N]) -> Self {
-        Self(cluster, lane, limit, kinds)
+    pub fn new(
+        cluster: &'c Cluster,
+        lane: Lane,
+        timeout: Duration,
+        kinds: [OffsetKind; N],
+    ) -> Self {
+        let route = Route {
+            cluster,
+            lane,
+            timeout,
+        };
+        Self { route, kinds }
     }
 
     /// The ends of each partition at its leader.
     pub async fn of_all(self, names: &[TopicPartition]) -> BTreeMap<TopicPartition, Found<N>> {
-        let Self(cluster, lane, limit, kinds) = self;
-        let mut all = BTreeMap::new();
-        for (name, row) in of_all(cluster, (lane, limit), &kinds, names).await {
-            all.insert(name, sized(row));
+        let rows = rows_at_leaders(&self.route, &self.kinds, names).await;
+
+        let mut ends = BTreeMap::new();
+        for (name, row) in rows {
+            ends.insert(name, into_array(row));
         }
-        all
+        ends
     }
 
     /// The ends of one partition at its leader.
     pub async fn of(self, name: &TopicPartition) -> Found<N> {
-        let no_leader = EndsError::NoLeader(self.0.side());
-        let (leader, epoch) = self.0.leader(name).ok_or(no_leader)?;
+        let cluster = self.route.cluster;
+        let no_leader = EndsError::NoLeader(cluster.side());
+        let (leader, epoch) = cluster.leader(name).ok_or(no_leader)?;
         self.one_at(leader, (name.clone(), epoch)).await
     }
 
-    pub async fn one_at(self, broker: BrokerId, part: InEpoch) -> Found<N> {
-        let found = self.at(broker, &[part]).await.pop();
-        found.ok_or(PartitionError::LeftOut)?
+    /// The ends of one log that `broker` leads.
+    pub async fn one_at(self, broker: BrokerId, partition: InEpoch) -> Found<N> {
+        let ends = self.at(broker, &[partition]).await.pop();
+        ends.ok_or(PartitionError::LeftOut)?
     }
 
-    /// The ends of the logs that `broker` leads, in the order of `parts`.
-    pub async fn at(self, broker: BrokerId, parts: &[InEpoch]) -> Vec<Found<N>> {
-        let Self(cluster, lane, limit, kinds) = self;
-        let rows = at(cluster, (broker, lane, limit), &kinds, parts).await;
-        rows.into_iter().map(sized).collect()
+    /// The ends of the logs that `broker` leads, in the order of `partitions`.
+    pub async fn at(self, broker: BrokerId, partitions: &[InEpoch]) -> Vec<Found<N>> {
+        let rows = rows_at(&self.route, broker, &self.kinds, partitions).await;
+        rows.into_iter().map(into_array).collect()
     }
 }
 
-/// The functions below are not generic, so that they are compiled once.
+/// The cluster, the lane and the time limit of the requests.
+#[derive(Clone, Copy, Debug)]
+struct Route<'c> {
+    cluster: &'c Cluster,
+    lane: Lane,
+    timeout: Duration,
+}
+
+/// The offsets of one partition. With it the functions below are not generic over the number of
+/// kinds, and are compiled once.
 type Row = Result<Vec<i64>, EndsError>;
 
-fn sized<const N: usize>(row: Row) -> Found<N> {
+fn into_array<const N: usize>(row: Row) -> Found<N> {
     Ok(row?.try_into().or(Err(PartitionError::LeftOut))?)
 }
 
 #[truemirror_host::boxed]
-async fn of_all(
-    cluster: &Cluster,
-    (lane, limit): (Lane, Duration),
+async fn rows_at_leaders(
+    route: &Route<'_>,
     kinds: &[OffsetKind],
     names: &[TopicPartition],
 ) -> BTreeMap<TopicPartition, Row> {
-    let leaders = by_leader(cluster, names);
+    let leaders = by_leader(route.cluster, names);
     let mut requests = Vec::new();
-    for (id, parts) in &leaders {
-        requests.push(at(cluster, (*id, lane, limit), kinds, parts));
+    for (leader, partitions) in &leaders {
+        requests.push(rows_at(route, *leader, kinds, partitions));
     }
-    let found = join_all(requests).await;
-    let no_leader = std::iter::repeat(Err(EndsError::NoLeader(cluster.side())));
-    let mut all: BTreeMap<_, _> = names.iter().cloned().zip(no_leader).collect();
-    let led = leaders.into_values().flatten().map(|(name, _)| name);
-    all.extend(led.zip(found.into_iter().flatten()));
-    all
+    let responses = join_all(requests).await;
+
+    // A partition that no leader was asked for keeps this error.
+    let no_leader = std::iter::repeat(Err(EndsError::NoLeader(route.cluster.side())));
+    let mut rows: BTreeMap<_, _> = names.iter().cloned().zip(no_leader).collect();
+    let requested = leaders.into_values().flatten().map(|(name, _)| name);
+    rows.extend(requested.zip(responses.into_iter().flatten()));
+    rows
 }
 
 #[truemirror_host::boxed]
-async fn at(
-    cluster: &Cluster,
-    way: (BrokerId, Lane, Duration),
+async fn rows_at(
+    route: &Route<'_>,
+    broker: BrokerId,
     kinds: &[OffsetKind],
-    parts: &[InEpoch],
+    partitions: &[InEpoch],
 ) -> Vec<Row> {
-    let responses = request(cluster, way, kinds, parts).await;
+    let responses = list_each_kind(route, broker, kinds, partitions).await;
+
     let row = |index: usize| {
         let of_kinds = responses.as_ref().map_err(Clone::clone)?.iter();
-        let listed = of_kinds.filter_map(|response| response.get(index));
-        listed.map(|(_, one)| Ok(one.clone()?.offset)).collect()
+        let results = of_kinds.filter_map(|response| response.get(index));
+        results
+            .map(|(_, listed)| Ok(listed.clone()?.offset))
+            .collect()
     };
-    (0..parts.len()).map(row).collect()
+    (0..partitions.len()).map(row).collect()
 }
 
 /// Queues all requests at once on one connection, which keeps their order.
-async fn request(
-    cluster: &Cluster,
-    (broker, lane, limit): (BrokerId, Lane, Duration),
+async fn list_each_kind(
+    route: &Route<'_>,
+    broker: BrokerId,
     kinds: &[OffsetKind],
-    parts: &[InEpoch],
+    partitions: &[InEpoch],
 ) -> Result<Vec<PerPartition<ListedOffset>>, EndsError> {
-    let side = cluster.side();
-    let connection = cluster.broker(broker, lane).await;
+    let side = route.cluster.side();
+    let connection = route.cluster.broker(broker, route.lane).await;
     let connection = connection.map_err(|error| EndsError::Connect(side, broker, error))?;
-    let send = |kind: &OffsetKind| list_offsets(&connection, *kind, parts, limit);
+
+    let send = |kind: &OffsetKind| list_offsets(&connection, *kind, partitions, route.timeout);
     let responses: Result<_, _> = join_all(kinds.iter().map(send)).await.into_iter().collect();
     responses.map_err(|error| EndsError::Request(side, broker, error))
 }
@@ -156,47 +188,36 @@ pub async fn topic_ends(
     kind: OffsetKind,
 ) -> BTreeMap<Arc<str>, Ends> {
     let mut leaders: BTreeMap<BrokerId, Vec<InEpoch>> = BTreeMap::new();
-    for (name, topic) in topics
+    let known_topics = topics
         .iter()
-        .filter_map(|name| metadata.topics.get_key_value(name))
-    {
-        for (index, leader) in topic
-            .partitions
-            .iter()
-            .filter_map(|(index, one)| Some((*index, one.leader?)))
-        {
-            leaders
-                .entry(leader)
-                .or_default()
-                .push((TopicPartition::of(name, index), LeaderEpoch::NONE));
+        .filter_map(|name| metadata.topics.get_key_value(name));
+    for (name, topic) in known_topics {
+        for (index, partition) in &topic.partitions {
+            if let Some(leader) = partition.leader {
+                let led = leaders.entry(leader).or_default();
+                led.push((TopicPartition::of(name, *index), LeaderEpoch::NONE));
+            }
         }
     }
-    let ends = LogEnds::new(
-        cluster,
-        Lane::Control,
-        cluster.options().request_timeout,
-        [kind],
-    );
+
+    let timeout = cluster.options().request_timeout;
+    let log_ends = LogEnds::new(cluster, Lane::Control, timeout, [kind]);
     let mut requests = Vec::new();
-    for (id, parts) in &leaders {
-        requests.push(ends.at(*id, parts));
+    for (leader, partitions) in &leaders {
+        requests.push(log_ends.at(*leader, partitions));
     }
-    let found = join_all(requests).await;
-    let mut all = BTreeMap::<Arc<str>, Ends>::new();
-    for ((name, _), found) in leaders
-        .into_values()
-        .flatten()
-        .zip(found.into_iter().flatten())
-    {
-        all.entry(name.topic)
-            .or_default()
-            .extend(found.ok().map(|[end]| (name.partition, end)));
+    let responses = join_all(requests).await;
+
+    let mut ends_by_topic = BTreeMap::<Arc<str>, Ends>::new();
+    let requested = leaders.into_values().flatten();
+    for ((name, _), result) in requested.zip(responses.into_iter().flatten()) {
+        let ends = ends_by_topic.entry(name.topic).or_default();
+        ends.extend(result.ok().map(|[end]| (name.partition, end)));
     }
-    all.retain(|name, ends| {
-        metadata
-            .topics
-            .get(name)
-            .is_some_and(|topic| topic.partitions.len() == ends.len())
+
+    ends_by_topic.retain(|name, ends| {
+        let topic = metadata.topics.get(name);
+        topic.is_some_and(|topic| topic.partitions.len() == ends.len())
     });
-    all
+    ends_by_topic
 }

@@ -84,18 +84,20 @@ pub struct ListedOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
-fn in_order<'a, T>(
+fn in_requested_order<'a, T>(
     requested: impl Iterator<Item = &'a TopicPartition>,
     mut results: HashMap<TopicPartition, Result<T, PartitionError>>,
 ) -> PerPartition<T> {
-    let response = |tp: TopicPartition| {
-        let found = results.remove(&tp).unwrap_or(Err(PartitionError::LeftOut));
-        (tp, found)
+    let with_result = |name: TopicPartition| {
+        let result = results
+            .remove(&name)
+            .unwrap_or(Err(PartitionError::LeftOut));
+        (name, result)
     };
-    requested.cloned().map(response).collect()
+    requested.cloned().map(with_result).collect()
 }
 
-fn refused(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), PartitionError> {
+fn partition_result(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), PartitionError> {
     code.ok()
         .map_err(|code| PartitionError::Refused { code, message })
 }
@@ -109,16 +111,16 @@ fn refused(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), PartitionEr
 pub async fn list_offsets(
     connection: &Connection,
     kind: OffsetKind,
-    parts: &[(TopicPartition, LeaderEpoch)],
+    requested: &[(TopicPartition, LeaderEpoch)],
     timeout: Duration,
 ) -> Result<PerPartition<ListedOffset>, RequestError> {
-    let partitions = parts.iter().map(|(tp, epoch)| {
+    let partitions = requested.iter().map(|(name, epoch)| {
         let partition = ListOffsetsPartition {
-            partition_index: tp.partition,
+            partition_index: name.partition,
             current_leader_epoch: *epoch,
             timestamp: kind.timestamp(),
         };
-        (tp, partition)
+        (name, partition)
     });
     let request = ListOffsetsRequest {
         replica_id: kind.replica_id(),
@@ -128,19 +130,27 @@ pub async fn list_offsets(
             partitions,
         }),
     };
+
     let response = connection.call(&request, timeout).await?;
     let mut results = HashMap::new();
     for topic in response.topics {
         for partition in topic.partitions {
-            let tp = TopicPartition::of(&topic.name, partition.partition_index);
+            let name = TopicPartition::of(&topic.name, partition.partition_index);
             let offset = ListedOffset {
                 offset: partition.offset,
                 leader_epoch: partition.leader_epoch,
             };
-            results.insert(tp, refused(partition.error_code, None).map(|()| offset));
+            results.insert(
+                name,
+                partition_result(partition.error_code, None).map(|()| offset),
+            );
         }
     }
-    Ok(in_order(parts.iter().map(|(tp, _)| tp), results))
+
+    Ok(in_requested_order(
+        requested.iter().map(|(name, _)| name),
+        results,
+    ))
 }
 
 /// Asks which producers the logs of the partitions know. Followers answer too, from their own logs,
@@ -150,26 +160,28 @@ pub async fn list_offsets(
 /// If the request as a whole has no response.
 pub async fn describe_producers(
     connection: &Connection,
-    parts: &[TopicPartition],
+    requested: &[TopicPartition],
     timeout: Duration,
 ) -> Result<PerPartition<Vec<ProducerState>>, RequestError> {
-    let partitions = parts.iter().map(|tp| (tp, tp.partition));
+    let partitions = requested.iter().map(|name| (name, name.partition));
     let request = DescribeProducersRequest {
         topics: by_topic(partitions, |name, partition_indexes| TopicRequest {
             name,
             partition_indexes,
         }),
     };
+
     let response = connection.call(&request, timeout).await?;
     let mut results = HashMap::new();
     for topic in response.topics {
         for partition in topic.partitions {
-            let tp = TopicPartition::of(&topic.name, partition.partition_index);
-            let good = refused(partition.error_code, partition.error_message);
-            results.insert(tp, good.map(|()| partition.active_producers));
+            let name = TopicPartition::of(&topic.name, partition.partition_index);
+            let result = partition_result(partition.error_code, partition.error_message);
+            results.insert(name, result.map(|()| partition.active_producers));
         }
     }
-    Ok(in_order(parts.iter(), results))
+
+    Ok(in_requested_order(requested.iter(), results))
 }
 
 /// Raises the log start of each partition to the given offset. Returns the new log starts.
@@ -178,15 +190,15 @@ pub async fn describe_producers(
 /// If the request as a whole has no response.
 pub async fn delete_records(
     connection: &Connection,
-    parts: &[(TopicPartition, i64)],
+    requested: &[(TopicPartition, i64)],
     timeout: Duration,
 ) -> Result<PerPartition<i64>, RequestError> {
-    let partitions = parts.iter().map(|(tp, offset)| {
+    let partitions = requested.iter().map(|(name, offset)| {
         let partition = DeleteRecordsPartition {
-            partition_index: tp.partition,
+            partition_index: name.partition,
             offset: *offset,
         };
-        (tp, partition)
+        (name, partition)
     });
     let request = DeleteRecordsRequest {
         topics: by_topic(partitions, |name, partitions| DeleteRecordsTopic {
@@ -195,16 +207,21 @@ pub async fn delete_records(
         }),
         timeout_ms: broker_timeout_ms(timeout),
     };
+
     let response = connection.call(&request, timeout).await?;
     let mut results = HashMap::new();
     for topic in response.topics {
         for partition in topic.partitions {
-            let tp = TopicPartition::of(&topic.name, partition.partition_index);
-            let good = refused(partition.error_code, None);
-            results.insert(tp, good.map(|()| partition.low_watermark));
+            let name = TopicPartition::of(&topic.name, partition.partition_index);
+            let result = partition_result(partition.error_code, None);
+            results.insert(name, result.map(|()| partition.low_watermark));
         }
     }
-    Ok(in_order(parts.iter().map(|(tp, _)| tp), results))
+
+    Ok(in_requested_order(
+        requested.iter().map(|(name, _)| name),
+        results,
+    ))
 }
 
 /// The time limit that the broker gets: three quarters of ours, so that its timeout error still

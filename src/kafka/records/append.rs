@@ -234,36 +234,46 @@ impl LogAppender {
         for (offset, record) in (cursor..).zip(&mut records) {
             record.offset = offset;
         }
+
         // The machine needs the size of the batch before it gives the sequence. So the batch is
         // built twice: first for its size, then with the sequence.
-        let plain = match encode_batch(&records, cursor, &BatchOptions::plain(Codec::None)) {
+        let unsequenced = match encode_batch(&records, cursor, &BatchOptions::plain(Codec::None)) {
             Ok(batch) => batch,
             Err(error) => return Appended::Impossible(error),
         };
+
         let span = Span {
             first_offset: cursor,
             end_offset: records.last().map_or(cursor, |last| last.offset + 1),
-            max_timestamp: records.iter().map(|r| r.timestamp).max().unwrap_or(-1),
-            size_bytes: plain.len(),
+            max_timestamp: records
+                .iter()
+                .map(|record| record.timestamp)
+                .max()
+                .unwrap_or(-1),
+            size_bytes: unsequenced.len(),
             batches: 1,
         };
-        let send = match self.machine.append(&span, (self.wall_clock_ms)()) {
-            Ok(send) => send,
+        let now_ms = (self.wall_clock_ms)();
+        let permit = match self.machine.append(&span, now_ms) {
+            Ok(permit) => permit,
             Err(effect) => {
                 self.next = effect;
                 return Appended::Doubt;
             }
         };
+
         let options = BatchOptions {
             producer_id: self.machine.producer_id(),
-            producer_epoch: send.producer_epoch,
-            base_sequence: send.base_sequence.0,
+            producer_epoch: permit.producer_epoch,
+            base_sequence: permit.base_sequence.0,
             ..BatchOptions::plain(Codec::None)
         };
+
         // In a Produce request offsets begin at 0: the broker gives the real ones.
         for (offset, record) in (0..).zip(&mut records) {
             record.offset = offset;
         }
+
         let response = loop {
             let response = match encode_batch(&records, 0, &options) {
                 Ok(batch) => self.produce(batch).await,
@@ -273,10 +283,12 @@ impl LogAppender {
             if !may_step_back || response != Response::Refused(ErrorCode::INVALID_TIMESTAMP.0) {
                 break response;
             }
+
             // The broker has not appended the batch, so its sequence is still the next one.
             self.refused_times = self.refused_times.saturating_add(1);
             self.stamp(&mut records);
         };
+
         self.next = self.machine.answered(cursor, response);
         match &self.next {
             Effect::Acknowledged { .. } => Appended::Yes {
@@ -295,6 +307,7 @@ impl LogAppender {
         let Some((broker, _)) = self.known_leader() else {
             return Response::Lost;
         };
+
         let response = self
             .produce_at(broker, batch)
             .await
@@ -320,10 +333,12 @@ impl LogAppender {
                 }],
             }],
         };
+
         let response = connection.enqueue_produce(&request, self.request_timeout);
         let response = response.await.inspect_err(|error| {
             debug!(partition = %self.partition, error = %chain(error), "append was not answered");
         });
+
         let topics = response.ok()?.responses;
         let mut partitions = topics.iter().flat_map(|topic| &topic.partition_responses);
         partitions.next().map(classify)
@@ -331,23 +346,30 @@ impl LogAppender {
 
     fn known_leader(&self) -> Option<(BrokerId, LeaderEpoch)> {
         let leaders = self.cluster.leaders();
-        let same_topic = leaders.topic_id(&self.partition.topic) == self.topic_id;
-        leaders.leader(&self.partition).filter(|_| same_topic)
+        let is_same_topic = leaders.topic_id(&self.partition.topic) == self.topic_id;
+        if !is_same_topic {
+            return None;
+        }
+        leaders.leader(&self.partition)
     }
 
     /// The leader's epoch and a connection to it. If no leader is known, waits a moment and returns
     /// `None`.
-    async fn leader(&self) -> Option<(LeaderEpoch, Connection)> {
+    async fn connect_to_leader(&self) -> Option<(LeaderEpoch, Connection)> {
         let Some((broker, epoch)) = self.known_leader() else {
             self.cluster.request_refresh();
             let mut changes = self.cluster.watch();
             let _none_yet = timeout(LEADER_PAUSE, changes.changed()).await;
             return None;
         };
+
         match self.cluster.broker(broker, Lane::State).await {
             Ok(connection) => Some((epoch, connection)),
             Err(error) => {
-                debug!(partition = %self.partition, %broker, error = %chain(&error), "leader cannot be reached");
+                debug!(
+                    partition = %self.partition, %broker, error = %chain(&error),
+                    "leader cannot be reached"
+                );
                 self.cluster.request_refresh();
                 None
             }
@@ -355,16 +377,18 @@ impl LogAppender {
     }
 
     async fn read_end(&self) -> Option<EndRead> {
-        // Waits for a leader, and connects.
-        self.leader().await?;
+        self.connect_to_leader().await?;
         let (broker, leader_epoch) = self.known_leader()?;
+
         let kinds = [OffsetKind::LogEnd, OffsetKind::HighWatermark];
         let ends = LogEnds::new(&self.cluster, Lane::State, self.request_timeout, kinds);
-        let found = ends
+        let offsets = ends
             .one_at(broker, (self.partition.clone(), leader_epoch))
             .await;
-        let [log_end_offset, high_watermark] =
-            found.inspect_err(|_| self.cluster.request_refresh()).ok()?;
+        let [log_end_offset, high_watermark] = offsets
+            .inspect_err(|_| self.cluster.request_refresh())
+            .ok()?;
+
         Some(EndRead {
             leader_epoch,
             log_end_offset,
@@ -372,11 +396,14 @@ impl LogAppender {
         })
     }
 
+    /// `None` if the leader gives no answer, and `Some(None)` if it does not know our producer.
     async fn read_producer(&self) -> Option<Option<ProducerEntry>> {
-        let (_, connection) = self.leader().await?;
-        let parts = [self.partition.clone()];
-        let response = describe_producers(&connection, &parts, self.request_timeout).await;
-        let producers = response.ok()?.into_iter().next()?.1.ok()?;
+        let (_, connection) = self.connect_to_leader().await?;
+        let partitions = [self.partition.clone()];
+        let response = describe_producers(&connection, &partitions, self.request_timeout).await;
+
+        let (_, result) = response.ok()?.into_iter().next()?;
+        let producers = result.ok()?;
         Some(entry_of(&producers, self.machine.producer_id()))
     }
 }

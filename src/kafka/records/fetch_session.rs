@@ -48,7 +48,9 @@ pub struct FetchLimits {
 pub struct FetchSession {
     id: i32,
     epoch: i32,
+    /// What the broker knows of each partition of the session.
     sent: IndexMap<TopicPartition, Wanted, FxBuildHasher>,
+    /// The names of the topics, for responses that have only ids.
     names: FxHashMap<TopicId, Arc<str>>,
 }
 
@@ -63,57 +65,9 @@ impl FetchSession {
                 ..Self::default()
             };
         }
-        let mut topics: Vec<FetchTopic> = Vec::new();
-        for one in wanted {
-            if self.sent.get(&one.partition) == Some(one) {
-                continue;
-            }
-            let partition = FetchPartition {
-                partition: one.partition.partition,
-                current_leader_epoch: one.current_leader_epoch,
-                fetch_offset: one.fetch_offset,
-                last_fetched_epoch: one.last_fetched_epoch,
-                partition_max_bytes: one.partition_max_bytes,
-                ..FetchPartition::default()
-            };
-            // The order decides which partitions fill the response, so a topic may stand in the
-            // request several times.
-            match topics.last_mut() {
-                Some(last) if last.topic == one.partition.topic => last.partitions.push(partition),
-                _ => topics.push(FetchTopic {
-                    topic: Arc::clone(&one.partition.topic),
-                    topic_id: one.topic_id,
-                    partitions: vec![partition],
-                }),
-            }
-            self.names
-                .insert(one.topic_id, Arc::clone(&one.partition.topic));
-            self.sent.insert(one.partition.clone(), one.clone());
-        }
-        let mut forgotten: FxHashMap<Arc<str>, ForgottenTopic> = FxHashMap::default();
-        // If the session has no more partitions than `wanted`, it has none to forget. Mostly
-        // nothing has changed.
-        if self.sent.len() > wanted.len() {
-            let now: HashSet<&TopicPartition> = wanted.iter().map(|one| &one.partition).collect();
-            self.sent.retain(|partition, one| {
-                if now.contains(partition) {
-                    return true;
-                }
-                let topic = forgotten
-                    .entry(Arc::clone(&partition.topic))
-                    .or_insert_with(|| ForgottenTopic {
-                        topic: Arc::clone(&partition.topic),
-                        topic_id: one.topic_id,
-                        ..ForgottenTopic::default()
-                    });
-                topic.partitions.push(partition.partition);
-                false
-            });
-            let names = wanted.iter();
-            self.names = names
-                .map(|one| (one.topic_id, Arc::clone(&one.partition.topic)))
-                .collect();
-        }
+
+        let topics = self.note_changes(wanted);
+        let forgotten_topics_data = self.forget_others(wanted);
         FetchRequest {
             max_wait_ms: limits.max_wait_ms,
             min_bytes: limits.min_bytes,
@@ -122,9 +76,75 @@ impl FetchSession {
             session_id: self.id,
             session_epoch: self.epoch,
             topics,
-            forgotten_topics_data: forgotten.into_values().collect(),
+            forgotten_topics_data,
             ..FetchRequest::default()
         }
+    }
+
+    /// Takes the partitions that are new or have changed into the session, and returns them.
+    fn note_changes(&mut self, wanted: &[Wanted]) -> Vec<FetchTopic> {
+        let mut topics: Vec<FetchTopic> = Vec::new();
+        for entry in wanted {
+            if self.sent.get(&entry.partition) == Some(entry) {
+                continue;
+            }
+
+            let partition = FetchPartition {
+                partition: entry.partition.partition,
+                current_leader_epoch: entry.current_leader_epoch,
+                fetch_offset: entry.fetch_offset,
+                last_fetched_epoch: entry.last_fetched_epoch,
+                partition_max_bytes: entry.partition_max_bytes,
+                ..FetchPartition::default()
+            };
+            // The order decides which partitions fill the response, so a topic may stand in the
+            // request several times.
+            match topics.last_mut() {
+                Some(last) if last.topic == entry.partition.topic => {
+                    last.partitions.push(partition)
+                }
+                _ => topics.push(FetchTopic {
+                    topic: Arc::clone(&entry.partition.topic),
+                    topic_id: entry.topic_id,
+                    partitions: vec![partition],
+                }),
+            }
+
+            self.names
+                .insert(entry.topic_id, Arc::clone(&entry.partition.topic));
+            self.sent.insert(entry.partition.clone(), entry.clone());
+        }
+        topics
+    }
+
+    /// Removes the partitions that are not in `wanted` from the session, and returns them.
+    fn forget_others(&mut self, wanted: &[Wanted]) -> Vec<ForgottenTopic> {
+        // The session has all of `wanted`. If it has no more partitions, it has none to forget,
+        // which is the usual case.
+        if self.sent.len() <= wanted.len() {
+            return Vec::new();
+        }
+
+        let kept: HashSet<&TopicPartition> = wanted.iter().map(|entry| &entry.partition).collect();
+        let mut forgotten: FxHashMap<Arc<str>, ForgottenTopic> = FxHashMap::default();
+        self.sent.retain(|partition, entry| {
+            if kept.contains(partition) {
+                return true;
+            }
+            let topic = forgotten
+                .entry(Arc::clone(&partition.topic))
+                .or_insert_with(|| ForgottenTopic {
+                    topic: Arc::clone(&partition.topic),
+                    topic_id: entry.topic_id,
+                    ..ForgottenTopic::default()
+                });
+            topic.partitions.push(partition.partition);
+            false
+        });
+
+        let name_by_id = |entry: &Wanted| (entry.topic_id, Arc::clone(&entry.partition.topic));
+        self.names = wanted.iter().map(name_by_id).collect();
+        forgotten.into_values().collect()
     }
 
     /// True if a topic in the session has no id. All requests then contain names instead of ids.
@@ -139,6 +159,7 @@ impl FetchSession {
             self.reset();
             return false;
         }
+
         if session_id == 0 {
             // The broker has no room for a session, so the next request contains all partitions.
             // This answer still has data.
@@ -146,6 +167,7 @@ impl FetchSession {
             self.epoch = 0;
             return true;
         }
+
         self.id = session_id;
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
         true
@@ -176,8 +198,8 @@ impl FetchSession {
         } else {
             name
         };
-        let found = TopicPartition::of(topic, partition);
-        self.sent.contains_key(&found).then_some(found)
+        let partition = TopicPartition::of(topic, partition);
+        self.sent.contains_key(&partition).then_some(partition)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicPartition};
-use truemirror_wire::api::fetch::PartitionData;
+use truemirror_wire::api::fetch::{FetchResponse, PartitionData};
 use truemirror_wire::batch::{BatchError, Batches, RawBatch};
 use truemirror_wire::error_code::ErrorCode;
 
@@ -177,16 +177,16 @@ impl Fetcher {
             .broker(broker, lane)
             .await
             .map_err(|source| FetchError::Connect { broker, source })?;
-        if self
-            .connection
-            .as_ref()
-            .is_none_or(|known| !known.same_as(&connection))
-        {
+
+        let known = self.connection.as_ref();
+        let is_new_connection = known.is_none_or(|known| !known.same_as(&connection));
+        if is_new_connection {
             // The broker keeps a session without its connection. But a new connection may lead to a
             // broker that was restarted, so the session begins again.
             self.session.reset();
             self.connection = Some(connection.clone());
         }
+
         let response = loop {
             let mut request = self.session.request(wanted, limits);
             if self.has_no_session {
@@ -196,6 +196,7 @@ impl Fetcher {
                 .enqueue_fetch(&request, self.session.is_by_name(), timeout)
                 .await
                 .map_err(|source| FetchError::Request { broker, source })?;
+
             let code = response.error_code;
             if self.session.answered(code, response.session_id) {
                 break response;
@@ -207,28 +208,36 @@ impl Fetcher {
             // data.
             tracing::debug!(%broker, %code, "fetch session is gone, beginning a new one");
         };
+
+        Ok(self.split_response(response))
+    }
+
+    fn split_response(&mut self, response: FetchResponse) -> FetchOutcome {
         let mut outcome = FetchOutcome::default();
         self.received_bytes = 0;
+
         for topic in response.responses {
             for data in topic.partitions {
                 let received = data.records.as_ref().map_or(0, Bytes::len);
                 self.received_bytes = self.received_bytes.saturating_add(received);
+
                 // Skip a partition that was not requested.
                 let known =
                     self.session
                         .partition_of(&topic.topic, topic.topic_id, data.partition_index);
                 let Some(partition) = known else { continue };
-                let fetched = read(partition, data);
+
+                let fetched = read_partition(partition, data);
                 let bytes = fetched.batches.iter().map(|batch| batch.bytes.len());
                 outcome.record_bytes = bytes.fold(outcome.record_bytes, usize::saturating_add);
                 outcome.partitions.push(fetched);
             }
         }
-        Ok(outcome)
+        outcome
     }
 }
 
-fn read(partition: TopicPartition, data: PartitionData) -> Fetched {
+fn read_partition(partition: TopicPartition, data: PartitionData) -> Fetched {
     let mut batches = Vec::new();
     let mut fault = None;
     let records = data.records.unwrap_or_default();
@@ -238,6 +247,7 @@ fn read(partition: TopicPartition, data: PartitionData) -> Fetched {
             Err(error) => fault = Some(error),
         }
     }
+
     let diverging = (data.diverging_epoch.end_offset >= 0)
         .then_some((data.diverging_epoch.epoch, data.diverging_epoch.end_offset));
     Fetched {
@@ -251,7 +261,7 @@ fn read(partition: TopicPartition, data: PartitionData) -> Fetched {
             .aborted_transactions
             .unwrap_or_default()
             .iter()
-            .map(|one| (one.producer_id, one.first_offset))
+            .map(|transaction| (transaction.producer_id, transaction.first_offset))
             .collect(),
         batches,
         fault,

@@ -73,26 +73,26 @@ impl Log {
                 log_start,
                 high_watermark,
                 ..
-            }) if log_start > offset => match log_start < high_watermark {
-                true => self.batch_at(log_start).await?,
-                false => return Ok(true),
-            },
+            }) if log_start > offset => {
+                if log_start >= high_watermark {
+                    return Ok(true);
+                }
+                self.batch_at(log_start).await?
+            }
             batch => batch?,
         };
+
         let Some(batch) = batch.filter(|batch| !is_of_truemirror(batch.producer_id)) else {
             return Ok(false);
         };
-        if batch.aborts.is_none() {
+        let is_marker = batch.aborts.is_some();
+        if !is_marker {
             return Ok(true);
         }
 
         let timeout = self.options.request_timeout;
-        let ends = LogEnds::new(
-            &self.cluster,
-            Lane::Compare,
-            timeout,
-            [OffsetKind::HighWatermark],
-        );
+        let kinds = [OffsetKind::HighWatermark];
+        let ends = LogEnds::new(&self.cluster, Lane::Compare, timeout, kinds);
         // Records of a client may follow the marker. In doubt they do, which keeps the topic.
         let Ok([end]) = ends.of(&self.partition).await else {
             return Ok(true);

@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::debug;
 use truemirror_domain::records::aborted::Aborted;
@@ -18,8 +19,10 @@ use truemirror_domain::types::{
     BatchHeader, BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition,
 };
 use truemirror_host::random::random;
-use truemirror_wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
-use truemirror_wire::batch::{BatchErrorKind, Batches, RawBatch};
+use truemirror_wire::api::fetch::{
+    AbortedTransaction, FetchPartition, FetchRequest, FetchTopic, PartitionData,
+};
+use truemirror_wire::batch::{BatchError, BatchErrorKind, Batches, RawBatch};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::{Record, Records, RecordsError, is_abort_marker};
 
@@ -113,7 +116,8 @@ impl<T: Into<TransientError>> From<T> for AttemptError {
 struct FetchedBatches {
     batches: Batches,
     aborted: Aborted,
-    advanced: bool,
+    /// True once a batch of this response has reached beyond the position of the reader.
+    has_advanced: bool,
 }
 
 /// Reads a range of one partition from its leader, in order, one response at a time.
@@ -126,11 +130,14 @@ pub struct VisibleReader {
     position: i64,
     end: i64,
     fetched: Option<FetchedBatches>,
+    /// The size of the next response.
     fetch_bytes: i32,
     /// The size of a response unless a batch is larger. It doubles with each response, up to the
     /// size in the options.
     usual_bytes: i32,
-    fruitless: u32,
+    /// The number of responses in a row that have brought no progress.
+    fruitless_responses: u32,
+    /// The broker to read from; `None` for the leader.
     replica: Option<BrokerId>,
 }
 
@@ -153,7 +160,7 @@ impl VisibleReader {
             fetched: None,
             fetch_bytes: options.fetch_bytes,
             usual_bytes: options.fetch_bytes,
-            fruitless: 0,
+            fruitless_responses: 0,
             replica: None,
         }
     }
@@ -193,6 +200,7 @@ impl VisibleReader {
     /// See [`ReadError`].
     pub async fn next(&mut self) -> Result<Option<VisibleBatch>, ReadError> {
         let deadline = Instant::now() + self.options.patience;
+
         while self.position < self.end {
             let Some(fetched) = &mut self.fetched else {
                 match self.fetch(deadline).await? {
@@ -201,6 +209,7 @@ impl VisibleReader {
                 }
                 continue;
             };
+
             match fetched.batches.next() {
                 Some(Ok(batch)) => match self.take(&batch) {
                     Ok(None) => {}
@@ -213,23 +222,29 @@ impl VisibleReader {
                         });
                     }
                 },
-                Some(Err(source)) => {
-                    self.fetched = None;
-                    self.fruitless = self.fruitless.saturating_add(1);
-                    let damaged = matches!(source.fault, BatchErrorKind::Crc { .. });
-                    if !damaged || self.fruitless >= FRUITLESS_RESPONSES {
-                        return Err(ReadError::Batch {
-                            partition: self.partition.clone(),
-                            source,
-                        });
-                    }
-                    debug!(partition = %self.partition, error = %source, "damaged answer, asked again");
-                }
+                Some(Err(source)) => self.drop_invalid_response(source)?,
                 None => self.end_of_response()?,
             }
         }
+
         self.fetched = None;
         Ok(None)
+    }
+
+    /// A wrong checksum may be damage on the way, so the batch is requested again a few times.
+    fn drop_invalid_response(&mut self, source: BatchError) -> Result<(), ReadError> {
+        self.fetched = None;
+        self.fruitless_responses = self.fruitless_responses.saturating_add(1);
+
+        let is_damaged = matches!(source.fault, BatchErrorKind::Crc { .. });
+        if !is_damaged || self.fruitless_responses >= FRUITLESS_RESPONSES {
+            return Err(ReadError::Batch {
+                partition: self.partition.clone(),
+                source,
+            });
+        }
+        debug!(partition = %self.partition, error = %source, "damaged answer, asked again");
+        Ok(())
     }
 
     /// Makes the next request larger if the response had not one whole batch.
@@ -237,27 +252,28 @@ impl VisibleReader {
         let Some(fetched) = self.fetched.take() else {
             return Ok(());
         };
-        if fetched.advanced {
-            self.usual_bytes = self
-                .usual_bytes
-                .saturating_mul(2)
-                .min(self.options.fetch_bytes);
+
+        if fetched.has_advanced {
+            let doubled = self.usual_bytes.saturating_mul(2);
+            self.usual_bytes = doubled.min(self.options.fetch_bytes);
             self.fetch_bytes = self.usual_bytes;
             return Ok(());
         }
-        self.fruitless = self.fruitless.saturating_add(1);
-        if self.fruitless >= FRUITLESS_RESPONSES {
+
+        self.fruitless_responses = self.fruitless_responses.saturating_add(1);
+        if self.fruitless_responses >= FRUITLESS_RESPONSES {
             return Err(ReadError::NoProgress {
                 partition: self.partition.clone(),
                 position: self.position,
             });
         }
+
         if let Some(cut_off) = fetched.batches.cut_off() {
             let doubled = self.fetch_bytes.saturating_mul(2);
-            let wanted = cut_off
+            let needed_bytes = cut_off
                 .wanted_bytes
                 .map_or(doubled, |bytes| i32::try_from(bytes).unwrap_or(i32::MAX));
-            self.fetch_bytes = self.fetch_bytes.max(wanted);
+            self.fetch_bytes = self.fetch_bytes.max(needed_bytes);
         }
         Ok(())
     }
@@ -268,21 +284,27 @@ impl VisibleReader {
         let Some(fetched) = &mut self.fetched else {
             return Ok(None);
         };
+
         let limit = self.options.max_batch_bytes;
-        let control = header.has(BatchHeader::CONTROL);
-        let aborts = match control && header.has(BatchHeader::TRANSACTIONAL) {
-            true => Some(is_abort_marker(batch, limit)?),
-            false => None,
+        let is_control = header.has(BatchHeader::CONTROL);
+        let aborts = if is_control && header.has(BatchHeader::TRANSACTIONAL) {
+            Some(is_abort_marker(batch, limit)?)
+        } else {
+            None
         };
-        let abort_marker = self.options.read_committed && aborts == Some(true);
-        let hidden = fetched.aborted.hides(&header, abort_marker);
+
+        // `Aborted` must see every marker, also one in front of the position.
+        let ends_aborted = self.options.read_committed && aborts == Some(true);
+        let is_hidden = fetched.aborted.hides(&header, ends_aborted);
+
         if header.end_offset() <= self.position {
             return Ok(None);
         }
-        fetched.advanced = true;
+        fetched.has_advanced = true;
+
         let range = self.position..self.end;
         let mut records = Vec::new();
-        if !control && !hidden && header.base_offset < self.end {
+        if !is_control && !is_hidden && header.base_offset < self.end {
             for record in Records::new(batch, limit)? {
                 let record = record?;
                 if range.contains(&record.offset) {
@@ -290,12 +312,14 @@ impl VisibleReader {
                 }
             }
         }
+
         self.position = header.end_offset().min(self.end);
         self.fetch_bytes = self.usual_bytes;
-        self.fruitless = 0;
+        self.fruitless_responses = 0;
         if header.base_offset >= self.end {
             return Ok(None);
         }
+
         Ok(Some(VisibleBatch {
             base_offset: header.base_offset,
             end_offset: header.end_offset(),
@@ -303,7 +327,7 @@ impl VisibleReader {
             leader_epoch: header.partition_leader_epoch,
             transactional: header.has(BatchHeader::TRANSACTIONAL),
             aborts,
-            is_aborted: hidden && !control,
+            is_aborted: is_hidden && !is_control,
             size_bytes: header.size_bytes,
             records,
         }))
@@ -318,77 +342,104 @@ impl VisibleReader {
         // The batch behind the range may belong to an open transaction. A read_committed request
         // does not return such a batch, so this request reads without that limit.
         let mut reads_behind = false;
+
         loop {
             let sent_at = Instant::now();
             let read_committed = self.options.read_committed && !reads_behind;
-            let error = match self.send(wait, deadline, read_committed).await {
-                Ok(data) => {
-                    let watermark = if self.options.read_committed {
-                        data.last_stable_offset
-                    } else {
-                        data.high_watermark
-                    };
-                    let is_open = data.high_watermark > data.last_stable_offset;
-                    let records = data.records.unwrap_or_default();
-                    if reads_behind {
-                        let first = Batches::new(records, self.options.max_batch_bytes).next();
-                        if let Some(Ok(first)) = first
-                            && first.header.base_offset >= self.end
-                        {
-                            return Ok(None);
-                        }
-                    } else if !records.is_empty() {
-                        let aborted = data
-                            .aborted_transactions
-                            .filter(|_| self.options.read_committed)
-                            .unwrap_or_default();
-                        return Ok(Some(FetchedBatches {
-                            batches: Batches::new(records, self.options.max_batch_bytes),
-                            aborted: Aborted::new(
-                                aborted
-                                    .iter()
-                                    .map(|one| (one.producer_id, one.first_offset)),
-                            ),
-                            advanced: false,
-                        }));
-                    }
-                    let is_readable = watermark >= self.end;
-                    reads_behind =
-                        self.options.read_committed && !reads_behind && is_open && is_readable;
-                    let left = deadline.saturating_duration_since(Instant::now());
-                    if left.is_zero() {
-                        return Err(match is_readable {
-                            true => self.unavailable(TransientError::NoBatch { watermark }),
-                            false => ReadError::NotYet {
-                                partition: self.partition.clone(),
-                                position: self.position,
-                                end: self.end,
-                                watermark,
-                            },
-                        });
-                    }
-                    if !wait.is_zero() {
-                        // Some brokers answer at once instead of waiting. This pause prevents a
-                        // tight loop.
-                        sleep_until((sent_at + backoff.first).min(deadline)).await;
-                    }
-                    wait = LONG_POLL.min(left);
+            let data = match self.send(wait, deadline, read_committed).await {
+                Ok(data) => data,
+                Err(AttemptError::Fatal(error)) => return Err(error),
+                Err(AttemptError::Retriable(error)) => {
+                    self.prepare_retry(error, failures, deadline).await?;
+                    failures = failures.saturating_add(1);
                     continue;
                 }
-                Err(AttemptError::Fatal(error)) => return Err(error),
-                Err(AttemptError::Retriable(error)) => error,
             };
-            let error = match error {
-                TransientError::LeftOut => error,
-                other => self.refresh(deadline).await?.unwrap_or(other),
+
+            let watermark = if self.options.read_committed {
+                data.last_stable_offset
+            } else {
+                data.high_watermark
             };
-            debug!(partition = %self.partition, position = self.position, %error, "not read yet");
-            let pause = backoff.pause(failures, random());
-            failures = failures.saturating_add(1);
-            if Instant::now() + pause >= deadline {
-                return Err(self.unavailable(error));
+            let has_open_transaction = data.high_watermark > data.last_stable_offset;
+            let records = data.records.unwrap_or_default();
+            if reads_behind {
+                if self.begins_behind_range(records) {
+                    return Ok(None);
+                }
+            } else if !records.is_empty() {
+                let aborted = data.aborted_transactions.unwrap_or_default();
+                return Ok(Some(self.split_into_batches(records, &aborted)));
             }
-            sleep(pause).await;
+
+            let is_readable = watermark >= self.end;
+            reads_behind = read_committed && has_open_transaction && is_readable;
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            if time_left.is_zero() {
+                return Err(self.no_batch_in_time(watermark));
+            }
+
+            if !wait.is_zero() {
+                // Some brokers answer at once instead of waiting. This pause prevents a tight loop.
+                sleep_until((sent_at + backoff.first).min(deadline)).await;
+            }
+            wait = LONG_POLL.min(time_left);
+        }
+    }
+
+    /// True if the first of these batches proves that the rest of the range is a hole.
+    fn begins_behind_range(&self, records: Bytes) -> bool {
+        let first = Batches::new(records, self.options.max_batch_bytes).next();
+        matches!(first, Some(Ok(batch)) if batch.header.base_offset >= self.end)
+    }
+
+    fn split_into_batches(&self, records: Bytes, aborted: &[AbortedTransaction]) -> FetchedBatches {
+        let hidden = if self.options.read_committed {
+            aborted
+        } else {
+            &[]
+        };
+        let starts = hidden
+            .iter()
+            .map(|transaction| (transaction.producer_id, transaction.first_offset));
+        FetchedBatches {
+            batches: Batches::new(records, self.options.max_batch_bytes),
+            aborted: Aborted::new(starts),
+            has_advanced: false,
+        }
+    }
+
+    /// Looks for a new leader, and pauses. Fails if the pause would reach the deadline.
+    async fn prepare_retry(
+        &self,
+        error: TransientError,
+        failures: u32,
+        deadline: Instant,
+    ) -> Result<(), ReadError> {
+        let error = match error {
+            // A broker that throttles us is still the leader.
+            TransientError::LeftOut => error,
+            other => self.refresh(deadline).await?.unwrap_or(other),
+        };
+        debug!(partition = %self.partition, position = self.position, %error, "not read yet");
+
+        let pause = Backoff::default().pause(failures, random());
+        if Instant::now() + pause >= deadline {
+            return Err(self.unavailable(error));
+        }
+        sleep(pause).await;
+        Ok(())
+    }
+
+    fn no_batch_in_time(&self, watermark: i64) -> ReadError {
+        if watermark >= self.end {
+            return self.unavailable(TransientError::NoBatch { watermark });
+        }
+        ReadError::NotYet {
+            partition: self.partition.clone(),
+            position: self.position,
+            end: self.end,
+            watermark,
         }
     }
 
@@ -409,6 +460,7 @@ impl VisibleReader {
             Ok(Err(error)) => return Ok(Some(error.into())),
             Ok(Ok(metadata)) => metadata,
         };
+
         let topic_id = metadata.topic_id(&self.partition.topic);
         if !topic_id.is_zero() && topic_id != self.topic_id {
             return Err(ReadError::Recreated {
@@ -435,6 +487,7 @@ impl VisibleReader {
         if let Some(until) = connection.throttled_until() {
             sleep_until(until.min(deadline)).await;
         }
+
         let request = FetchRequest {
             max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
@@ -453,20 +506,23 @@ impl VisibleReader {
             }],
             ..Default::default()
         };
+
         let timeout = self.options.request_timeout.saturating_add(wait);
         let response = connection
             .enqueue_fetch(&request, self.topic_id.is_zero(), timeout)
             .await
             .map_err(TransientError::from)?;
         self.check(response.error_code)?;
-        let ours = response.responses.into_iter().filter(|topic| {
+
+        let our_topics = response.responses.into_iter().filter(|topic| {
             topic.topic == self.partition.topic
                 || (!topic.topic_id.is_zero() && topic.topic_id == self.topic_id)
         });
-        let data = ours
+        let data = our_topics
             .flat_map(|topic| topic.partitions)
             .find(|data| data.partition_index == self.partition.partition)
             .ok_or(TransientError::LeftOut)?;
+
         if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
             return Err(self.out_of_range(broker, current_leader_epoch).await);
         }
@@ -492,12 +548,13 @@ impl VisibleReader {
         let limit = self.options.request_timeout;
         let kinds = [OffsetKind::LogStart, OffsetKind::HighWatermark];
         let ends = LogEnds::new(&self.cluster, lane, limit, kinds);
-        let [log_start, high_watermark] =
-            match ends.one_at(broker, (self.partition.clone(), epoch)).await {
-                Ok(ends) => ends,
-                Err(EndsError::Request(_, _, error)) => return error.into(),
-                Err(_) => return TransientError::LeftOut.into(),
-            };
+        let offsets = ends.one_at(broker, (self.partition.clone(), epoch)).await;
+        let [log_start, high_watermark] = match offsets {
+            Ok(offsets) => offsets,
+            Err(EndsError::Request(_, _, error)) => return error.into(),
+            Err(_) => return TransientError::LeftOut.into(),
+        };
+
         if (log_start..=high_watermark).contains(&self.position) {
             // The offset was out of range for a moment, while the leader changed.
             return TransientError::Refused(ErrorCode::OFFSET_OUT_OF_RANGE).into();

@@ -55,27 +55,17 @@ pub async fn tail(
 ) -> Result<Tail, ReadError> {
     let floor = range.start;
     let end = range.end;
-    let last = |offsets: i64| async move {
-        let mut from = end.saturating_sub(offsets).max(floor).min(end);
-        let any_size = offsets == 1;
-        loop {
-            match window(log.read(from..end, read_committed), any_size).await {
-                // The log was trimmed meanwhile. The window begins higher in every round, so the
-                // loop ends.
-                Err(ReadError::OutOfRange { log_start, .. }) if log_start > from => {
-                    from = log_start.min(end);
-                }
-                read => return Ok(read?.map(|batches| Tail { from, batches })),
-            }
-        }
-    };
+    let last = |offsets| read_last(log, floor..end, offsets, read_committed);
+
     if let Some(usual) = last(USUAL_OFFSETS).await? {
         let records = usual.batches.iter().flat_map(|batch| &batch.records);
-        if usual.from <= floor || records.map(content_bytes).sum::<usize>() >= enough_bytes {
+        let has_enough = records.map(content_bytes).sum::<usize>() >= enough_bytes;
+        if usual.from <= floor || has_enough {
             return Ok(usual);
         }
         return Ok(last(LONG_OFFSETS).await?.unwrap_or(usual));
     }
+
     if let Some(short) = last(SHORT_OFFSETS).await? {
         return Ok(short);
     }
@@ -85,17 +75,41 @@ pub async fn tail(
     }))
 }
 
+/// Reads the last `offsets` of the range. `None` if they are several, and have too many bytes.
+async fn read_last(
+    log: &Log,
+    range: Range<i64>,
+    offsets: i64,
+    read_committed: bool,
+) -> Result<Option<Tail>, ReadError> {
+    let end = range.end;
+    let mut from = end.saturating_sub(offsets).max(range.start).min(end);
+    let any_size = offsets == 1;
+
+    loop {
+        let reader = log.read(from..end, read_committed);
+        match read_window(reader, any_size).await {
+            // The log was trimmed meanwhile. The window begins higher with every try, so the loop
+            // ends.
+            Err(ReadError::OutOfRange { log_start, .. }) if log_start > from => {
+                from = log_start.min(end);
+            }
+            batches => return Ok(batches?.map(|batches| Tail { from, batches })),
+        }
+    }
+}
+
 /// The first offset that a comparison needs of a range that two logs have from an earlier copy. The
 /// last batch with records proves the common beginning. Transactions are compared too, because a
 /// stop leaves open transactions out.
 ///
 /// # Errors
 /// See [`ReadError`].
-pub async fn proof_start(mut shared: VisibleReader, end: i64) -> Result<i64, ReadError> {
-    let floor = shared.position();
+pub async fn proof_start(mut reader: VisibleReader, end: i64) -> Result<i64, ReadError> {
+    let floor = reader.position();
     let mut start = floor;
-    while shared.position() < end
-        && let Some(batch) = shared.next().await?
+    while reader.position() < end
+        && let Some(batch) = reader.next().await?
         && !batch.transactional
         && batch.base_offset < end
     {
@@ -107,7 +121,7 @@ pub async fn proof_start(mut shared: VisibleReader, end: i64) -> Result<i64, Rea
 }
 
 /// Reads all batches of the reader. `None` if they have too many bytes and `any_size` is false.
-async fn window(
+async fn read_window(
     mut reader: VisibleReader,
     any_size: bool,
 ) -> Result<Option<Vec<VisibleBatch>>, ReadError> {

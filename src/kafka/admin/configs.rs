@@ -1,0 +1,281 @@
+//! Requests that read and change the configs of topics and brokers. Must not retry, nor choose the
+//! broker: a caller may want the configs that are in force at one broker.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use kafka_protocol::protocol::StrBytes;
+use truemirror_domain::topics::configs::acts_otherwise;
+use truemirror_domain::topics::desired::{SourceConfigs, Values, Wanted};
+use truemirror_domain::types::BrokerId;
+use truemirror_wire::api::admin::text;
+
+use super::errors::{AdminError, Refusal, left_out, outcome, refused};
+use crate::network::connection::{Connection, RequestError};
+
+/// `ConfigResource.Type.TOPIC`.
+const TOPIC: i8 = 2;
+/// `ConfigResource.Type.BROKER`.
+const BROKER: i8 = 4;
+
+/// Where a config value comes from (`DescribeConfigsResponse.ConfigSource`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ConfigSource(pub i8);
+
+impl ConfigSource {
+    /// The value is set for this topic: `DYNAMIC_TOPIC_CONFIG`.
+    pub const TOPIC: Self = Self(1);
+}
+
+/// One config value in force.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfigEntry {
+    /// The value; `None` if it is secret or not set.
+    pub value: Option<Arc<str>>,
+    /// Where it comes from.
+    pub source: ConfigSource,
+    /// The broker's default, which applies to a topic without a value of its own. `None` if the
+    /// broker does not send it.
+    pub default: Option<Arc<str>>,
+    /// True if the value cannot be changed.
+    pub read_only: bool,
+}
+
+/// The values in force for one resource, by name.
+pub type Configs = BTreeMap<Arc<str>, ConfigEntry>;
+
+/// The values in force, without keys that have no value, such as secrets.
+pub fn effective(configs: &Configs) -> Values {
+    let values = configs.iter();
+    values
+        .filter_map(|(key, entry)| Some((Arc::clone(key), entry.value.clone()?)))
+        .collect()
+}
+
+/// All values in force for a topic, and the values that are set for the topic itself.
+pub fn topic_configs(configs: &Configs) -> SourceConfigs {
+    let own = configs
+        .iter()
+        .filter(|(_, entry)| entry.source == ConfigSource::TOPIC);
+    SourceConfigs {
+        own: own
+            .filter_map(|(key, entry)| Some((Arc::clone(key), entry.value.clone()?)))
+            .collect(),
+        effective: effective(configs),
+    }
+}
+
+/// The configs that a destination topic needs, made from those of the source topic. A value from
+/// the defaults of the source's brokers counts as set for the topic if the default at the
+/// `destination` would delete, refuse or change other records.
+pub fn to_be_copied(source: &Configs, destination: &Configs) -> Configs {
+    let mut configs = source.clone();
+    for (key, entry) in &mut configs {
+        let default = destination
+            .get(key)
+            .and_then(|destination_entry| destination_entry.default.as_deref());
+        let value = entry.value.as_deref();
+        if value.is_some_and(|value| acts_otherwise(key, value, default)) {
+            entry.source = ConfigSource::TOPIC;
+        }
+    }
+    configs
+}
+
+/// The broker's default for a config: the first value that is not set for the topic itself. Brokers
+/// have some defaults in hours or minutes, which become milliseconds here.
+fn default_of(config: &DescribeConfigsResourceResult) -> Option<Arc<str>> {
+    let to_text = |value: &Option<StrBytes>| Some(value.as_ref()?.as_str().into());
+    if ConfigSource(config.config_source) != ConfigSource::TOPIC {
+        return to_text(&config.value);
+    }
+
+    let mut synonyms = config.synonyms.iter();
+    let default = synonyms.find(|synonym| ConfigSource(synonym.source) != ConfigSource::TOPIC)?;
+    let unit_ms = match default.name.rsplit('.').next() {
+        Some("hours") => 3_600_000,
+        Some("minutes") => 60_000,
+        _ => return to_text(&default.value),
+    };
+
+    let count: i64 = default.value.as_deref()?.parse().ok()?;
+    let ms = count.saturating_mul(unit_ms).max(-1);
+    Some(ms.to_string().into())
+}
+
+#[truemirror_host::boxed]
+pub async fn describe(
+    connection: &Connection,
+    resource_type: i8,
+    names: &[Arc<str>],
+    keys: Option<&[&str]>,
+    timeout: Duration,
+) -> Result<Vec<(Arc<str>, Result<Configs, Refusal>)>, RequestError> {
+    let keys: Option<Vec<_>> = keys.map(|keys| keys.iter().map(|key| text(key)).collect());
+    let resources = names.iter().map(|name| {
+        DescribeConfigsResource::default()
+            .with_resource_type(resource_type)
+            .with_resource_name(text(name))
+            .with_configuration_keys(keys.clone())
+    });
+    let request = DescribeConfigsRequest::default()
+        .with_resources(resources.collect())
+        .with_include_synonyms(resource_type == TOPIC && keys.is_none());
+
+    let response = connection.call(&request, timeout).await?;
+    let results = response.results.into_iter().map(|result| {
+        let configs = result.configs.iter().map(|config| {
+            let entry = ConfigEntry {
+                default: default_of(config),
+                value: config.value.as_deref().map(Arc::from),
+                source: ConfigSource(config.config_source),
+                read_only: config.read_only,
+            };
+            (config.name.as_str().into(), entry)
+        });
+        let outcome = outcome(result.error_code, result.error_message.as_ref());
+        let name = result.resource_name.as_str().into();
+        (name, outcome.map(|()| configs.collect()))
+    });
+    Ok(results.collect())
+}
+
+/// Reads all config values in force for the topics, as the broker at the other end knows them.
+/// Leaves out topics that the response does not contain.
+///
+/// # Errors
+/// If the request as a whole has no response.
+#[truemirror_host::boxed]
+pub async fn describe_configs(
+    connection: &Connection,
+    topics: &[Arc<str>],
+    timeout: Duration,
+) -> Result<Vec<(Arc<str>, Result<Configs, Refusal>)>, RequestError> {
+    describe(connection, TOPIC, topics, None, timeout).await
+}
+
+/// Like `describe_configs`, for these keys only. The response is small.
+///
+/// # Errors
+/// If the request as a whole has no response.
+#[truemirror_host::boxed]
+pub async fn describe_some_configs(
+    connection: &Connection,
+    topics: &[Arc<str>],
+    keys: &[&str],
+    timeout: Duration,
+) -> Result<Vec<(Arc<str>, Result<Configs, Refusal>)>, RequestError> {
+    describe(connection, TOPIC, topics, Some(keys), timeout).await
+}
+
+/// Reads all config values in force for the broker at the other end. `broker` must be its id.
+///
+/// # Errors
+/// See [`AdminError`].
+#[truemirror_host::boxed]
+pub async fn describe_broker_configs(
+    connection: &Connection,
+    broker: BrokerId,
+    timeout: Duration,
+) -> Result<Configs, AdminError> {
+    const API: &str = "DescribeConfigs";
+    let name: Arc<str> = broker.to_string().into();
+    let results = describe(connection, BROKER, &[Arc::clone(&name)], None, timeout).await?;
+
+    let mut results = results.into_iter();
+    let result = results.find(|(resource, _)| *resource == name);
+    let (_, configs) = result.ok_or_else(|| left_out(API, &name))?;
+    configs.map_err(|refusal| refused(API, &name, refusal))
+}
+
+/// Sets the named config values, `None` for the broker's default, and changes no others. The broker
+/// changes each topic as a whole or not at all. Leaves out topics that the response does not
+/// contain.
+///
+/// # Errors
+/// If the request as a whole has no response.
+pub async fn alter_topic_configs<'t>(
+    connection: &Connection,
+    topics: impl IntoIterator<Item = (&'t Arc<str>, &'t [Wanted])>,
+    timeout: Duration,
+) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
+    alter_configs(connection, TOPIC, topics, false, timeout).await
+}
+
+pub(crate) async fn alter_configs<'r>(
+    connection: &Connection,
+    resource_type: i8,
+    resources: impl IntoIterator<Item = (&'r Arc<str>, &'r [Wanted])>,
+    validate_only: bool,
+    timeout: Duration,
+) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
+    let resources = resources.into_iter().map(|(resource, changes)| {
+        let configs = changes.iter().map(|(name, value)| {
+            AlterableConfig::default()
+                .with_name(text(name))
+                // `AlterConfigOp.OpType`: SET, DELETE.
+                .with_config_operation(if value.is_some() { 0 } else { 1 })
+                .with_value(value.as_deref().map(text))
+        });
+        AlterConfigsResource::default()
+            .with_resource_type(resource_type)
+            .with_resource_name(text(resource))
+            .with_configs(configs.collect())
+    });
+    let request = IncrementalAlterConfigsRequest::default()
+        .with_resources(resources.collect())
+        .with_validate_only(validate_only);
+
+    let response = connection.call(&request, timeout).await?;
+    let results = response.responses.into_iter().map(|result| {
+        let outcome = outcome(result.error_code, result.error_message.as_ref());
+        (result.resource_name.as_str().into(), outcome)
+    });
+    Ok(results.collect())
+}
+
+/// Like `alter_topic_configs`, for one topic.
+///
+/// # Errors
+/// See [`AdminError`].
+#[truemirror_host::boxed]
+pub async fn incremental_alter_configs(
+    connection: &Connection,
+    topic: &Arc<str>,
+    changes: &[Wanted],
+    timeout: Duration,
+) -> Result<(), AdminError> {
+    alter_one(connection, topic, changes, false, timeout).await
+}
+
+/// Checks whether the broker would make these changes. Changes nothing.
+pub async fn validate_topic_configs(
+    connection: &Connection,
+    topic: &Arc<str>,
+    changes: &[Wanted],
+    timeout: Duration,
+) -> Result<(), AdminError> {
+    alter_one(connection, topic, changes, true, timeout).await
+}
+
+async fn alter_one(
+    connection: &Connection,
+    topic: &Arc<str>,
+    changes: &[Wanted],
+    validate_only: bool,
+    timeout: Duration,
+) -> Result<(), AdminError> {
+    const API: &str = "IncrementalAlterConfigs";
+    let resources = [(topic, changes)];
+    let mut results = alter_configs(connection, TOPIC, resources, validate_only, timeout).await?;
+
+    let response = results.remove(topic).ok_or_else(|| left_out(API, topic))?;
+    response.map_err(|refusal| refused(API, topic, refusal))
+}

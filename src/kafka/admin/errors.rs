@@ -1,0 +1,101 @@
+//! The errors of administrative requests, and which refusals pass. Must not send requests.
+
+use std::sync::Arc;
+
+use kafka_protocol::protocol::StrBytes;
+use truemirror_wire::error_code::ErrorCode;
+
+use crate::network::connection::RequestError;
+use crate::offsets::broker_message;
+
+/// The refusal of a broker.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{code}{}", broker_message(message.as_deref()))]
+pub struct Refusal {
+    /// The error code.
+    pub code: ErrorCode,
+    /// The broker's message, if it sent one.
+    pub message: Option<Arc<str>>,
+}
+
+/// True if a refusal passes by itself: an election is under way, a broker is slow, or some brokers
+/// do not know a topic yet.
+pub fn passes(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+            | ErrorCode::NOT_CONTROLLER
+            | ErrorCode::REQUEST_TIMED_OUT
+            | ErrorCode::COORDINATOR_NOT_AVAILABLE
+            | ErrorCode::LEADER_NOT_AVAILABLE
+    )
+}
+
+/// Why an administrative request failed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum AdminError {
+    /// The broker did not answer.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// The broker refused the request.
+    #[error("{api} of {subject} was refused")]
+    Refused {
+        /// The name of the request.
+        api: &'static str,
+        /// The topic, the group, or whatever the request was about.
+        subject: Arc<str>,
+        /// The refusal.
+        #[source]
+        refusal: Refusal,
+    },
+    /// The response does not contain the topic or group that was requested.
+    #[error("the answer to {api} does not contain {subject}")]
+    LeftOut {
+        /// The name of the request.
+        api: &'static str,
+        /// The topic, the group, or whatever the request was about.
+        subject: Arc<str>,
+    },
+}
+
+impl AdminError {
+    /// The broker's error code, if it answered with one.
+    pub fn code(&self) -> Option<ErrorCode> {
+        match self {
+            Self::Refused { refusal, .. } => Some(refusal.code),
+            Self::Request(_) | Self::LeftOut { .. } => None,
+        }
+    }
+}
+
+/// Reads the error code and the message of a response.
+pub(crate) fn outcome(code: i16, message: Option<&StrBytes>) -> Result<(), Refusal> {
+    let message = message.map(|message| message.as_str().into());
+    let outcome = ErrorCode(code).ok();
+    outcome.map_err(|code| Refusal { code, message })
+}
+
+pub(crate) fn granted(
+    api: &'static str,
+    subject: &str,
+    code: i16,
+    message: Option<&StrBytes>,
+) -> Result<(), AdminError> {
+    outcome(code, message).map_err(|refusal| refused(api, subject, refusal))
+}
+
+pub(super) fn refused(api: &'static str, subject: &str, refusal: Refusal) -> AdminError {
+    AdminError::Refused {
+        api,
+        subject: subject.into(),
+        refusal,
+    }
+}
+
+pub(crate) fn left_out(api: &'static str, subject: &str) -> AdminError {
+    AdminError::LeftOut {
+        api,
+        subject: subject.into(),
+    }
+}
