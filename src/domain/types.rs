@@ -104,18 +104,16 @@ impl fmt::Display for TopicId {
         const ALPHABET: &[u8; 64] =
             b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         let number = u128::from_be_bytes(self.0);
+
         // 22 letters of 6 bits: the last one carries 2 bits of the id and 4 zeros.
         for letter in 0..22_u32 {
             let bits = match 122_u32.checked_sub(letter * 6) {
                 Some(shift) => number >> shift,
                 None => number << 4,
             };
-            let place = usize::try_from(bits & 63).unwrap_or_default();
-            write!(
-                f,
-                "{}",
-                char::from(ALPHABET.get(place).copied().unwrap_or(b'?'))
-            )?;
+            let index = usize::try_from(bits & 63).unwrap_or_default();
+            let character = char::from(ALPHABET.get(index).copied().unwrap_or(b'?'));
+            write!(f, "{character}")?;
         }
         Ok(())
     }
@@ -157,9 +155,10 @@ pub fn by_topic<'a, P, T>(
     for (name, partition) in partitions {
         topics.entry(&name.topic).or_default().push(partition);
     }
+
     let topics = topics.into_iter();
     topics
-        .map(|(name, all)| topic(Arc::clone(name), all))
+        .map(|(name, partitions)| topic(Arc::clone(name), partitions))
         .collect()
 }
 

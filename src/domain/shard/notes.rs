@@ -11,8 +11,8 @@ use crate::state_topic::values::{GroupKey, StateKey};
 /// True for a key that ends with the topic of the note.
 fn ends_with(key: &StateKey, note: &NoteKey) -> bool {
     let topic = match key {
-        StateKey::LastMirrorEpochs(one) | StateKey::Partition(one) | StateKey::History(one) => {
-            &one.partition.topic
+        StateKey::LastMirrorEpochs(key) | StateKey::Partition(key) | StateKey::History(key) => {
+            &key.partition.topic
         }
         StateKey::Topic { topic, .. }
         | StateKey::Group {
@@ -21,6 +21,7 @@ fn ends_with(key: &StateKey, note: &NoteKey) -> bool {
         } => topic,
         _ => return false,
     };
+
     *topic == note.topic && key.mirror() == Some(&note.mirror)
 }
 
@@ -66,27 +67,30 @@ impl Draft<'_> {
     }
 
     pub(super) fn remove_notes(&mut self, fits: impl Fn(&NoteKey) -> bool) {
-        let all = self.shard.notes.keys().chain(self.notes.keys());
-        for key in all.filter(|key| fits(key)).cloned().collect::<Vec<_>>() {
+        let keys = self.shard.notes.keys().chain(self.notes.keys());
+        let outdated: Vec<_> = keys.filter(|key| fits(key)).cloned().collect();
+        for key in outdated {
             self.remove_note(key);
         }
     }
 
     /// Removes the notes that a stop or a start of the topic outdates.
     pub(super) fn outdate_notes(&mut self, mirror: &Arc<str>, topic: &Arc<str>, stops: bool) {
-        let notes: &[NoteKind] = match stops {
-            true => &[
+        let notes: &[NoteKind] = if stops {
+            &[
                 NoteKind::FenceRemoved,
                 NoteKind::Repaired,
                 NoteKind::RepairAllowed,
                 NoteKind::Chosen,
-            ],
-            false => &[
+            ]
+        } else {
+            &[
                 NoteKind::FenceRemoved,
                 NoteKind::FirstEnds,
                 NoteKind::Acknowledged,
-            ],
+            ]
         };
+
         for note in notes {
             self.remove_note(note.of(mirror, topic));
         }
@@ -99,12 +103,11 @@ impl Draft<'_> {
         if self.mirror(&ended.mirror).is_some() && self.note(ended).is_none() {
             return;
         }
-        let all = self.shard.values.keys().chain(self.latest.keys());
-        for key in all
-            .filter(|key| ends_with(key, ended))
-            .cloned()
-            .collect::<BTreeSet<_>>()
-        {
+
+        let keys = self.shard.values.keys().chain(self.latest.keys());
+        let keys_of_topic: BTreeSet<_> =
+            keys.filter(|key| ends_with(key, ended)).cloned().collect();
+        for key in keys_of_topic {
             self.put(key, None);
         }
         self.remove_notes(|key| (&key.mirror, &key.topic) == (&ended.mirror, &ended.topic));

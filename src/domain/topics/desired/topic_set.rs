@@ -1,0 +1,120 @@
+//! The topics of a mirror as the data path gets them, with the progress of their preparation.
+//! Must not prepare a topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::records::align::CommonRecords;
+use crate::state_topic::state::PartitionState;
+use crate::state_topic::values::PartitionValue;
+use crate::types::{BrokerId, TopicId, TopicPartition};
+
+/// The topics of one mirror, for the data path.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicSet {
+    /// By name.
+    pub topics: BTreeMap<Arc<str>, TopicEntry>,
+    /// False until the topics were listed once. Until then a missing topic means nothing.
+    pub known: bool,
+    /// By destination broker: a sample of the partitions that it leads and that other producers may
+    /// write to.
+    pub others: BTreeMap<BrokerId, Vec<TopicPartition>>,
+    /// Topics that were stopped, and were not listed since their start. A way back can have changed
+    /// their ids, partitions and history.
+    pub outdated: BTreeSet<Arc<str>>,
+}
+
+impl TopicSet {
+    /// True if the configs of `topic` are held, so that appends may begin.
+    pub fn is_held(&self, topic: &str) -> bool {
+        let entry = self.topics.get(topic);
+        entry.is_some_and(|entry| matches!(entry.gate, TopicGate::Held(_)))
+    }
+
+    /// How long the source keeps the deletions of `topic`, if the topic is compacted and its
+    /// configs are held.
+    pub fn tombstones_kept(&self, topic: &str) -> Option<Duration> {
+        match self.topics.get(topic)?.gate {
+            TopicGate::Held(hold) => hold.tombstones_kept,
+            TopicGate::Unheld | TopicGate::Failed { .. } => None,
+        }
+    }
+}
+
+/// One mirrored topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicEntry {
+    /// Number of mirrored partitions: those that exist on both clusters.
+    pub partitions: i32,
+    /// Its id at the source; zero if the source has no topic ids.
+    pub source_topic_id: TopicId,
+    /// Its id at the destination; zero if the destination has no topic ids or the topic does not
+    /// exist yet.
+    pub destination_topic_id: TopicId,
+    /// The progress of its preparation.
+    pub gate: TopicGate,
+    /// By partition: the records that both logs have from an earlier copy.
+    pub shared: Vec<CommonRecords>,
+    /// New partitions of the source that the destination refuses to create.
+    pub refused: Option<RefusedPartitions>,
+    /// By partition: the state epoch at which the topic failed for good.
+    pub failed_at: Vec<i32>,
+}
+
+impl TopicEntry {
+    /// True if an operator has recovered the partition after the topic failed for good.
+    pub fn is_recovered(&self, partition: i32, value: &PartitionValue) -> bool {
+        let index = usize::try_from(partition).ok();
+        let failed_at = index.and_then(|index| self.failed_at.get(index));
+        value.previous_state == PartitionState::Failed
+            && value.state != PartitionState::Failed
+            && failed_at.is_some_and(|epoch| value.state_epoch > *epoch)
+    }
+
+    /// The records that both logs of a partition have from an earlier copy.
+    pub fn shared(&self, partition: i32) -> CommonRecords {
+        let index = usize::try_from(partition).ok();
+        let records = index.and_then(|index| self.shared.get(index));
+        records.copied().unwrap_or_default()
+    }
+}
+
+/// Partitions that only the source has. No process owns them, so the mirror's coordinator shows
+/// them as FAILED.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RefusedPartitions {
+    /// Their indexes.
+    pub partitions: Range<i32>,
+    /// The cause and the remedy.
+    pub reason: String,
+}
+
+/// The progress of preparing a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TopicGate {
+    /// The topic exists on both clusters, so the logs can be compared. Appends must wait until its
+    /// configs are held.
+    Unheld,
+    /// All leaders have the held configs, so appends may begin.
+    Held(Hold),
+    /// truemirror cannot mirror the topic. A temporary failure goes back to `Unheld` or `Held` when
+    /// its cause is gone.
+    Failed {
+        /// The cause and the remedy.
+        reason: String,
+        /// True if an operator must act.
+        permanent: bool,
+    },
+}
+
+/// Configs of a held topic that the data path needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hold {
+    /// The destination topic's `max.message.bytes`.
+    pub max_message_bytes: usize,
+    /// How long the source keeps the deletions of a compacted topic (`delete.retention.ms`); `None`
+    /// if it is not compacted.
+    pub tombstones_kept: Option<Duration>,
+}

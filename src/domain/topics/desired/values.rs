@@ -1,0 +1,65 @@
+//! The configs of a topic as values, and which of them truemirror copies. Must not read configs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Effective config values by key, without secrets.
+pub type Values = BTreeMap<Arc<str>, Arc<str>>;
+
+/// A config with its desired value; `None` is the broker's default.
+pub type ConfigChange = (Arc<str>, Option<Arc<str>>);
+
+/// The configs of a topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceConfigs {
+    /// Values set on the topic itself.
+    pub own: Values,
+    /// Effective values, with defaults.
+    pub effective: Values,
+}
+
+/// Limits of record timestamps. The last key exists before Kafka 4.0, the others since 3.6.
+pub(super) const TIMESTAMP_LIMITS: [&str; 3] = [
+    "message.timestamp.before.max.ms",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.difference.max.ms",
+];
+
+pub(super) const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
+
+/// True for a config that truemirror copies, unless it holds the config.
+pub fn is_copied(key: &str, config_exclude: &dyn Fn(&str) -> bool) -> bool {
+    !never_copied(key) && !TIMESTAMP_LIMITS.contains(&key) && !config_exclude(key)
+}
+
+/// True for configs that depend on the source cluster or on tiered storage.
+pub fn never_copied(key: &str) -> bool {
+    key.starts_with("local.retention.")
+        || key.starts_with("remote.")
+        // Replica lists of the source's brokers.
+        || key.ends_with(".replication.throttled.replicas")
+        // Kafka 4.0 removed this config and refuses it. truemirror mirrors only format 2.
+        || key == "message.format.version"
+}
+
+/// How long a compacted topic with these values keeps its deletions (`delete.retention.ms`). A
+/// reader that needs longer for the log can miss deletions. `None` if the topic is not compacted.
+pub fn tombstones_kept(effective: &Values) -> Option<Duration> {
+    let policy = effective.get("cleanup.policy")?;
+    let kept = effective.get("delete.retention.ms")?.parse().ok()?;
+    items(policy)
+        .contains("compact")
+        .then_some(Duration::from_millis(kept))
+}
+
+/// The largest batch of a topic in bytes, if known.
+pub fn max_message_bytes(effective: &Values) -> Option<i64> {
+    effective.get(MAX_MESSAGE_BYTES)?.parse().ok()
+}
+
+/// The items of a config that is a list.
+pub(super) fn items(list: &str) -> BTreeSet<&str> {
+    let items = list.split(',').map(str::trim);
+    items.filter(|item| !item.is_empty()).collect()
+}
