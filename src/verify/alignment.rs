@@ -24,7 +24,7 @@ use super::comparison::{Comparison, Mismatch, Rules};
 use super::read_ends;
 use super::sides::Sides;
 use super::uncompared::{Uncompared, is_replaced, with_removed_stop};
-use super::zip::{DESTINATION, Step, ZipReader};
+use super::zip::{DESTINATION, ZipEvent, ZipReader};
 use crate::comparer::Comparer;
 
 /// Equal records of this size at the end of both logs are enough.
@@ -90,6 +90,13 @@ pub struct Agreed {
     pub left_out: Vec<Hidden>,
 }
 
+/// Which records of clients at the destination count.
+#[derive(Clone, Copy, Debug)]
+enum ClientRecords {
+    Any,
+    NotAtSource,
+}
+
 /// Why two logs are not known to agree.
 enum AlignError {
     Records(Box<Mismatch>),
@@ -121,6 +128,7 @@ pub async fn align(request: Request, bounds: Result<Bounds, EndsError>) -> Align
         Ok(bounds) => bounds,
         Err(error) => return Alignment::Unavailable(chain(&error).to_string()),
     };
+
     let failure = match request.compare(bounds).await {
         Ok(agreed) => return Alignment::Equal(agreed),
         Err(AlignError::Records(mismatch)) => mismatch.failure(),
@@ -128,8 +136,11 @@ pub async fn align(request: Request, bounds: Result<Bounds, EndsError>) -> Align
         Err(AlignError::InUse { offset, reason }) => return Alignment::InUse { offset, reason },
         Err(Unreadable(message)) => return Alignment::Unavailable(message),
     };
-    let [log_start, _] = bounds.destination;
-    match request.first_cause(failure, log_start).await {
+
+    match request
+        .first_cause(failure, bounds.destination_log_start_offset)
+        .await
+    {
         Ok(failure) => Alignment::Stop(failure),
         Err(error) => Alignment::Unavailable(chain(&error).to_string()),
     }
@@ -138,15 +149,14 @@ pub async fn align(request: Request, bounds: Result<Bounds, EndsError>) -> Align
 impl Request {
     async fn compare(&self, bounds: Bounds) -> Result<Agreed, AlignError> {
         let leader_epoch = bounds.source_leader_epoch;
-        let [source_log_start_offset, source_log_end_offset] = bounds.source;
-        let [destination_log_start_offset, destination_last_stable_offset] = bounds.destination;
         let ends = Ends {
-            source_log_start_offset,
-            source_log_end_offset,
-            destination_log_start_offset,
+            source_log_start_offset: bounds.source_log_start_offset,
+            source_log_end_offset: bounds.source_log_end_offset,
+            destination_log_start_offset: bounds.destination_log_start_offset,
             destination_log_end_offset: self.destination_log_end_offset,
-            destination_last_stable_offset,
+            destination_last_stable_offset: bounds.destination_last_stable_offset,
         };
+
         let source_end = ends.source_log_end_offset;
         let end = ends.destination_log_end_offset;
         if end <= source_end || !self.is_ahead_by_stop(&ends).await? {
@@ -154,15 +164,19 @@ impl Request {
             Box::pin(self.ensure_topic_is_unused()).await?;
             return Ok(agreed);
         }
+
         if !self.stops && !self.may_wait_behind_stop().await? {
             return Err(AlignError::Differs(AlignFailure::AheadByStop {
                 source_end,
             }));
         }
+
+        // Consumers see nothing of the stop's control records, so the comparison ends in front of them.
         let shorter = Self {
             destination_log_end_offset: source_end,
             ..self.clone()
         };
+
         let start = ends.destination_log_start_offset;
         let ends = Ends {
             destination_log_start_offset: start.min(source_end),
@@ -170,6 +184,7 @@ impl Request {
             ..ends
         };
         let agreed = shorter.compare_ends(ends, leader_epoch).await?;
+
         Ok(Agreed {
             destination_log_start_offset: start,
             destination_log_end_offset: end,
@@ -191,6 +206,7 @@ impl Request {
         if !(is_recorded || self.stops) || ends.destination_last_stable_offset < end {
             return Ok(false);
         }
+
         let from = source_end.max(ends.destination_log_start_offset);
         let mut reader = self.copy_from(from).sparing();
         while let Some(batch) = reader.next().await? {
@@ -205,7 +221,11 @@ impl Request {
     /// control record. It does not if clients have written to another partition since the stop: the
     /// topic is theirs, and must keep its configs.
     async fn may_wait_behind_stop(&self) -> Result<bool, AlignError> {
-        Ok(self.stopped_ends.is_some() && self.written_since_stop(false).await?.is_none())
+        if self.stopped_ends.is_none() {
+            return Ok(false);
+        }
+        let written = self.written_since_stop(ClientRecords::Any).await?;
+        Ok(written.is_none())
     }
 
     /// Refuses a partition that ends as it was stopped, if clients have written records to another
@@ -215,9 +235,10 @@ impl Request {
         if self.stops || self.shared.stopped_end() != Some(offset) {
             return Ok(());
         }
-        let Some(name) = self.written_since_stop(true).await? else {
+        let Some(name) = self.written_since_stop(ClientRecords::NotAtSource).await? else {
             return Ok(());
         };
+
         let reason = format!(
             "the destination is ahead: clients have written to partition {} of the topic since \
              the stop",
@@ -226,41 +247,54 @@ impl Request {
         Err(AlignError::InUse { offset, reason })
     }
 
-    /// The first partition of the topic that clients have written to since the stop; with
-    /// `only_lacking`, records that the source lacks. Every idle partition asks this, so the reads
-    /// end at the first one.
+    /// The first partition of the topic to which clients have written such records since the stop.
+    /// Every idle partition asks this, so the reads end at the first one.
     async fn written_since_stop(
         &self,
-        only_lacking: bool,
+        counted: ClientRecords,
     ) -> Result<Option<TopicPartition>, AlignError> {
         let stopped = self.stopped_ends.as_deref().unwrap_or_default();
         if stopped.is_empty() {
             return Ok(None);
         }
+
         let copy = &self.sides.destination;
         let options = self.sides.options;
         let at = |index| TopicPartition::new(&copy.partition.topic, index);
         let names: Vec<_> = stopped.iter().map(|(index, _)| at(*index)).collect();
-        let mut found = read_ends(&copy.cluster, &names, &options).await;
+        let mut ends_by_partition = read_ends(&copy.cluster, &names, &options).await;
+
         for (name, (_, stopped_end)) in names.into_iter().zip(stopped) {
-            let Some(ends) = found.remove(&name).transpose().map_err(Unreadable)? else {
+            let Some(ends) = ends_by_partition
+                .remove(&name)
+                .transpose()
+                .map_err(Unreadable)?
+            else {
                 continue;
             };
             let written = ends.log_start.max(*stopped_end)..ends.high_watermark;
             if written.is_empty() {
                 continue;
             }
+
             let sides = self.sides.of_partition(name.partition);
             let writer = sides.destination.writer_at(written.start).await?;
-            if !writer.is_some_and(is_of_truemirror)
-                && (!only_lacking || source_lacks(&sides, written).await?)
-            {
+            if writer.is_some_and(is_of_truemirror) {
+                continue;
+            }
+            let counts = match counted {
+                ClientRecords::Any => true,
+                ClientRecords::NotAtSource => source_lacks(&sides, written).await?,
+            };
+            if counts {
                 return Ok(Some(name));
             }
         }
         Ok(None)
     }
 
+    /// Compares the logs with these ends. `leader_epoch` is that of the source's leader when the
+    /// ends were read.
     async fn compare_ends(
         &self,
         ends: Ends,
@@ -278,15 +312,18 @@ impl Request {
             unread: start >= end,
             left_out: Vec::new(),
         };
+
         let first_ahead = ends.source_log_end_offset.max(start);
-        let ahead_by = match first_ahead < end {
-            true => self.writer_at(first_ahead).await?,
-            false => None,
-        };
-        let judged = self.without_removed(ends).await?;
-        let from = match first_look(&judged, ahead_by.unwrap_or(ProducerId::NONE)) {
+        let mut writer_ahead = None;
+        if first_ahead < end {
+            writer_ahead = self.writer_at(first_ahead).await?;
+        }
+
+        let judged_ends = self.without_removed(ends).await?;
+        let check = first_look(&judged_ends, writer_ahead.unwrap_or(ProducerId::NONE));
+        let from = match check {
             InitialCheck::Empty => {
-                // The round may never copy a record. Without an epoch, the next round would not
+                // This turn may never copy a record. Without an epoch, the next turn would not
                 // count the source's records as shared.
                 if ends.source_log_start_offset < end {
                     let last = self.sides.source.batch_at(end.saturating_sub(1)).await?;
@@ -301,39 +338,50 @@ impl Request {
             }
             InitialCheck::Compare { from } => self.shared.compared_from(from, end),
         };
+
         let mut is_proved = false;
         if from < end {
-            let mut found = self.compare_from(from, 0).await;
-            // Where the topic is or was compacted, each side may lack records that the other still
-            // has.
-            if let Err(AlignError::Records(mismatch)) = &found
-                && mismatch.is_one_sided()
-            {
-                let at_source = self.sides.compaction(Side::Source).await;
-                let is_compacted_now = at_source.map_err(Unreadable)?.is_some();
-                let compacted_below = self.sides.compacted_below(is_compacted_now);
-                if mismatch.offset < compacted_below {
-                    found = self.compare_from(from, compacted_below).await;
-                }
-            }
-            let was_read = !matches!(found, Err(Unreadable(_)));
+            let compared = self.compare_allowing_compaction(from).await;
+            let was_read = !matches!(compared, Err(Unreadable(_)));
             if was_read && self.source_leader_epoch() != leader_epoch {
                 let message = "the leader at the source changed during the comparison";
                 return Err(Unreadable(message.to_owned()));
             }
-            let compared = found?;
-            let found = compared.outcome();
+            let compared = compared?;
+            let outcome = compared.outcome();
+
             // Behind the last batch, the epoch of removed records is unknown. The epoch of the
             // leader that was read is right, because the removed records are part of its log.
-            let last = found.source_end.filter(|(last_end, _)| *last_end >= end);
-            agreed.source_epoch = last.map_or(leader_epoch, |(_, epoch)| epoch);
-            is_proved = found.is_proved;
-            agreed.left_out = Box::pin(self.without_aborted(found.left_out.clone())).await?;
+            agreed.source_epoch = match outcome.last_source_batch {
+                Some(last) if last.end_offset >= end => last.leader_epoch,
+                _ => leader_epoch,
+            };
+            is_proved = outcome.is_proved;
+            agreed.left_out = Box::pin(self.without_aborted(outcome.left_out.clone())).await?;
         }
+
         if !is_proved {
-            ensure(self.uncompared(&ends).await?)?;
+            ensure(self.judge_uncompared(&ends).await?)?;
         }
         Ok(agreed)
+    }
+
+    /// Where the topic is or was compacted, each side may lack records that the other still has.
+    /// The configs cost a request, so they are read only after such a difference.
+    async fn compare_allowing_compaction(&self, from: i64) -> Result<Comparison, AlignError> {
+        let strict = self.compare_from(from, 0).await;
+        let mismatch_offset = match &strict {
+            Err(AlignError::Records(mismatch)) if mismatch.is_one_sided() => mismatch.offset,
+            _ => return strict,
+        };
+
+        let at_source = self.sides.compaction(Side::Source).await;
+        let is_compacted_now = at_source.map_err(Unreadable)?.is_some();
+        let compacted_below = self.sides.compacted_below(is_compacted_now);
+        if mismatch_offset >= compacted_below {
+            return strict;
+        }
+        self.compare_from(from, compacted_below).await
     }
 
     /// The transactions that the source has not aborted. A stop reads uncommitted records, so it
@@ -344,40 +392,43 @@ impl Request {
         if left_out.is_empty() {
             return Ok(kept);
         }
+
         let stable = self.source_last_stable_offset().await?;
-        for one in left_out {
-            if one.first_offset < stable {
-                let range = one.first_offset..one.first_offset.saturating_add(1);
+        for transaction in left_out {
+            if transaction.first_offset < stable {
+                let range = transaction.first_offset..transaction.first_offset.saturating_add(1);
                 let mut reader = self.sides.source.read(range, true);
                 if reader.next().await?.is_some_and(|batch| batch.is_aborted) {
                     continue;
                 }
             }
-            kept.push(one);
+            kept.push(transaction);
         }
         Ok(kept)
     }
 
     /// Judges the destination's records below the source's log start, which the mirror would
     /// remove. No equal record vouches for them.
-    async fn uncompared(&self, ends: &Ends) -> Result<Option<AlignFailure>, AlignError> {
+    async fn judge_uncompared(&self, ends: &Ends) -> Result<Option<AlignFailure>, AlignError> {
         let source_start = ends.source_log_start_offset;
         let start = ends.destination_log_start_offset;
         let end = ends.destination_log_end_offset;
         if start >= end.min(source_start) || self.is_adopted() {
             return Ok(None);
         }
+
         if self.shared.fact.is_none()
             && self.is_ours(self.writer_at(start).await?)
             && self.is_ours(self.writer_at(end.saturating_sub(1)).await?)
         {
             return Ok(None);
         }
+
         // A truncation judges in the same way, so it finds an end to remove. Aborted records do not
         // count.
         let logs = Uncompared::read(&self.sides, self.shared).await;
-        let found = logs.map_err(Unreadable)?.own_from().await?;
-        Ok(found.map(|offset| AlignFailure::NotCopied {
+        let first_own_offset = logs.map_err(Unreadable)?.own_from().await?;
+        Ok(first_own_offset.map(|offset| AlignFailure::NotCopied {
             offset,
             source_start,
         }))
@@ -390,23 +441,25 @@ impl Request {
             .destination_log_start_offset
             .min(ends.source_log_end_offset);
         let removed = ends.source_log_start_offset..end;
+
         let shared = with_removed_stop(&self.sides, self.shared, removed.clone()).await?;
         let judged = shared.without_removed(ends);
         let is_replaced = judged != ends && is_replaced(&self.sides, shared, removed).await?;
         Ok(if is_replaced { ends } else { judged })
     }
 
-    /// True if this round has compared the destination's log before.
+    /// True if the mirror has compared the destination's log before, in this turn.
     fn is_adopted(&self) -> bool {
         self.mirrored_before || self.shared.adopted_below.is_some()
     }
 
-    /// A new round adopts every batch with the right content. Earlier versions did not always
+    /// A new turn adopts every batch with the right content. Earlier versions did not always
     /// record the adopted offset.
     fn ownership(&self) -> Ownership {
-        let adopted_below = match self.is_adopted() {
-            true => self.shared.adopted_below,
-            false => Some(i64::MAX),
+        let adopted_below = if self.is_adopted() {
+            self.shared.adopted_below
+        } else {
+            Some(i64::MAX)
         };
         Ownership::new(self.ours.clone()).adopted_below(adopted_below)
     }
@@ -416,7 +469,7 @@ impl Request {
         from: i64,
         compacted_below: i64,
     ) -> Result<Comparison, AlignError> {
-        // A running round that is not adopted has recorded a difference. The keys must show that
+        // A running turn that is not adopted has recorded a difference. The keys must show that
         // compaction explains missing records.
         if from < compacted_below && self.shared.running().is_some() && !self.is_adopted() {
             return self.compare_all(from, compacted_below).await;
@@ -474,17 +527,22 @@ impl Request {
         // can.
         let enough_bytes = if self.stops { usize::MAX } else { PROOF_BYTES };
         let window = tail(&self.sides.destination, floor..end, enough_bytes, true).await?;
+
         let mut ownership = self.ownership();
         for batch in &window.batches {
             ensure(ownership.see(batch.base_offset, batch.producer_id).err())?;
         }
+
         // An earlier stop can have left out a transaction below the window, which the source has
         // committed since.
-        let is_short = !self.is_adopted() && self.shared.fact.is_some();
-        let is_short = is_short && window.from > self.shared.below.max(floor);
-        if is_short || ownership.met_foreign() && self.shared.adopted_below.is_none() {
+        let follows_earlier_turn = !self.is_adopted() && self.shared.fact.is_some();
+        let is_window_too_short =
+            follows_earlier_turn && window.from > self.shared.below.max(floor);
+        let has_unadopted_batch = ownership.met_foreign() && self.shared.adopted_below.is_none();
+        if is_window_too_short || has_unadopted_batch {
             return Ok(None);
         }
+
         // The first batch of the source may begin far below the window.
         let source_bytes = window.stored_bytes().saturating_mul(2);
         let mut logs = self.zip(window.from, source_bytes);
@@ -492,9 +550,11 @@ impl Request {
         // All batches were copied or compared before, so compaction removed the records that one
         // side lacks.
         let mut compared = self.compare_logs(logs, compacted_below).await?;
-        // That does not hold for a new round: another mirror can have replaced the end of the
+
+        // That does not hold for a new turn: another mirror can have replaced the end of the
         // source's log since the stop.
         let mut is_doubtful = !self.is_adopted() && compared.keys.lacks(Side::Destination);
+
         // A filler can stand for a record that an earlier leader of the source had cleaned. The
         // source then has a later record of its key. Otherwise the source's log was replaced. A
         // stop also reads aborted records, so it cannot judge by keys.
@@ -513,12 +573,16 @@ impl Request {
     /// records.
     async fn compare_all(&self, from: i64, compacted_below: i64) -> Result<Comparison, AlignError> {
         let end = self.destination_log_end_offset;
-        // The destination has lost copied records. Its cleaner can have removed older records of
-        // their keys before.
-        let from = match from < compacted_below && end < self.shared.below {
-            true => from,
-            false => proof_start(self.copy_from(from), self.shared.below).await?,
+
+        // If the destination has lost copied records, its cleaner can have removed older records of
+        // their keys before. Then no offset may be skipped.
+        let has_lost_compacted_records = from < compacted_below && end < self.shared.below;
+        let from = if has_lost_compacted_records {
+            from
+        } else {
+            proof_start(self.copy_from(from), self.shared.below).await?
         };
+
         let mut compared = self
             .compare_logs(self.zip(from, 0), compacted_below)
             .await?;
@@ -553,15 +617,19 @@ impl Request {
             stops: self.stops,
             has_bulk_fillers: self.has_bulk_fillers,
         });
+
         while !compared.is_over()
             && compared.outcome().at_stop.is_none()
             && let Some(step) = logs.next().await?
         {
-            if let (Step::Batch(DESTINATION), Some(batch)) = (step, logs.zip.batch(DESTINATION)) {
+            if step == ZipEvent::Batch(DESTINATION)
+                && let Some(batch) = logs.zip.batch(DESTINATION)
+            {
                 ensure(ownership.see(batch.base_offset, batch.producer_id).err())?;
             }
             compared.take(&logs.zip, step);
         }
+
         match compared.mismatch() {
             Some(mismatch) => Err(AlignError::Records(Box::new(mismatch.clone()))),
             None => Ok(compared),
@@ -578,13 +646,19 @@ impl Request {
         if comparer.lacks(Side::Source) {
             self.look_ahead(Side::Source, comparer).await?;
         }
-        let Some((offset, lacks)) = comparer.lacking() else {
+
+        let Some((offset, lacking_side)) = comparer.lacking() else {
             return Ok(comparer.overflowed().then_some(AlignFailure::TooManyKeys));
         };
-        let has = |side| match lacks == side {
-            true => "no record and no later record of the same key".to_owned(),
-            false => "a record".to_owned(),
+
+        let has = |side| {
+            if side == lacking_side {
+                "no record and no later record of the same key".to_owned()
+            } else {
+                "a record".to_owned()
+            }
         };
+
         Ok(Some(AlignFailure::Differs {
             offset,
             source_has: has(Side::Source),
@@ -611,6 +685,7 @@ async fn source_lacks(sides: &Sides, written: Range<i64>) -> Result<bool, AlignE
     if ends.high_watermark < written.end {
         return Ok(true);
     }
+
     let first = written.start.max(ends.log_start)..written.start.saturating_add(1);
     let copy = sides.destination.read(first.clone(), false);
     let mut logs = ZipReader::new(sides.source.read(first, false), [copy]);

@@ -17,16 +17,15 @@ pub const TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Bounds {
     /// The epoch of the source's leader before the first request.
     pub(super) source_leader_epoch: LeaderEpoch,
-    /// The log start and the log end.
-    pub(super) source: [i64; 2],
-    /// The log start and the last stable offset.
-    pub(super) destination: [i64; 2],
+    pub(super) source_log_start_offset: i64,
+    pub(super) source_log_end_offset: i64,
+    pub(super) destination_log_start_offset: i64,
+    pub(super) destination_last_stable_offset: i64,
 }
 
 impl Bounds {
     pub const fn destination_last_stable_offset(&self) -> i64 {
-        let [_, last_stable_offset] = self.destination;
-        last_stable_offset
+        self.destination_last_stable_offset
     }
 }
 
@@ -41,18 +40,31 @@ pub async fn read_bounds(
     let leaders = source.leaders();
     let limit = timeout.min(TIMEOUT);
     let ends = |cluster, kind| LogEnds::new(cluster, Lane::Compare, limit, [LogStart, kind]);
+
     // The destination comes first: its log start follows the source's, so it is then never the
     // higher one by chance.
-    let here = ends(destination, LastStable).of_all(partitions).await;
+    let at_destination = ends(destination, LastStable).of_all(partitions).await;
     let mut readable = partitions.to_vec();
-    readable.retain(|name| here.get(name).is_some_and(Result::is_ok));
-    let there = ends(source, LogEnd).of_all(&readable).await;
-    move |name| {
-        let leader = leaders.leader(name);
+    readable.retain(|partition| at_destination.get(partition).is_some_and(Result::is_ok));
+    let at_source = ends(source, LogEnd).of_all(&readable).await;
+
+    move |partition| {
+        let [destination_log_start_offset, destination_last_stable_offset] = at_destination
+            .get(partition)
+            .ok_or(PartitionError::LeftOut)?
+            .clone()?;
+        let [source_log_start_offset, source_log_end_offset] = at_source
+            .get(partition)
+            .ok_or(PartitionError::LeftOut)?
+            .clone()?;
+        let leader = leaders.leader(partition);
+
         Ok(Bounds {
             source_leader_epoch: leader.map_or(LeaderEpoch::NONE, |(_, epoch)| epoch),
-            destination: here.get(name).ok_or(PartitionError::LeftOut)?.clone()?,
-            source: there.get(name).ok_or(PartitionError::LeftOut)?.clone()?,
+            source_log_start_offset,
+            source_log_end_offset,
+            destination_log_start_offset,
+            destination_last_stable_offset,
         })
     }
 }

@@ -31,31 +31,35 @@ pub(super) struct Beginning<'a> {
 impl Beginning<'_> {
     /// `None` if the range can stay. Otherwise the offset from which the destination can have
     /// records that the source lacks for good.
-    pub(super) async fn damage(&self) -> Result<Option<i64>, Unread> {
+    pub(super) async fn first_damaged_offset(&self) -> Result<Option<i64>, Unread> {
         let sides = self.sides;
         let range = &self.range;
         let copy = || sides.destination.read(range.clone(), self.committed);
         let copies = self.replicas.iter().map(|id| copy().of_replica(*id));
         let mut logs = ZipReader::new(sides.source.read(range.clone(), true), copies);
+
         let indexes = (DESTINATION..).take(self.replicas.len());
         let mut replicas: Vec<_> = indexes.map(|log| (log, Comparer::new(true))).collect();
+
         let mut own_from = None;
         while let Some(offset) = logs.next_pair().await?.map(|pair| pair.offset) {
             for (log, comparer) in &mut replicas {
-                let (theirs, ours) = logs.zip.pair(*log).records();
-                if comparer.compare(theirs, ours).is_some() {
+                let (source_record, replica_record) = logs.zip.pair(*log).records();
+                if comparer.compare(source_record, replica_record).is_some() {
                     own_from = lower(own_from, Some(offset));
                 }
                 // A record in the end has replaced this tombstone. Consumers that have read the key
                 // would miss its deletion.
-                if let (Some(record), None) = (theirs, ours)
+                if let (Some(record), None) = (source_record, replica_record)
                     && self.guarantees.keeps_tombstone(record)
                 {
                     comparer.demand(record);
                 }
             }
         }
+
         for (log, comparer) in &replicas {
+            // Too many keys to check: in doubt all of the range counts as the destination's own.
             if comparer.overflowed() {
                 return Ok(Some(range.start));
             }
@@ -65,6 +69,7 @@ impl Beginning<'_> {
                 own_from = lower(own_from, Some(range.end));
             }
         }
+
         // One replica is enough to find keys that the source has deleted.
         if let Some((_, comparer)) = replicas.first_mut() {
             let mut later = sides.source.read(range.end..self.source_end, true);
@@ -79,6 +84,6 @@ impl Beginning<'_> {
 }
 
 /// The lower one of the offsets that are there.
-fn lower(one: Option<i64>, other: Option<i64>) -> Option<i64> {
-    one.into_iter().chain(other).min()
+fn lower(first: Option<i64>, second: Option<i64>) -> Option<i64> {
+    first.into_iter().chain(second).min()
 }

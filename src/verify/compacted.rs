@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_wire::records::Record;
 
 /// The most keys that are remembered for both sides together: about 50 MB.
@@ -16,8 +16,8 @@ const KEYS: usize = 1_000_000;
 /// in the order of their offsets.
 #[derive(Debug)]
 pub struct Missing {
-    source: HashMap<u128, i64>,
-    destination: HashMap<u128, i64>,
+    /// For each side: the digests of the keys that it lacks, with the offset of the first record.
+    keys: BySide<HashMap<u128, i64>>,
     limit: usize,
     overflowed: bool,
 }
@@ -31,24 +31,9 @@ impl Default for Missing {
 impl Missing {
     fn with_limit(limit: usize) -> Self {
         Self {
-            source: HashMap::new(),
-            destination: HashMap::new(),
+            keys: BySide::default(),
             limit,
             overflowed: false,
-        }
-    }
-
-    fn keys(&self, side: Side) -> &HashMap<u128, i64> {
-        match side {
-            Side::Source => &self.source,
-            Side::Destination => &self.destination,
-        }
-    }
-
-    fn of(&mut self, side: Side) -> &mut HashMap<u128, i64> {
-        match side {
-            Side::Source => &mut self.source,
-            Side::Destination => &mut self.destination,
         }
     }
 
@@ -68,12 +53,18 @@ impl Missing {
         // policy, and the cleaner removes it.
         let Some(key) = &record.key else { return };
         let digest = digest(key);
-        let known = self.of(side).contains_key(&digest);
-        if !known && self.source.len().saturating_add(self.destination.len()) >= self.limit {
+
+        let is_known = self.keys[side].contains_key(&digest);
+        let key_count = self
+            .keys
+            .source
+            .len()
+            .saturating_add(self.keys.destination.len());
+        if !is_known && key_count >= self.limit {
             self.overflowed = true;
             return;
         }
-        self.of(side).entry(digest).or_insert(record.offset);
+        self.keys[side].entry(digest).or_insert(record.offset);
     }
 
     /// Notes that `side` has the record.
@@ -82,18 +73,18 @@ impl Missing {
             return;
         }
         if let Some(key) = &record.key {
-            self.of(side).remove(&digest(key));
+            self.keys[side].remove(&digest(key));
         }
     }
 
     /// True if `side` lacks a record although it has no later record with the same key.
     pub(crate) fn lacks_any(&self, side: Side) -> bool {
-        !self.keys(side).is_empty()
+        !self.keys[side].is_empty()
     }
 
     /// The offset of the first such record. Visits all keys, so do not call it for each batch.
     pub fn first(&self, side: Side) -> Option<i64> {
-        self.keys(side).values().min().copied()
+        self.keys[side].values().min().copied()
     }
 
     /// True if there were too many keys to remember. Missing records may then go unnoticed.

@@ -47,7 +47,7 @@ impl Comparer {
         source: Option<&Record>,
         destination: Option<&Record>,
     ) -> Option<Mismatch> {
-        let (has, lacks, record) = match (source, destination) {
+        let (has, record) = match (source, destination) {
             (Some(source), Some(destination)) => {
                 let parts = differing_parts(source, destination);
                 if let (None, Some(missing)) = (&parts, &mut self.missing) {
@@ -56,10 +56,11 @@ impl Comparer {
                 }
                 return parts.map(Mismatch::Parts);
             }
-            (Some(record), None) => (Side::Source, Side::Destination, record),
-            (None, Some(record)) => (Side::Destination, Side::Source, record),
+            (Some(record), None) => (Side::Source, record),
+            (None, Some(record)) => (Side::Destination, record),
             (None, None) => return None,
         };
+
         if record.offset >= self.compacted_below {
             return Some(Mismatch::Only(has));
         }
@@ -67,7 +68,7 @@ impl Comparer {
             return Some(Mismatch::Only(has));
         };
         missing.has(has, record);
-        missing.lacks(lacks, record);
+        missing.lacks(has.other(), record);
         None
     }
 

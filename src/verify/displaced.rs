@@ -18,15 +18,14 @@ impl Request {
         failure: AlignFailure,
         log_start: i64,
     ) -> Result<AlignFailure, ReadError> {
-        let (AlignFailure::Differs { offset: found, .. }
-        | AlignFailure::Ahead {
-            source_end: found, ..
-        }) = failure
-        else {
-            return Ok(failure);
+        let difference_offset = match failure {
+            AlignFailure::Differs { offset, .. } => offset,
+            AlignFailure::Ahead { source_end, .. } => source_end,
+            _ => return Ok(failure),
         };
-        let mut offset = found;
         let written_from = self.shared.adopted_below.unwrap_or(i64::MAX);
+
+        let mut offset = difference_offset;
         // An owner sends no further batch before it has seen the offset of the first batch in
         // flight.
         for _ in 0..=MAX_IN_FLIGHT {
@@ -37,7 +36,7 @@ impl Request {
                 Some(batch) if self.ours.contains(&batch.producer_id) => {
                     offset = batch.base_offset.saturating_sub(1);
                 }
-                Some(batch) if offset < found => {
+                Some(batch) if offset < difference_offset => {
                     return Ok(AlignFailure::ForeignWriter {
                         offset: batch.base_offset,
                         producer_id: batch.producer_id,

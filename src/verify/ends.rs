@@ -38,31 +38,42 @@ pub async fn read_ends(
     let deadline = Instant::now() + options.patience;
     let kinds = [LogStart, HighWatermark, LastStable];
     let ends = LogEnds::new(cluster, Lane::Control, options.request_timeout, kinds);
-    let mut all = HashMap::new();
-    let mut open = partitions.to_vec();
-    for round in 0.. {
-        for (name, found) in ends.of_all(&std::mem::take(&mut open)).await {
-            match &found {
-                Err(EndsError::Partition(PartitionError::Refused { code, .. }))
-                    if !may_pass(*code) => {}
-                Err(_) => open.push(name.clone()),
-                Ok(_) => {}
+
+    let mut ends_by_partition = HashMap::new();
+    let mut pending = partitions.to_vec();
+    for attempt in 0.. {
+        let responses = ends.of_all(&std::mem::take(&mut pending)).await;
+        for (partition, response) in responses {
+            if response.as_ref().is_err_and(is_retriable) {
+                pending.push(partition.clone());
             }
-            let found = found.map(|[log_start, high_watermark, last_stable]| Ends {
+            let ends = response.map(|[log_start, high_watermark, last_stable]| Ends {
                 log_start,
                 high_watermark,
                 last_stable,
             });
-            all.insert(name, found.map_err(|error| chain(&error).to_string()));
+            ends_by_partition.insert(partition, ends.map_err(|error| chain(&error).to_string()));
         }
-        let pause = Backoff::default().pause(round, random());
-        if open.is_empty() || Instant::now() + pause >= deadline {
+
+        let pause = Backoff::default().pause(attempt, random());
+        if pending.is_empty() || Instant::now() + pause >= deadline {
             break;
         }
         sleep(pause).await;
-        let topics = open.iter().map(|name| Arc::clone(&name.topic)).collect();
-        // Without metadata, the next round fails with its own cause.
+
+        // Without metadata, the next attempt fails with its own cause.
+        let topics = pending
+            .iter()
+            .map(|partition| Arc::clone(&partition.topic))
+            .collect();
         cluster.refresh(Topics::Named(topics)).await.ok();
     }
-    all
+    ends_by_partition
+}
+
+fn is_retriable(error: &EndsError) -> bool {
+    match error {
+        EndsError::Partition(PartitionError::Refused { code, .. }) => may_pass(*code),
+        _ => true,
+    }
 }

@@ -37,10 +37,12 @@ impl BothTopics<'_> {
             Ok(ends) => ends.high_watermark,
             Err(reason) => return Alignment::Unavailable(reason),
         };
-        let place = usize::try_from(partition.partition).ok();
-        let own = place.and_then(|place| shared.get(place).copied());
-        let own = own.unwrap_or_default();
-        let compacted_below = compaction.compacted_below(partition.partition, own);
+
+        let index = usize::try_from(partition.partition).ok();
+        let of_partition = index.and_then(|index| shared.get(index).copied());
+        let of_partition = of_partition.unwrap_or_default();
+        let compacted_below = compaction.compacted_below(partition.partition, of_partition);
+
         let request = Request {
             sides: self
                 .to_align(partition, timeout)
@@ -49,12 +51,13 @@ impl BothTopics<'_> {
                 .map(|generation| producer_id(&key.mirror, partition, generation))
                 .collect(),
             destination_log_end_offset: end,
-            mirrored_before: own.adopted_below.is_some(),
-            shared: own,
+            mirrored_before: of_partition.adopted_below.is_some(),
+            shared: of_partition,
             stopped_ends: stopped_ends(shared, policy),
             stops: false,
             has_bulk_fillers: state.fill_stage.needs_cleaner(),
         };
+
         let bounds = read_bounds(
             self.source,
             self.destination,

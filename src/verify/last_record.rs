@@ -34,11 +34,12 @@ pub async fn is_at_source(
         let log = Log::new(cluster, partition, topic_id).within(timeout);
         log.read(range, false).sparing()
     };
+
     for window in WINDOWS {
         let from = range.end.saturating_sub(window).max(range.start);
         if let Some(record) = last_record(reader(destination, from..range.end)).await? {
             let at = record.offset..record.offset.saturating_add(1);
-            return has(reader(source, at), &record).await;
+            return has_record(reader(source, at), &record).await;
         }
         if from == range.start {
             break;
@@ -52,33 +53,38 @@ pub async fn is_at_source(
 async fn last_record(mut reader: VisibleReader) -> Result<Option<Record>, ReadError> {
     let mut last = None;
     let mut undecided = None;
+
     while let Some(mut batch) = reader.next().await? {
         // A filler of a bulk fill can stand for a marker or an aborted record of the source.
         let record = batch
             .records
             .drain(..)
             .rfind(|record| record.timestamp != FILLER_TIME || !is_filler(record));
+
         match (batch.aborts, record) {
             (Some(aborts), _) => {
                 let ended = undecided.take_if(|(producer, _)| *producer == batch.producer_id);
-                if let Some((_, record)) = ended.filter(|_| !aborts) {
+                if !aborts && let Some((_, record)) = ended {
                     last = Some(record);
                 }
             }
             (None, Some(record)) if batch.transactional => {
                 undecided = Some((batch.producer_id, record));
             }
-            (None, Some(record)) => (last, undecided) = (Some(record), None),
+            (None, Some(record)) => {
+                last = Some(record);
+                undecided = None;
+            }
             (None, None) => {}
         }
     }
     Ok(last)
 }
 
-async fn has(mut reader: VisibleReader, record: &Record) -> Result<bool, ReadError> {
+async fn has_record(mut reader: VisibleReader, record: &Record) -> Result<bool, ReadError> {
     match reader.next().await {
         Ok(Some(batch)) => Ok(match batch.records.first() {
-            Some(found) => same(found, record),
+            Some(at_source) => same(at_source, record),
             // Compaction leaves a hole, and a transaction's marker is another history.
             None => batch.aborts.is_none() || batch.base_offset != record.offset,
         }),

@@ -20,11 +20,10 @@ mod pass;
 mod report;
 mod sample;
 mod sides;
-pub mod zip;
-
 mod surplus;
 mod times;
 mod uncompared;
+pub mod zip;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -35,6 +34,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::align::Shared;
+use truemirror_domain::side::BySide;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::admin::{AdminError, describe_configs, effective};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Metadata, TopicMetadata, Topics};
@@ -178,66 +178,81 @@ pub async fn verify_with_history(
     progress: &Arc<Progress>,
 ) -> Result<VerifyReport, VerifyError> {
     let started = Instant::now();
-    let (theirs, ours) = tokio::try_join!(
+    let (source_topics, destination_topics) = tokio::try_join!(
         source.refresh(Topics::All),
         destination.refresh(Topics::All)
     )?;
-    let theirs = wanted_topics(&theirs, wanted);
-    let ours = wanted_topics(&ours, wanted);
-    let both: Vec<Arc<str>> = theirs
+    let source_topics = selected_topics(&source_topics, wanted);
+    let destination_topics = selected_topics(&destination_topics, wanted);
+
+    let common_topics: Vec<Arc<str>> = source_topics
         .keys()
-        .filter(|name| ours.contains_key(*name))
+        .filter(|name| destination_topics.contains_key(*name))
         .map(Arc::clone)
         .collect();
     let mut report = VerifyReport {
-        missing_topics: only_in(&theirs, &ours),
-        only_at_destination: only_in(&ours, &theirs),
+        missing_topics: only_in(&source_topics, &destination_topics),
+        only_at_destination: only_in(&destination_topics, &source_topics),
         ..VerifyReport::default()
     };
-    let (compacted, notes) = compacted_topics(source, destination, &both, options).await;
+
+    let (compacted, notes) = compacted_topics(source, destination, &common_topics, options).await;
     report.notes = notes;
 
-    let ours_of_both = partitions_of(&ours, &both);
-    let theirs_of_both = partitions_of(&theirs, &both);
-    let our_ends = read_ends(destination, &ours_of_both, options).await;
-    let their_ends = read_ends(source, &theirs_of_both, options).await;
+    let destination_partitions = partitions_of(&destination_topics, &common_topics);
+    let source_partitions = partitions_of(&source_topics, &common_topics);
+    let destination_ends = read_ends(destination, &destination_partitions, options).await;
+    let source_ends = read_ends(source, &source_partitions, options).await;
 
     let mut jobs = VecDeque::new();
-    let all: BTreeSet<&TopicPartition> = ours_of_both.iter().chain(&theirs_of_both).collect();
-    for tp in all {
-        match both_ends(tp, &their_ends, &our_ends) {
-            Ok((source_ends, destination_ends)) => {
-                let id = |topics: &Named<'_>| topics.get(&tp.topic).map(|topic| topic.topic_id);
-                let (Some(source_id), Some(destination_id)) = (id(&theirs), id(&ours)) else {
-                    continue;
-                };
-                let both = BothTopics {
-                    source,
-                    destination,
-                    source_id,
-                    destination_id,
-                };
-                let history = history(tp, (source_id, destination_id));
-                let sides = both.sides(tp, *options);
-                let sides = sides.once_compacted_below(history.compacted_below);
-                let job = PartitionCheck {
-                    progress: Arc::clone(progress),
-                    sample: None,
-                    shared: history.shared,
-                    compacted_below: sides.compacted_below(compacted.contains_key(&tp.topic)),
-                    sides,
-                    guarantees: compacted.get(&tp.topic).copied().unwrap_or_default(),
-                    source_ends,
-                    destination_ends,
-                };
-                Progress::add(&progress.offsets, job.offsets());
-                jobs.push_back(job);
+    let partitions: BTreeSet<&TopicPartition> = destination_partitions
+        .iter()
+        .chain(&source_partitions)
+        .collect();
+    for partition in partitions {
+        let ends = match both_ends(partition, &source_ends, &destination_ends) {
+            Ok(ends) => ends,
+            Err(settled) => {
+                report.partitions.push(*settled);
+                continue;
             }
-            Err(settled) => report.partitions.push(*settled),
-        }
+        };
+        let (Some(source_topic), Some(destination_topic)) = (
+            source_topics.get(&partition.topic),
+            destination_topics.get(&partition.topic),
+        ) else {
+            continue;
+        };
+
+        let topics = BothTopics {
+            source,
+            destination,
+            source_id: source_topic.topic_id,
+            destination_id: destination_topic.topic_id,
+        };
+        let history = history(partition, (topics.source_id, topics.destination_id));
+        let sides = topics
+            .sides(partition, *options)
+            .once_compacted_below(history.compacted_below);
+        let guarantees = compacted.get(&partition.topic).copied();
+
+        let job = PartitionCheck {
+            progress: Arc::clone(progress),
+            sample: None,
+            shared: history.shared,
+            compacted_below: sides.compacted_below(guarantees.is_some()),
+            sides,
+            guarantees: guarantees.unwrap_or_default(),
+            source_ends: ends.source,
+            destination_ends: ends.destination,
+        };
+        Progress::add(&progress.offsets, job.offsets());
+        jobs.push_back(job);
     }
+
     let count = u64::try_from(jobs.len()).unwrap_or(u64::MAX);
     Progress::add(&progress.partitions, count);
+
     // A dropped set aborts its tasks, so they end with this function.
     let mut running = JoinSet::new();
     loop {
@@ -252,6 +267,7 @@ pub async fn verify_with_history(
         report.partitions.push(done?);
         Progress::add(&progress.partitions_done, 1);
     }
+
     report
         .partitions
         .sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
@@ -259,12 +275,12 @@ pub async fn verify_with_history(
     Ok(report)
 }
 
-type Named<'a> = BTreeMap<Arc<str>, &'a TopicMetadata>;
+type TopicsByName<'a> = BTreeMap<Arc<str>, &'a TopicMetadata>;
 
-fn wanted_topics<'a>(
+fn selected_topics<'a>(
     metadata: &'a Metadata,
     wanted: &(dyn Fn(&str) -> bool + Send + Sync),
-) -> Named<'a> {
+) -> TopicsByName<'a> {
     let topics = metadata.topics.iter();
     topics
         .filter(|(name, topic)| !topic.is_internal && wanted(name))
@@ -272,40 +288,43 @@ fn wanted_topics<'a>(
         .collect()
 }
 
-fn only_in(here: &Named<'_>, there: &Named<'_>) -> Vec<Arc<str>> {
-    let names = here.keys().filter(|name| !there.contains_key(*name));
+fn only_in(topics: &TopicsByName<'_>, others: &TopicsByName<'_>) -> Vec<Arc<str>> {
+    let names = topics.keys().filter(|name| !others.contains_key(*name));
     names.map(Arc::clone).collect()
 }
 
-fn partitions_of(topics: &Named<'_>, names: &[Arc<str>]) -> Vec<TopicPartition> {
-    let mut all = Vec::new();
+fn partitions_of(topics: &TopicsByName<'_>, names: &[Arc<str>]) -> Vec<TopicPartition> {
+    let mut partitions = Vec::new();
     for name in names {
         let indexes = topics
             .get(name)
             .into_iter()
             .flat_map(|topic| topic.partitions.keys());
-        all.extend(indexes.map(|index| TopicPartition::new(name, *index)));
+        partitions.extend(indexes.map(|index| TopicPartition::new(name, *index)));
     }
-    all
+    partitions
 }
 
 type EndsByPartition = HashMap<TopicPartition, Result<Ends, String>>;
 
 /// The ends of both logs, or the report of a partition that cannot be compared.
 fn both_ends(
-    tp: &TopicPartition,
+    partition: &TopicPartition,
     source: &EndsByPartition,
     destination: &EndsByPartition,
-) -> Result<(Ends, Ends), Box<PartitionReport>> {
-    let report = |outcome| Box::new(PartitionReport::new(tp, outcome));
+) -> Result<BySide<Ends>, Box<PartitionReport>> {
+    let report = |outcome| Box::new(PartitionReport::new(partition, outcome));
     let different = |reason: &str| {
         report(Outcome::Different(Difference {
             reason: reason.to_owned(),
             ..Difference::default()
         }))
     };
-    match (source.get(tp), destination.get(tp)) {
-        (Some(Ok(theirs)), Some(Ok(ours))) => Ok((*theirs, *ours)),
+    match (source.get(partition), destination.get(partition)) {
+        (Some(Ok(source)), Some(Ok(destination))) => Ok(BySide {
+            source: *source,
+            destination: *destination,
+        }),
         (Some(_), None) => Err(different("the destination does not have the partition")),
         (None, _) => Err(different("only the destination has the partition")),
         (Some(Err(reason)), _) => Err(report(Outcome::Unreadable {
@@ -353,6 +372,7 @@ async fn add_compacted(
     let connection = connection.map_err(|error| chain(&error).to_string())?;
     let responses = describe_configs(&connection, names, options.request_timeout).await;
     let responses = responses.map_err(|error| chain(&AdminError::from(error)).to_string())?;
+
     let mut refused = None;
     for (topic, configs) in responses {
         match configs {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::align::Shared;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_kafka::record_format::describe;
 use truemirror_kafka::records::reader::ReadError;
 
@@ -55,14 +55,16 @@ fn plan(source: LogRange, destination: LogRange, last: Option<i64>) -> Plan {
         .map_or(first, |count| first.max(end.saturating_sub(count.max(0))))
         .min(end.max(first));
     // Report a late start only if the beginning is compared.
-    let begins = last.is_none() || start == first;
+    let compares_beginning = last.is_none() || start == first;
+
     Plan {
         range: LogRange {
             start,
             end: end.max(start),
         },
         lag_offsets: source.end.saturating_sub(destination.end).max(0),
-        late_start: (begins && destination.start > source.start).then_some(destination.start),
+        late_start: (compares_beginning && destination.start > source.start)
+            .then_some(destination.start),
         ahead: (destination.end > source.end).then_some(LogRange {
             start: source.end.max(destination.start),
             end: destination.end,
@@ -88,7 +90,7 @@ impl Plan {
 }
 
 impl PartitionCheck {
-    fn ranges(&self) -> (LogRange, LogRange) {
+    fn ranges(&self) -> BySide<LogRange> {
         let source = LogRange {
             start: self.source_ends.log_start,
             end: self.source_ends.last_stable,
@@ -97,11 +99,17 @@ impl PartitionCheck {
             start: self.destination_ends.log_start,
             end: self.destination_ends.high_watermark,
         };
-        (source, destination)
+        BySide {
+            source,
+            destination,
+        }
     }
 
     fn plan(&self) -> Plan {
-        let (source, destination) = self.ranges();
+        let BySide {
+            source,
+            destination,
+        } = self.ranges();
         let plan = plan(source, destination, self.sides.options.last);
         match self.sample {
             Some(sample) => plan.only(sample, source.start),
@@ -120,24 +128,32 @@ impl PartitionCheck {
         let unreadable = |unread: &Unread| Outcome::Unreadable {
             reason: chain(unread).to_string(),
         };
+
         let planned = self.offsets();
         let mut restarts = 0;
         let mut report = loop {
-            let (source, destination) = self.ranges();
+            let BySide {
+                source,
+                destination,
+            } = self.ranges();
             let mut report = PartitionReport::new(self.sides.partition(), Outcome::Equal);
             report.source = Some(source);
             report.destination = Some(destination);
+
             let mut counted = Counted::new(&self.progress);
             match self.compare(&mut report, &mut counted).await {
                 Ok(()) => {
                     counted.keep(planned);
                     break report;
                 }
-                Err(unread) if trimmed(&unread) && restarts < RESTARTS => {
+                Err(unread) if is_trimmed(&unread) && restarts < RESTARTS => {
                     drop(counted);
                     restarts = restarts.saturating_add(1);
                     match self.sides.both_ends().await {
-                        Ok(ends) => (self.source_ends, self.destination_ends) = ends,
+                        Ok(ends) => {
+                            self.source_ends = ends.source;
+                            self.destination_ends = ends.destination;
+                        }
                         Err(reason) => {
                             report.outcome = Outcome::Unreadable { reason };
                             break report;
@@ -151,12 +167,14 @@ impl PartitionCheck {
                 }
             }
         };
+
         if restarts > 0 {
             report.notes.push(
                 "the comparison began again, because the first offsets were removed meanwhile"
                     .to_owned(),
             );
         }
+
         let undecided = self
             .source_ends
             .high_watermark
@@ -179,46 +197,52 @@ impl PartitionCheck {
         let sides = &self.sides;
         let mut comparer = Comparer::compacted_below(self.compacted_below);
         report.lag_offsets = plan.lag_offsets;
+
         // Aborted records of the destination's own clients are no difference. A committed read ends
         // at an open transaction.
         let committed = plan.range.start < self.shared.written_by_clients_below()
             && self.destination_ends.last_stable >= plan.range.end;
+
         let mut pass = Pass::new(sides, plan.range, committed);
         let difference = pass.run(&mut comparer, self.guarantees, counted).await;
         report.records = pass.records;
         report.bytes = pass.source_bytes;
         report.filled_offsets = pass.control_offsets;
+
+        let compared_end = match &difference {
+            Ok(Some(Difference {
+                offset: Some(offset),
+                ..
+            })) => *offset,
+            Ok(_) => plan.range.end,
+            Err(_) => pass.position,
+        };
         report.compared = Some(LogRange {
             start: plan.range.start,
-            end: match &difference {
-                Ok(Some(Difference {
-                    offset: Some(offset),
-                    ..
-                })) => *offset,
-                Ok(_) => plan.range.end,
-                Err(_) => pass.position,
-            },
+            end: compared_end,
         });
         let transactional = pass.transactional && !committed;
 
-        let lacking = self.lacking(&mut comparer, plan.range.end);
+        let lacking = self.first_lacking_record(&mut comparer, plan.range.end);
         let mut difference = earlier(difference?, lacking.await?);
-        let is_own_retention = |starts: &i64| *starts <= self.shared.removable_below();
-        if let Some(starts) = plan.late_start.filter(is_own_retention) {
+
+        let is_own_retention = |log_start: &i64| *log_start <= self.shared.removable_below();
+        if let Some(log_start) = plan.late_start.filter(is_own_retention) {
             report.notes.push(format!(
-                "the destination's log starts at {starts}: its own retention removed the records \
+                "the destination's log starts at {log_start}: its own retention removed the records \
                  below while it was not mirrored"
             ));
-        } else if let Some(starts) = plan.late_start {
+        } else if let Some(log_start) = plan.late_start {
             difference = Some(Difference {
                 offset: report.source.map(|range| {
                     let requested = self.sample.map_or(range.start, |sample| sample.start);
                     range.start.max(requested)
                 }),
-                reason: format!("the destination's log starts at {starts} only"),
+                reason: format!("the destination's log starts at {log_start} only"),
                 ..Difference::default()
             });
         }
+
         let ends = self.destination_ends;
         if difference.is_none() && ends.last_stable < plan.range.end.min(ends.high_watermark) {
             difference = Some(Difference {
@@ -229,6 +253,7 @@ impl PartitionCheck {
                 ..Difference::default()
             });
         }
+
         if difference.is_none() && transactional {
             // Only a foreign writer uses transactions at the destination. An aborted one hides its
             // records from read_committed consumers.
@@ -237,17 +262,19 @@ impl PartitionCheck {
             difference = pass
                 .run(&mut comparer, Guarantees::default(), counted)
                 .await?;
-            let lacking = self.lacking(&mut comparer, plan.range.end);
+            let lacking = self.first_lacking_record(&mut comparer, plan.range.end);
             difference = earlier(difference, lacking.await?);
             if let Some(difference) = &mut difference {
                 difference.reason.push_str(" for read_committed consumers");
             }
         }
+
         if difference.is_none()
             && let Some(ahead) = plan.ahead
         {
             difference = self.describe_ahead(ahead, report).await?;
         }
+
         report.outcome = match difference {
             Some(difference) => Outcome::Different(difference),
             None if comparer.overflowed() => Outcome::Uncertain {
@@ -264,6 +291,7 @@ impl PartitionCheck {
             }
             None => Outcome::Equal,
         };
+
         // A difference in a sample makes its partition FAILED, and a look-up is no cause for that.
         if report.outcome == Outcome::Equal && self.sample.is_none() {
             pass.probes.compare(sides, report).await;
@@ -288,7 +316,7 @@ impl PartitionCheck {
     /// Finds the first record that a side of a compacted topic lacks for good: behind the range it
     /// has no later record of the key. Reads the record again on the other side to show its
     /// content.
-    async fn lacking(
+    async fn first_lacking_record(
         &self,
         comparer: &mut Comparer,
         range_end: i64,
@@ -312,20 +340,19 @@ impl PartitionCheck {
             let read = comparer.look_ahead(side, &mut reader).await;
             read.map_err(|error| Unread { side, error })?;
         }
+
         let Some((offset, lacks)) = comparer.lacking() else {
             return Ok(None);
         };
-        let has = match lacks {
-            Side::Source => Side::Destination,
-            Side::Destination => Side::Source,
-        };
-        let found = self.sides.log(has).batch_at(offset).await;
-        let found = found.map_err(|error| Unread { side: has, error })?;
+        let has = lacks.other();
+
+        let batch = self.sides.log(has).batch_at(offset).await;
+        let batch = batch.map_err(|error| Unread { side: has, error })?;
         let nothing = "nothing, and no later record of the key".to_owned();
-        let message = found
+        let message = batch
             .as_ref()
             .and_then(|batch| batch.records.first().map(describe));
-        let producer_id = found.as_ref().map(|batch| batch.producer_id);
+        let producer_id = batch.as_ref().map(|batch| batch.producer_id);
         Ok(Some(match lacks {
             Side::Destination => Difference {
                 offset: Some(offset),
@@ -368,6 +395,7 @@ impl PartitionCheck {
                 }));
             }
         }
+
         report.notes.push(format!(
             "the destination ends at {}, {} offsets beyond the source's end; consumers get no \
              records there",
@@ -379,13 +407,14 @@ impl PartitionCheck {
 }
 
 /// True if the log now starts above the offset that was to be read.
-fn trimmed(unread: &Unread) -> bool {
+fn is_trimmed(unread: &Unread) -> bool {
     matches!(
         unread.error,
         ReadError::OutOfRange { position, log_start, .. } if log_start > position
     )
 }
 
+/// The difference at the lower offset.
 fn earlier(a: Option<Difference>, b: Option<Difference>) -> Option<Difference> {
     match (a, b) {
         (Some(a), Some(b)) => Some(if b.offset < a.offset { b } else { a }),

@@ -9,7 +9,7 @@ use super::guarantees::Guarantees;
 use super::report::{Difference, LogRange};
 use super::sides::{Sides, Unread};
 use super::times::Probes;
-use super::zip::{DESTINATION, Entry, SOURCE, Step, ZipReader};
+use super::zip::{DESTINATION, Entry, SOURCE, ZipEvent, ZipReader};
 use crate::comparer::{Comparer, Mismatch};
 
 /// The reasons of a [`Difference`] if one side has no record.
@@ -41,6 +41,7 @@ impl<'a> Counted<'a> {
         let more = offsets.saturating_sub(self.offsets);
         Progress::add(&self.progress.offsets_done, more);
         self.offsets = self.offsets.saturating_add(more);
+
         let more = records.saturating_sub(self.records);
         Progress::add(&self.progress.records, more);
         self.records = self.records.saturating_add(more);
@@ -104,8 +105,9 @@ impl<'s> Pass<'s> {
         let LogRange { start, end } = self.range;
         let copy = self.sides.destination.read(start..end, self.committed);
         let mut logs = ZipReader::new(self.sides.source.read(start..end, true), [copy]);
+
         while let Some(step) = logs.next().await? {
-            if let Step::Batch(log) = step
+            if let ZipEvent::Batch(log) = step
                 && let Some(batch) = logs.zip.batch(log)
             {
                 match (log, batch.aborts) {
@@ -116,14 +118,18 @@ impl<'s> Pass<'s> {
                 counted.reached(self.position.saturating_sub(start), self.records);
                 continue;
             }
+
             let pair = logs.zip.pair(DESTINATION);
-            let (theirs, ours) = pair.records();
+            let (source_record, destination_record) = pair.records();
             self.position = pair.offset;
-            let reason = match (comparer.compare(theirs, ours), theirs) {
+            let reason = match (
+                comparer.compare(source_record, destination_record),
+                source_record,
+            ) {
                 (Some(Mismatch::Parts(parts)), _) => format!("the records differ in: {parts}"),
                 (Some(Mismatch::Only(Side::Source)), _) => MISSING.to_owned(),
                 (Some(Mismatch::Only(Side::Destination)), _) => SURPLUS.to_owned(),
-                (None, Some(record)) if ours.is_some() => {
+                (None, Some(record)) if destination_record.is_some() => {
                     self.records += 1;
                     self.probes.add(record);
                     continue;
@@ -131,16 +137,18 @@ impl<'s> Pass<'s> {
                 (None, Some(record)) if guarantees.keeps_version(record) => CLEANED_EARLY.into(),
                 (None, _) => continue,
             };
-            let writer = ours.and(pair.destination.batch);
+
+            let writer = destination_record.and(pair.destination.batch);
             return Ok(Some(Difference {
                 offset: Some(pair.offset),
                 reason,
                 source: Some(self.describe(Side::Source, pair.source).await?),
                 destination: Some(self.describe(Side::Destination, pair.destination).await?),
                 destination_producer_id: writer.map(|batch| batch.producer_id),
-                only_at_destination: theirs.is_none(),
+                only_at_destination: source_record.is_none(),
             }));
         }
+
         counted.reached(end.saturating_sub(start), self.records);
         Ok(None)
     }
@@ -152,14 +160,14 @@ impl<'s> Pass<'s> {
             (None, Some(_)) => "a control record, which no consumer gets",
             (None, None) => "nothing",
         };
+
         let rest = self.position..self.range.end;
         let committed = self.committed || side == Side::Source;
         let next = self.sides.first_records(side, rest, committed).await?;
-        Ok(
-            match next.as_ref().and_then(|batch| batch.records.first()) {
-                Some(next) => format!("{here}, the next record is at {}", next.offset),
-                None => format!("{here}, and no record up to the end"),
-            },
-        )
+        let next_record = next.as_ref().and_then(|batch| batch.records.first());
+        Ok(match next_record {
+            Some(next) => format!("{here}, the next record is at {}", next.offset),
+            None => format!("{here}, and no record up to the end"),
+        })
     }
 }

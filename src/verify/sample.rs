@@ -49,20 +49,21 @@ impl Sample {
         };
         let sides = both.sides(&self.partition, self.options);
         let sides = sides.once_compacted_below(history.compacted_below);
-        let (source_ends, destination_ends) = match sides.both_ends().await {
+        let ends = match sides.both_ends().await {
             Ok(ends) => ends,
             Err(reason) => {
                 return PartitionReport::new(&self.partition, Outcome::Unreadable { reason });
             }
         };
+
         let job = PartitionCheck {
             progress: Arc::default(),
             sample: Some(self.offsets),
             shared: history.shared,
             compacted_below: 0,
             guarantees: Guarantees::default(),
-            source_ends,
-            destination_ends,
+            source_ends: ends.source,
+            destination_ends: ends.destination,
             sides,
         };
         let report = job.clone().run().await;
@@ -76,6 +77,7 @@ impl Sample {
         if self.offsets.start >= compacted_below {
             return report;
         }
+
         let compacted = PartitionCheck {
             compacted_below,
             ..job

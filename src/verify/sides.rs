@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::records::compaction::ALL_OFFSETS;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::records::log::Log;
@@ -108,9 +108,10 @@ impl Sides {
 
     /// Below this offset either log may lack records that a cleaner has removed.
     pub(super) fn compacted_below(&self, is_compacted_now: bool) -> i64 {
-        match is_compacted_now {
-            true => ALL_OFFSETS,
-            false => self.noted_compaction_end,
+        if is_compacted_now {
+            ALL_OFFSETS
+        } else {
+            self.noted_compaction_end
         }
     }
 
@@ -168,24 +169,35 @@ impl Sides {
 
     /// The ends at the source and at the destination. Reads the destination first: a mirror at work
     /// then never seems to be ahead.
-    pub(super) async fn both_ends(&self) -> Result<(Ends, Ends), String> {
+    pub(super) async fn both_ends(&self) -> Result<BySide<Ends>, String> {
         let destination = self.ends(Side::Destination).await?;
-        Ok((self.ends(Side::Source).await?, destination))
+        let source = self.ends(Side::Source).await?;
+        Ok(BySide {
+            source,
+            destination,
+        })
     }
 
     pub(super) async fn ends(&self, side: Side) -> Result<Ends, String> {
         let names = [self.partition().clone()];
-        let found = read_ends(&self.log(side).cluster, &names, &self.options).await;
-        let ends = found.into_values().next().ok_or("no answer")?;
+        let ends_by_partition = read_ends(&self.log(side).cluster, &names, &self.options).await;
+        let ends = ends_by_partition.into_values().next().ok_or("no answer")?;
         ends.map_err(|reason| format!("{side}: {reason}"))
     }
 
     /// `None` if this side does not compact the topic.
     pub(super) async fn compaction(&self, side: Side) -> Result<Option<Guarantees>, String> {
         let topics = [Arc::clone(&self.partition().topic)];
-        let mut found = BTreeMap::new();
-        match add_compacted(&self.log(side).cluster, &topics, &self.options, &mut found).await {
-            Ok(()) => Ok(found.into_values().next()),
+        let mut compacted = BTreeMap::new();
+        match add_compacted(
+            &self.log(side).cluster,
+            &topics,
+            &self.options,
+            &mut compacted,
+        )
+        .await
+        {
+            Ok(()) => Ok(compacted.into_values().next()),
             Err(error) => Err(format!(
                 "the {side} does not say whether the topic is compacted: {error}"
             )),

@@ -104,17 +104,21 @@ impl Sides {
     pub async fn surplus(&self, shared: Shared) -> Result<Option<Surplus>, NoSurplus> {
         let logs = Uncompared::read(self, shared).await;
         let logs = logs.map_err(NoSurplus::new)?;
+
         let surplus = match search(&logs).await {
-            Err(error)
-                if error.hole_from.is_some() && cleaning(&logs).await?.guarantees.is_some() =>
-            {
+            Ok(surplus) => surplus,
+            Err(error) => {
+                // Only a cleaner leaves a hole at the end of a log.
+                if error.hole_from.is_none() || read_cleaning(&logs).await?.guarantees.is_none() {
+                    return Err(error);
+                }
                 return Box::pin(whole_log_with_hole(logs, error)).await.map(Some);
             }
-            found => found?,
         };
         if surplus.from >= surplus.end {
             return Ok(None);
         }
+
         let from = batch_end_below(self, logs.destination.log_start, surplus.from).await?;
         Ok(Some(Surplus { from, ..surplus }))
     }
@@ -138,59 +142,45 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
 
     let first = source.log_start.max(destination.log_start);
     let end = source.last_stable.min(destination.last_stable);
-    let Cleaning {
-        compacted_below,
-        guarantees,
-    } = cleaning(logs).await?;
+    let cleaning = read_cleaning(logs).await?;
+
     // In a compacted log, no difference shows that a side has lost its tail and got other records.
-    let below = match first < compacted_below {
-        true => logs.copied_end().await?,
-        false => shared.below,
+    let common_end = if first < cleaning.compacted_below {
+        logs.copied_end().await?
+    } else {
+        shared.below
     };
-    let window = Shared { below, ..shared }.compared_from(first, end)..end;
     // Aborted records are a difference only among the offsets that the mirror wrote.
-    let running = shared.running();
-    let committed = running.is_none_or(|round| first < round.written_from);
-    let shared_records = sides.destination.read(window.clone(), committed);
-    let start = proof_start(shared_records, below).await;
-    let mut start = start.map_err(Unread::destination)?;
-    if !shared.from_destination {
-        // A source that has lost the marker of a copied transaction aborts it. The copy does not
-        // show that the records were transactional.
-        let theirs = proof_start(sides.source.read(window, true), below).await;
-        start = start.min(theirs.map_err(Unread::source)?);
-    }
-    let mut rules = Rules {
+    let committed = shared
+        .running()
+        .is_none_or(|turn| first < turn.written_from);
+    let rules = Rules {
         shared,
-        compacted_below,
-        common_end: below,
+        compacted_below: cleaning.compacted_below,
+        common_end,
         ..Rules::default()
     };
-    let mut compared = compare(sides, start..end, committed, rules).await?;
-    let found = compared.outcome();
-    let lacks_proof = !found.is_proved && start >= compacted_below && start > first;
-    if found.cut.is_some_and(|cut| cut < below) || lacks_proof {
-        // A side has lost records since, so the logs can differ earlier.
-        rules.common_end = 0;
-        compared = compare(sides, first..end, committed, rules).await?;
-    }
-    let found = compared.outcome();
+    let compared = compare_overlap(sides, first..end, committed, rules).await?;
+    let outcome = compared.outcome();
+
     // Without its end, a transaction would stay open for ever.
-    let mut from = found.cut.unwrap_or(end).min(destination.last_stable);
-    if !found.is_proved
+    let mut from = outcome.cut.unwrap_or(end).min(destination.last_stable);
+    if !outcome.is_proved
         && let Some(offset) = logs.own_from().await?
     {
         from = from.min(offset);
     }
     let whole = &(destination.log_start..destination.high_watermark);
+    let cut = transactions_start(sides, whole, from).await?;
     let mut surplus = Surplus {
         own_from: from,
-        ..counted(sides, whole, transactions_start(sides, whole, from).await?).await?
+        ..count_from(sides, whole, cut).await?
     };
-    let removed = source.log_start..destination.log_start.min(source.high_watermark);
+
     // Logs that part before their first equal record may also have differed at the offsets that the
     // destination has removed.
-    let is_unrelated = !shared.from_destination && !found.is_proved && surplus.from < surplus.end;
+    let removed = source.log_start..destination.log_start.min(source.high_watermark);
+    let is_unrelated = !shared.from_destination && !outcome.is_proved && surplus.from < surplus.end;
     let removable_below = with_removed_stop(sides, shared, removed.clone())
         .await?
         .removable_below();
@@ -202,45 +192,93 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
         // take them.
         return Ok(Surplus {
             own_from: surplus.own_from,
-            ..counted(sides, whole, source.log_start).await?
+            ..count_from(sides, whole, source.log_start).await?
         });
     }
-    if let Some(guarantees) = guarantees
+
+    // The whole log must go if its cleaner has removed records that only the end has replaced.
+    if let Some(guarantees) = cleaning.guarantees
         && first < surplus.from
     {
         let beginning = Beginning {
             guarantees,
             sides,
-            replicas: &replicas(sides).await?,
+            replicas: &read_replicas(sides).await?,
             range: first..surplus.from,
             source_end: source.last_stable,
             committed,
         };
-        if let Some(own_from) = Box::pin(beginning.damage()).await? {
-            let copied_end = found.uncopied.map_or(below, |offset| offset.min(below));
+        if let Some(own_from) = Box::pin(beginning.first_damaged_offset()).await? {
+            let copied_end = outcome
+                .uncopied
+                .map_or(common_end, |offset| offset.min(common_end));
             surplus = Surplus {
                 // The source had the records that were copied, although its cleaner has removed
                 // them.
                 own_from: own_from.max(copied_end).min(from),
                 is_cleaned: true,
-                ..counted(sides, whole, whole.start).await?
+                ..count_from(sides, whole, whole.start).await?
             };
         }
     }
-    if let Some(offset) = found.at_stop.filter(|offset| *offset < surplus.from) {
-        // An alignment refuses this log, although later records are equal and explain what one side
-        // lacks.
+
+    // An alignment refuses a log that keeps the control record of a stop in place of a record,
+    // although later records are equal and explain what one side lacks.
+    if let Some(offset) = outcome.at_stop
+        && offset < surplus.from
+    {
+        let own_from = if shared.from_destination {
+            offset.min(from)
+        } else {
+            from
+        };
         surplus = Surplus {
-            own_from: if shared.from_destination {
-                offset.min(from)
-            } else {
-                from
-            },
+            own_from,
             is_cleaned: true,
-            ..counted(sides, whole, whole.start).await?
+            ..count_from(sides, whole, whole.start).await?
         };
     }
     Ok(surplus)
+}
+
+/// Compares the offsets that both logs have. Reads only the last of the records that an earlier
+/// copy has left at both sides, unless these put that copy in doubt.
+async fn compare_overlap(
+    sides: &Sides,
+    overlap: Range<i64>,
+    committed: bool,
+    mut rules: Rules,
+) -> Result<Comparison, Unread> {
+    let below = rules.common_end;
+    let window_start = Shared {
+        below,
+        ..rules.shared
+    }
+    .compared_from(overlap.start, overlap.end);
+    let window = window_start..overlap.end;
+
+    let copy = sides.destination.read(window.clone(), committed);
+    let mut start = proof_start(copy, below)
+        .await
+        .map_err(Unread::destination)?;
+    if !rules.shared.from_destination {
+        // A source that has lost the marker of a copied transaction aborts it. The copy does not
+        // show that the records were transactional.
+        let at_source = proof_start(sides.source.read(window, true), below).await;
+        start = start.min(at_source.map_err(Unread::source)?);
+    }
+    let compared = compare(sides, start..overlap.end, committed, rules).await?;
+
+    let outcome = compared.outcome();
+    let differs_in_common_part = outcome.cut.is_some_and(|cut| cut < below);
+    let lacks_proof = !outcome.is_proved && start >= rules.compacted_below && start > overlap.start;
+    if !differs_in_common_part && !lacks_proof {
+        return Ok(compared);
+    }
+
+    // A side has lost records since the copy, so the logs can differ earlier.
+    rules.common_end = 0;
+    compare(sides, overlap, committed, rules).await
 }
 
 /// The whole of a log that ends with a hole, because no reader gets to its end. The cleaner can
@@ -251,6 +289,7 @@ async fn whole_log_with_hole(
 ) -> Result<Surplus, NoSurplus> {
     let start = logs.destination.log_start;
     let end = logs.destination.high_watermark;
+
     while let Some(in_hole) = error
         .hole_from
         .filter(|at| *at < logs.destination.high_watermark)
@@ -258,17 +297,18 @@ async fn whole_log_with_hole(
         let readable = hole_start(logs.sides, start, in_hole).await?;
         logs.destination.high_watermark = readable;
         logs.destination.last_stable = logs.destination.last_stable.min(readable);
+
         match search(&logs).await {
-            Ok(found) => {
+            Ok(surplus) => {
                 return Ok(Surplus {
                     end,
-                    own_from: if found.own_from < readable {
-                        found.own_from
+                    own_from: if surplus.own_from < readable {
+                        surplus.own_from
                     } else {
                         end
                     },
                     is_cleaned: true,
-                    ..counted(logs.sides, &(start..readable), start).await?
+                    ..count_from(logs.sides, &(start..readable), start).await?
                 });
             }
             Err(earlier) => error = earlier,
@@ -303,7 +343,7 @@ struct Cleaning {
     guarantees: Option<Guarantees>,
 }
 
-async fn cleaning(logs: &Uncompared<'_>) -> Result<Cleaning, NoSurplus> {
+async fn read_cleaning(logs: &Uncompared<'_>) -> Result<Cleaning, NoSurplus> {
     let at = async |side| logs.sides.compaction(side).await.map_err(NoSurplus::new);
     let source = at(Side::Source).await?;
     let destination = at(Side::Destination).await?;
@@ -325,6 +365,7 @@ async fn compare(
 ) -> Result<Comparison, Unread> {
     let copy = sides.destination.read(range.clone(), committed).sparing();
     let mut logs = ZipReader::new(sides.source.read(range, true).sparing(), [copy]);
+
     let mut compared = Comparison::new(rules);
     while !compared.is_over()
         && let Some(step) = logs.next().await?
@@ -335,14 +376,15 @@ async fn compare(
 }
 
 /// The brokers of the destination that have the partition.
-async fn replicas(sides: &Sides) -> Result<Vec<BrokerId>, NoSurplus> {
+async fn read_replicas(sides: &Sides) -> Result<Vec<BrokerId>, NoSurplus> {
     let partition = sides.partition();
     let topics = Topics::Named(vec![Arc::clone(&partition.topic)]);
     let metadata = sides.destination.cluster.refresh(topics).await;
     let metadata = metadata.map_err(|error| NoSurplus::new(chain(&error).to_string()))?;
+
     let topic = metadata.topics.get(&partition.topic);
-    let found = topic.and_then(|topic| topic.partitions.get(&partition.partition));
-    let replicas = found.map(|found| found.replicas.clone());
+    let listed = topic.and_then(|topic| topic.partitions.get(&partition.partition));
+    let replicas = listed.map(|listed| listed.replicas.clone());
     replicas.ok_or_else(|| NoSurplus::new(format!("the destination does not list {partition}")))
 }
 
@@ -353,27 +395,33 @@ async fn transactions_start(sides: &Sides, log: &Range<i64>, mut from: i64) -> R
     if from >= log.end {
         return Ok(from);
     }
+
     let start = from.saturating_sub(COMPARED_OFFSETS).max(log.start);
     let mut reader = sides.destination.read(start..log.end, false);
-    let mut open = BTreeMap::new();
-    let mut ended = Vec::new();
+    let mut first_offsets = BTreeMap::new();
+    let mut ended_transactions: Vec<Range<i64>> = Vec::new();
+
     while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
         if batch.aborts.is_some() {
-            ended.extend(
-                open.remove(&batch.producer_id)
-                    .map(|first| (first, batch.base_offset)),
-            );
-        } else if batch.base_offset >= from && open.is_empty() {
+            if let Some(first_offset) = first_offsets.remove(&batch.producer_id) {
+                ended_transactions.push(first_offset..batch.base_offset);
+            }
+        } else if batch.base_offset >= from && first_offsets.is_empty() {
             break;
         } else if batch.base_offset < from && batch.transactional {
-            open.entry(batch.producer_id).or_insert(batch.base_offset);
+            first_offsets
+                .entry(batch.producer_id)
+                .or_insert(batch.base_offset);
         }
     }
-    for (first, marker) in ended.into_iter().rev() {
-        if marker >= from {
-            from = from.min(first);
+
+    // A lower cut can remove the marker of an earlier transaction, so the last one comes first.
+    for transaction in ended_transactions.into_iter().rev() {
+        if transaction.end >= from {
+            from = from.min(transaction.start);
         }
     }
+
     Ok(from)
 }
 
@@ -401,7 +449,7 @@ async fn batch_end_below(sides: &Sides, log_start: i64, from: i64) -> Result<i64
 
 /// Counts the records of the destination's `log` from the offset `from` on, and extends the range
 /// to whole batches.
-async fn counted(sides: &Sides, log: &Range<i64>, from: i64) -> Result<Surplus, Unread> {
+async fn count_from(sides: &Sides, log: &Range<i64>, from: i64) -> Result<Surplus, Unread> {
     let mut surplus = Surplus {
         from,
         end: log.end,
@@ -409,6 +457,7 @@ async fn counted(sides: &Sides, log: &Range<i64>, from: i64) -> Result<Surplus, 
         own_from: from,
         is_cleaned: false,
     };
+
     let start = from.max(log.start);
     let mut reader = sides.destination.read(start..log.end, false);
     while let Some(batch) = reader.next().await.map_err(Unread::destination)? {

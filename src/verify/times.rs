@@ -27,15 +27,14 @@ impl Probes {
     }
 
     /// Takes the next record that both logs have.
-    pub(super) fn add(
-        &mut self,
-        &Record {
+    pub(super) fn add(&mut self, record: &Record) {
+        let Record {
             offset, timestamp, ..
-        }: &Record,
-    ) {
+        } = *record;
         if timestamp < 0 {
             return;
         }
+
         if offset < self.part_end {
             self.records.pop();
         } else {
@@ -48,21 +47,20 @@ impl Probes {
     pub(super) async fn compare(&self, sides: &Sides, report: &mut PartitionReport) {
         let partition = sides.partition();
         let timeout = sides.options.request_timeout;
+
         let mut note = None;
         for &Timed { offset, timestamp } in &self.records {
             // The source comes second: its retention can remove the record meanwhile, and the copy
             // follows.
             let copy = look_up(&sides.destination.cluster, partition, timestamp, timeout).await;
-            if copy
-                .as_ref()
-                .is_ok_and(|copy| copy.is_some_and(|copy| copy.timestamp == timestamp))
+            if let Ok(Some(copy)) = &copy
+                && copy.timestamp == timestamp
             {
                 continue;
             }
-            match (
-                look_up(&sides.source.cluster, partition, timestamp, timeout).await,
-                copy,
-            ) {
+            let source = look_up(&sides.source.cluster, partition, timestamp, timeout).await;
+
+            match (source, copy) {
                 (Err(error), _) | (_, Err(error)) => {
                     return report
                         .notes

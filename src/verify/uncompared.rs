@@ -9,34 +9,37 @@ use std::ops::Range;
 
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::records::align::Shared;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::LeaderEpoch;
 use truemirror_wire::empties::is_empty;
 
 use super::ends::Ends;
 use super::sides::{Sides, Unread};
 
-/// True if the source has got other records at these offsets since a stopped round copied them. The
+/// True if the source has got other records at these offsets since a stopped turn copied them. The
 /// destination has `removed` the offsets.
 pub(super) async fn is_replaced(
     sides: &Sides,
     shared: Shared,
     removed: Range<i64>,
 ) -> Result<bool, Unread> {
-    let stopped = shared.fact.filter(|_| shared.stopped_end().is_some());
-    let Some(stopped) = stopped.filter(|_| !removed.is_empty()) else {
+    let Some(last_turn) = shared.fact else {
         return Ok(false);
     };
+    if shared.stopped_end().is_none() || removed.is_empty() {
+        return Ok(false);
+    }
+
     let batch = sides.source.batch_at(removed.end.saturating_sub(1)).await;
-    let batch = batch.map_err(Unread::source)?;
-    Ok(
-        batch.is_some_and(|batch| match stopped.history.source_epoch {
-            // A round that ended in a gap has no epoch. Another mirror can have copied records into
-            // that gap since.
-            LeaderEpoch::NONE => is_of_truemirror(batch.producer_id),
-            epoch => batch.leader_epoch > epoch,
-        }),
-    )
+    let Some(batch) = batch.map_err(Unread::source)? else {
+        return Ok(false);
+    };
+    Ok(match last_turn.history.source_epoch {
+        // A turn that ended in a gap has no epoch. Another mirror can have copied records into
+        // that gap since.
+        LeaderEpoch::NONE => is_of_truemirror(batch.producer_id),
+        epoch => batch.leader_epoch > epoch,
+    })
 }
 
 /// Counts the control records of the last stop at the source as shared, if the destination has
@@ -53,6 +56,7 @@ pub(super) async fn with_removed_stop(
     {
         return Ok(shared);
     }
+
     let mut reader = sides.source.read(unshared, false).sparing();
     while let Some(batch) = reader.next().await.map_err(Unread::source)? {
         if !batch.records.is_empty() {
@@ -77,7 +81,10 @@ pub(super) struct Uncompared<'a> {
 impl<'a> Uncompared<'a> {
     /// Reads the ends of both logs.
     pub(super) async fn read(sides: &'a Sides, shared: Shared) -> Result<Self, String> {
-        let (source, destination) = sides.both_ends().await?;
+        let BySide {
+            source,
+            destination,
+        } = sides.both_ends().await?;
         Ok(Self {
             sides,
             shared,
@@ -93,10 +100,12 @@ impl<'a> Uncompared<'a> {
         if self.destination.log_start >= end {
             return Ok(None);
         }
+
         let copied_end = self.copied_end().await?;
-        // The mirror has copied on since its round was last recorded.
+        // The mirror has copied on since its turn was last recorded.
         let running = self.shared.running();
-        let running = running.filter(|round| copied_end >= round.copied_end);
+        let running = running.filter(|turn| copied_end >= turn.copied_end);
+
         let start = copied_end.max(self.destination.log_start);
         let mut reader = self.sides.destination.read(start..end, true).sparing();
         while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
@@ -108,23 +117,25 @@ impl<'a> Uncompared<'a> {
                 // The fillers of a prefix.
                 continue;
             }
-            if !is_ours || running.is_none_or(|round| batch.base_offset < round.written_from) {
+            if !is_ours || running.is_none_or(|turn| batch.base_offset < turn.written_from) {
                 return Ok(Some(first.offset));
             }
         }
         Ok(None)
     }
 
-    /// The end of the records that the newest round copied, and that the log from which it read has
+    /// The end of the records that the newest turn copied, and that the log from which it read has
     /// not lost.
     pub(super) async fn copied_end(&self) -> Result<i64, Unread> {
         let Some(history) = self.shared.fact.map(|fact| fact.history) else {
             return Ok(0);
         };
-        let (side, ends) = match self.shared.from_destination {
-            true => (Side::Destination, self.destination),
-            false => (Side::Source, self.source),
+        let (side, ends) = if self.shared.from_destination {
+            (Side::Destination, self.destination)
+        } else {
+            (Side::Source, self.source)
         };
+
         let end = history.copied_end.min(ends.high_watermark);
         if ends.log_start >= end {
             return Ok(end);
@@ -133,6 +144,7 @@ impl<'a> Uncompared<'a> {
             // Without proof, the records of an old source count as its own.
             return Ok(if side == Side::Source { end } else { 0 });
         }
+
         // A binary search for the end of the epoch. The first probe is at the last offset, which
         // settles the usual case.
         let mut kept = ends.log_start;

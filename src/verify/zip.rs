@@ -48,12 +48,16 @@ impl<'z> Pair<'z> {
 
     /// The record that a cut would remove for good.
     pub fn to_rescue(self) -> Option<&'z Record> {
-        self.destination.record.filter(|_| !self.is_equal())
+        if self.is_equal() {
+            return None;
+        }
+        self.destination.record
     }
 }
 
+/// What happens next on the way through the logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum ZipEvent {
     /// This log has gone on to its next batch.
     Batch(usize),
     /// All logs have gone on to the next record.
@@ -63,6 +67,14 @@ pub(crate) enum Step {
     End,
 }
 
+/// The next thing that a log has to offer. At one offset, batches come before records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Upcoming {
+    offset: i64,
+    is_record: bool,
+}
+
+/// How far one log is read.
 #[derive(Debug, Default)]
 struct Position {
     batch: Option<VisibleBatch>,
@@ -77,13 +89,18 @@ impl Position {
         self.batch.as_ref()?.records.get(self.reached)
     }
 
-    /// The offset of the next step, and whether it is a record. So at one offset, batches come
-    /// before records.
-    fn next(&self) -> Option<(i64, bool)> {
+    /// `None` at the end of the log.
+    fn next(&self) -> Option<Upcoming> {
         match self.record() {
-            Some(record) => Some((record.offset, true)),
+            Some(record) => Some(Upcoming {
+                offset: record.offset,
+                is_record: true,
+            }),
             None if self.is_complete && self.later.is_empty() => None,
-            None => Some((self.batch.as_ref().map_or(-1, |one| one.end_offset), false)),
+            None => Some(Upcoming {
+                offset: self.batch.as_ref().map_or(-1, |batch| batch.end_offset),
+                is_record: false,
+            }),
         }
     }
 }
@@ -109,24 +126,25 @@ impl Zip {
         }
     }
 
-    pub(crate) fn step(&mut self) -> Step {
+    pub(crate) fn step(&mut self) -> ZipEvent {
         let Some(next) = self.logs.iter().filter_map(Position::next).min() else {
-            return Step::End;
+            return ZipEvent::End;
         };
+
         let logs = self.logs.iter_mut().enumerate();
         for (index, log) in logs.filter(|(_, log)| log.next() == Some(next)) {
-            if let (offset, true) = next {
+            if next.is_record {
                 log.reached += 1;
-                self.offset = offset;
+                self.offset = next.offset;
             } else if let Some(batch) = log.later.pop_front() {
                 log.batch = Some(batch);
                 log.reached = 0;
-                return Step::Batch(index);
+                return ZipEvent::Batch(index);
             } else {
-                return Step::Starved;
+                return ZipEvent::Starved;
             }
         }
-        Step::Pair
+        ZipEvent::Pair
     }
 
     /// The batch that a log has reached. It can begin behind the offset.
@@ -134,7 +152,7 @@ impl Zip {
         self.logs.get(log)?.batch.as_ref()
     }
 
-    /// The source and this copy at the offset of the last [`Step::Pair`].
+    /// The source and this copy at the offset of the last [`ZipEvent::Pair`].
     pub(crate) fn pair(&self, copy: usize) -> Pair<'_> {
         let offset = self.offset;
         let entry = |log: usize| {
@@ -145,7 +163,8 @@ impl Zip {
                     .get(self.logs.get(log)?.reached.checked_sub(1)?)
             };
             Entry {
-                batch: batch.filter(|one| (one.base_offset..one.end_offset).contains(&offset)),
+                batch: batch
+                    .filter(|batch| (batch.base_offset..batch.end_offset).contains(&offset)),
                 record: last().filter(|record| record.offset == offset),
             }
         };
@@ -172,18 +191,18 @@ impl ZipReader {
     }
 
     /// The next batch or pair; `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<Step>, Unread> {
+    pub(crate) async fn next(&mut self) -> Result<Option<ZipEvent>, Unread> {
         loop {
             match self.zip.step() {
-                Step::Starved => self.read().await?,
-                step => return Ok((step != Step::End).then_some(step)),
+                ZipEvent::Starved => self.read().await?,
+                step => return Ok((step != ZipEvent::End).then_some(step)),
             }
         }
     }
 
     pub async fn next_pair(&mut self) -> Result<Option<Pair<'_>>, Unread> {
         while let Some(step) = self.next().await? {
-            if step == Step::Pair {
+            if step == ZipEvent::Pair {
                 return Ok(Some(self.zip.pair(DESTINATION)));
             }
         }
@@ -194,8 +213,12 @@ impl ZipReader {
     #[truemirror_host::boxed]
     async fn read(&mut self) -> Result<(), Unread> {
         let mut reads = Vec::new();
-        let mut side = Side::Source;
-        for (log, reader) in self.zip.logs.iter_mut().zip(&mut self.readers) {
+        for (index, (log, reader)) in self.zip.logs.iter_mut().zip(&mut self.readers).enumerate() {
+            let side = if index == SOURCE {
+                Side::Source
+            } else {
+                Side::Destination
+            };
             if log.record().is_none() && log.later.is_empty() && !log.is_complete {
                 reads.push(async move {
                     let batch = reader.next().await;
@@ -205,7 +228,6 @@ impl ZipReader {
                     Ok(())
                 });
             }
-            side = Side::Destination;
         }
         try_join_all(reads).await.map(drop)
     }

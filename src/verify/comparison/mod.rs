@@ -6,7 +6,7 @@ mod tests;
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::partition::Hidden;
 use truemirror_domain::records::align::{AlignFailure, Shared};
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::{LeaderEpoch, ProducerId};
 use truemirror_kafka::record_format::describe;
 use truemirror_kafka::records::reader::VisibleBatch;
@@ -14,7 +14,7 @@ use truemirror_wire::fillers::is_filler;
 use truemirror_wire::records::Record;
 
 use super::comparer::Comparer;
-use super::zip::{DESTINATION, Pair, SOURCE, Step, Zip};
+use super::zip::{DESTINATION, Pair, SOURCE, Zip, ZipEvent};
 
 /// The facts that both logs do not show.
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,7 +52,7 @@ impl Rules {
         offset < self.compacted_below
     }
 
-    fn find(self, pair: Pair<'_>) -> Finding {
+    fn judge(self, pair: Pair<'_>) -> Finding {
         let is_compacted = self.is_compacted_at(pair.offset);
         let (lacking, batch) = match pair.records() {
             _ if pair.is_equal() => return Finding::Equal,
@@ -60,18 +60,20 @@ impl Rules {
             (_, None) if is_compacted => (Side::Destination, pair.destination.batch),
             _ => return Finding::Different,
         };
+
         let shared = self.shared;
         let offset = pair.offset;
-        let was_stopped = shared.from_destination == (lacking == Side::Source);
+        let lacking_side_was_stopped = shared.from_destination == (lacking == Side::Source);
         let marker = batch.filter(|batch| batch.aborts.is_some());
         // An owner that never compared the logs can have counted the control record of an earlier
         // owner's stop as copied.
         let is_unproved = shared.from_destination && self.copied_epoch().is_none();
+
         match marker {
             // No cleaner leaves an aborted batch or a client's control record in place of a record.
             _ if batch.is_some_and(|batch| batch.is_aborted) => Finding::Different,
             Some(marker) if !is_of_truemirror(marker.producer_id) => Finding::Different,
-            Some(_) if was_stopped && shared.is_of_stop(offset) => Finding::AtStop,
+            Some(_) if lacking_side_was_stopped && shared.is_of_stop(offset) => Finding::AtStop,
             _ if lacking == Side::Destination => Finding::Cleaned,
             _ if shared.is_behind_reverse_stop(offset) => Finding::Doubtful { by_key: false },
             Some(_) if is_unproved => Finding::Doubtful { by_key: false },
@@ -83,19 +85,28 @@ impl Rules {
         }
     }
 
+    /// The source's leader epoch at the last record that the newest turn has copied.
     fn copied_epoch(self) -> Option<LeaderEpoch> {
         Some(self.shared.fact?.history.source_epoch).filter(|epoch| *epoch != LeaderEpoch::NONE)
     }
 
-    /// True if another mirror has written this filler into the source after the newest round had
-    /// read its offset: the filler has a later epoch, or the round has copied a record from there.
+    /// True if another mirror has written this filler into the source after the newest turn had
+    /// read its offset: the filler has a later epoch, or the turn has copied a record from there.
     fn has_replaced_record(self, filler: &VisibleBatch) -> bool {
         let shared = self.shared;
         let offset = filler.base_offset;
+
         let was_read = offset < shared.below || shared.is_of_stop(offset);
-        let epoch = self.copied_epoch().filter(|_| !shared.from_destination);
-        was_read && epoch.is_some_and(|epoch| filler.leader_epoch > epoch)
-            || (shared.running()).is_some_and(|own| offset >= own.written_from)
+        // The epoch of a turn in the other direction is an epoch of the other cluster.
+        let has_later_epoch = !shared.from_destination
+            && self
+                .copied_epoch()
+                .is_some_and(|epoch| filler.leader_epoch > epoch);
+        let was_copied = shared
+            .running()
+            .is_some_and(|turn| offset >= turn.written_from);
+
+        (was_read && has_later_epoch) || was_copied
     }
 }
 
@@ -103,23 +114,23 @@ impl Rules {
 #[derive(Clone, Debug)]
 pub(super) struct Mismatch {
     pub(super) offset: i64,
-    records: [Option<Record>; 2],
+    records: BySide<Option<Record>>,
     producer_id: ProducerId,
     finding: Finding,
 }
 
 impl Mismatch {
     pub(super) fn is_one_sided(&self) -> bool {
-        self.records.iter().any(Option::is_none)
+        self.records.source.is_none() || self.records.destination.is_none()
     }
 
     pub(super) fn failure(&self) -> AlignFailure {
-        let words = |one: &Option<_>| one.as_ref().map_or_else(|| "no record".into(), describe);
-        let [source_has, destination_has] = self.records.each_ref().map(words);
+        let words =
+            |record: &Option<Record>| record.as_ref().map_or_else(|| "no record".into(), describe);
         AlignFailure::Differs {
             offset: self.offset,
-            source_has,
-            destination_has,
+            source_has: words(&self.records.source),
+            destination_has: words(&self.records.destination),
             producer_id: self.producer_id,
         }
     }
@@ -143,10 +154,16 @@ pub(super) struct Outcome {
     pub(super) has_filled_record: bool,
     /// The transactions that a stop has left out, and whose end was not read.
     pub(super) left_out: Vec<Hidden>,
-    /// The end and the leader epoch of the source's last batch.
-    pub(super) source_end: Option<(i64, LeaderEpoch)>,
+    pub(super) last_source_batch: Option<BatchEnd>,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BatchEnd {
+    pub(super) end_offset: i64,
+    pub(super) leader_epoch: LeaderEpoch,
+}
+
+/// The state of one pass over both logs.
 #[derive(Debug)]
 pub(super) struct Comparison {
     rules: Rules,
@@ -185,15 +202,25 @@ impl Comparison {
         &self.outcome
     }
 
-    pub(super) fn take(&mut self, zip: &Zip, step: Step) {
+    pub(super) fn take(&mut self, zip: &Zip, step: ZipEvent) {
         match (step, zip.batch(SOURCE)) {
-            (Step::Batch(SOURCE), Some(batch)) => {
-                self.outcome.source_end = Some((batch.end_offset, batch.leader_epoch));
-                let ended = batch.aborts.map(|_| batch.producer_id);
-                (self.outcome.left_out).retain(|one| Some(one.producer_id) != ended);
+            (ZipEvent::Batch(SOURCE), Some(batch)) => {
+                self.outcome.last_source_batch = Some(BatchEnd {
+                    end_offset: batch.end_offset,
+                    leader_epoch: batch.leader_epoch,
+                });
+
+                // A marker ends the transaction of its producer.
+                if batch.aborts.is_some() {
+                    self.outcome
+                        .left_out
+                        .retain(|transaction| transaction.producer_id != batch.producer_id);
+                }
             }
-            (Step::Pair, _) => {
-                let writer = zip.batch(DESTINATION).filter(|one| !one.records.is_empty());
+            (ZipEvent::Pair, _) => {
+                let writer = zip
+                    .batch(DESTINATION)
+                    .filter(|batch| !batch.records.is_empty());
                 self.take_pair(zip.pair(DESTINATION), writer);
             }
             _ => {}
@@ -203,61 +230,80 @@ impl Comparison {
     fn take_pair(&mut self, mut pair: Pair<'_>, writer: Option<&VisibleBatch>) {
         let rules = self.rules;
         let offset = pair.offset;
-        let here = &mut pair.destination;
-        let bulk = (here.record).take_if(|one| rules.has_bulk_fillers && is_filler(one));
-        let is_filled = bulk.is_some() || here.batch.is_some_and(|one| one.aborts.is_some());
-        let (theirs, ours) = pair.records();
-        if theirs.or(ours).is_none() || self.leaves_out(pair) {
+
+        // The filler of a bulk fill counts as no record, like a control record.
+        let copy = &mut pair.destination;
+        let bulk_filler = copy
+            .record
+            .take_if(|record| rules.has_bulk_fillers && is_filler(record));
+        let is_filled =
+            bulk_filler.is_some() || copy.batch.is_some_and(|batch| batch.aborts.is_some());
+
+        let (source_record, destination_record) = pair.records();
+        if source_record.or(destination_record).is_none() || self.leaves_out(pair) {
             return;
         }
-        let finding = rules.find(pair);
+
+        let finding = rules.judge(pair);
         let outcome = &mut self.outcome;
-        self.keys.compare(theirs, ours);
+        self.keys.compare(source_record, destination_record);
         if finding == Finding::Equal {
             // truemirror joins batches, so the rest of one side's batch can be records that the
             // other side has lost.
             let batches = pair.source.batch.into_iter().chain(pair.destination.batch);
             let end = batches.map(|batch| batch.end_offset).min();
             self.rules.common_end = rules.common_end.max(end.unwrap_or(offset));
+
+            // An equal record shows that the logs have one origin up to here.
             outcome.is_proved = true;
             outcome.cut = None;
             outcome.uncopied = None;
             self.doubt = None;
             return;
         }
+
         if finding != Finding::Cleaned || offset >= rules.common_end {
             outcome.cut.get_or_insert(offset);
         }
         if rules.shared.from_destination
-            && pair.source.batch.is_some_and(|one| one.aborts.is_some())
+            && pair
+                .source
+                .batch
+                .is_some_and(|batch| batch.aborts.is_some())
         {
             outcome.uncopied.get_or_insert(offset);
         }
         outcome.has_filled_record |= is_filled;
-        // Outside of all known rounds, the filler can be the control record of a stop.
+
+        // Outside of all known turns, the filler can be the control record of a stop.
         let may_be_stop = offset >= rules.shared.below && rules.shared.running().is_none();
-        if let Some(record) = theirs.filter(|_| is_filled && may_be_stop) {
+        if is_filled
+            && may_be_stop
+            && let Some(record) = source_record
+        {
             self.keys.demand(record);
         }
-        self.doubt.take_if(
-            |Mismatch {
-                 records: [_, earlier],
-                 finding,
-                 ..
-             }| {
-                let is_same_key = earlier.as_ref().map(|one| &one.key) == ours.map(|one| &one.key);
-                is_same_key && *finding == Finding::Doubtful { by_key: true }
-            },
-        );
+
+        // A later record of the same key explains a doubt that is about a key.
+        self.doubt.take_if(|doubt| {
+            let doubted_key = doubt.records.destination.as_ref().map(|record| &record.key);
+            let is_same_key = doubted_key == destination_record.map(|record| &record.key);
+            is_same_key && doubt.finding == Finding::Doubtful { by_key: true }
+        });
+
         let first = match finding {
             Finding::Equal | Finding::Cleaned => return,
             Finding::Doubtful { .. } => &mut self.doubt,
             Finding::AtStop | Finding::Different => &mut self.difference,
         };
+
         let writer = writer.filter(|batch| batch.end_offset > offset);
         first.get_or_insert_with(|| Mismatch {
             offset,
-            records: [theirs.cloned(), ours.cloned()],
+            records: BySide {
+                source: source_record.cloned(),
+                destination: destination_record.cloned(),
+            },
             producer_id: writer.map_or(ProducerId::NONE, |batch| batch.producer_id),
             finding,
         });
@@ -275,20 +321,24 @@ impl Comparison {
             && pair.destination.record.is_none()
             && (!self.rules.is_compacted_at(pair.offset)
                 || pair.destination.batch.is_some_and(is_hidden));
-        let batch = pair
-            .source
-            .batch
-            .filter(|one| is_left_out && one.transactional);
+        let Some(batch) = pair.source.batch else {
+            return false;
+        };
+        if !is_left_out || !batch.transactional {
+            return false;
+        }
+
         let left_out = &mut self.outcome.left_out;
-        if let Some(&VisibleBatch { producer_id, .. }) = batch
-            && left_out.iter().all(|one| one.producer_id != producer_id)
-        {
+        let is_known = left_out
+            .iter()
+            .any(|transaction| transaction.producer_id == batch.producer_id);
+        if !is_known {
             left_out.push(Hidden {
-                producer_id,
+                producer_id: batch.producer_id,
                 first_offset: pair.offset,
                 end_offset: None,
             });
         }
-        batch.is_some()
+        true
     }
 }
