@@ -26,7 +26,7 @@ use super::access::Access;
 use super::connection_error::{ConnectionError, ErrorLog};
 use super::dispatch::{Dispatch, ResponseFrame};
 use super::frames::{FrameReader, ReadEnd};
-use super::login::{Login, Step};
+use super::login::{Login, LoginAction};
 use super::service::Service;
 
 /// The settings and handlers of one connection.
@@ -42,15 +42,24 @@ pub(super) struct Connection<S> {
 /// Why a connection takes no further request.
 #[derive(Debug)]
 enum CloseReason {
+    /// The stream has ended or is broken.
     Gone,
+    /// The peer has sent nothing for the idle timeout.
     Idle,
+    /// The listener stops.
     Stopped,
+    /// A response cannot be encoded.
     Unanswerable,
+    /// The peer has broken a rule or missed a deadline.
     Rejected(ConnectionError),
 }
 
-/// The future of a response, with the size of its request in bytes.
-type Working = BoxFuture<'static, (ResponseFrame, usize)>;
+/// The response to a request.
+struct Answer {
+    frame: ResponseFrame,
+    /// The size of the request, which counts against the peer until now.
+    request_bytes: usize,
+}
 
 impl<S: Service> Connection<S> {
     /// Serves `stream` until the peer leaves, breaks a rule or is silent for too long, or until
@@ -62,12 +71,14 @@ impl<S: Service> Connection<S> {
     ) {
         let (mut read, mut write) = split(stream);
         let mut frames = FrameReader::new(&mut read, LOGIN_FRAME_BYTES);
+
         if let Some(login) = login {
             let limit = self.options.login_timeout;
             let outcome = tokio::select! {
                 outcome = timeout(limit, log_in(login, &mut frames, &mut write)) => outcome,
                 () = self.stop.cancelled() => return,
             };
+
             let too_slow = ConnectionError::SlowLogin { after: limit };
             self.dispatch.access = match outcome.unwrap_or_else(|_| Err(too_slow.into())) {
                 Ok(access) => access,
@@ -76,27 +87,36 @@ impl<S: Service> Connection<S> {
             };
             debug!(peer = %self.peer, user = self.dispatch.access.name(), "logged in");
         }
+
         frames.allow(self.options.request_max_bytes);
         let mut exchange = Exchange {
             frames,
             write,
-            working: FuturesOrdered::new(),
-            out: VecDeque::new(),
+            in_progress: FuturesOrdered::new(),
+            unsent: VecDeque::new(),
             held_bytes: 0,
             requests: 0,
             quiet_since: Instant::now(),
-            out_since: Instant::now(),
+            sending_since: Instant::now(),
             was_taking: true,
         };
         let end = exchange.run(&self).await;
-        debug!(peer = %self.peer, end = ?end, requests = exchange.requests, "listener connection ends");
+        debug!(
+            peer = %self.peer,
+            end = ?end,
+            requests = exchange.requests,
+            "listener connection ends"
+        );
         if let CloseReason::Rejected(error) = &end {
             self.error_log.record(self.peer, error);
         }
-        if !matches!(
+
+        // A peer that is gone, or does not read, would not get the last responses anyway.
+        let is_peer_reading = !matches!(
             end,
             CloseReason::Gone | CloseReason::Rejected(ConnectionError::SlowReader { .. })
-        ) {
+        );
+        if is_peer_reading {
             exchange.close(&self.options).await;
         }
     }
@@ -118,12 +138,12 @@ async fn log_in(
     loop {
         let frame = frames.next().await?;
         match login.step(frame).await? {
-            Step::Respond(frame) => send(write, frame).await?,
-            Step::Accept(frame, access) => {
+            LoginAction::Respond(frame) => send(write, frame).await?,
+            LoginAction::Accept(frame, access) => {
                 send(write, frame).await?;
                 return Ok(access);
             }
-            Step::Refuse(frame, error) => {
+            LoginAction::Refuse(frame, error) => {
                 sleep(REFUSAL_PAUSE).await;
                 send(write, frame).await?;
                 return Err(error.into());
@@ -141,17 +161,21 @@ async fn send(
     write.flush().await.map_err(gone)
 }
 
+/// The requests and responses of a connection after its login.
 struct Exchange<R, W> {
     frames: FrameReader<R>,
     write: W,
-    working: FuturesOrdered<Working>,
-    out: VecDeque<SegmentedFrame>,
+    in_progress: FuturesOrdered<BoxFuture<'static, Answer>>,
+    unsent: VecDeque<SegmentedFrame>,
+    /// The size of the requests in progress.
     held_bytes: usize,
+    /// The number of requests so far.
     requests: u64,
     /// Since when there is nothing to do.
     quiet_since: Instant,
-    /// Since when the first frame of `out` is being sent.
-    out_since: Instant,
+    /// Since when the first frame of `unsent` is being sent.
+    sending_since: Instant,
+    /// True if the last wait for an event has read from the peer.
     was_taking: bool,
 }
 
@@ -167,7 +191,7 @@ enum Sent {
 enum Event {
     Stop,
     Wrote(std::io::Result<Sent>),
-    Responded((ResponseFrame, usize)),
+    Responded(Answer),
     Frame(Result<bytes::Bytes, ReadEnd>),
     WriteDeadline,
     ReadDeadline,
@@ -178,13 +202,15 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
         let options = &*connection.options;
         let mut end = None;
         loop {
-            let in_flight = self.working.len().saturating_add(self.out.len());
+            let in_flight = self.in_progress.len().saturating_add(self.unsent.len());
             connection.permit.set_idle(in_flight == 0);
             if in_flight == 0
                 && let Some(end) = end.take()
             {
                 return end;
             }
+
+            // The time in which we do not read must not count against the peer.
             let taking = end.is_none()
                 && in_flight < options.max_in_flight
                 && self.held_bytes < options.request_max_bytes;
@@ -192,20 +218,23 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
                 self.frames.restart_clock();
             }
             self.was_taking = taking;
+
             match self.event(connection, taking, end.is_none()).await {
                 Event::Stop => end = Some(CloseReason::Stopped),
                 Event::Wrote(Ok(Sent::Bytes(1..))) => {}
                 Event::Wrote(Ok(Sent::Frame)) => self.sent(),
                 Event::Wrote(_) => return CloseReason::Gone,
-                Event::Responded((Some(frame), bytes)) => {
-                    self.held_bytes = self.held_bytes.saturating_sub(bytes);
-                    if self.out.is_empty() {
-                        self.out_since = Instant::now();
+                Event::Responded(answer) => {
+                    // Responses go out in order, so no later response can be sent without this one.
+                    let Some(frame) = answer.frame else {
+                        return CloseReason::Unanswerable;
+                    };
+                    self.held_bytes = self.held_bytes.saturating_sub(answer.request_bytes);
+                    if self.unsent.is_empty() {
+                        self.sending_since = Instant::now();
                     }
-                    self.out.push_back(frame);
+                    self.unsent.push_back(frame);
                 }
-                // Responses go out in order, so no later response can be sent without this one.
-                Event::Responded((None, _)) => return CloseReason::Unanswerable,
                 Event::WriteDeadline => {
                     let after = options.write_timeout;
                     return CloseReason::Rejected(ConnectionError::SlowReader { after });
@@ -230,21 +259,26 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
         &mut self,
         connection: &Connection<S>,
         taking: bool,
-        open: bool,
+        is_open: bool,
     ) -> Event {
         let options = &*connection.options;
-        let sending = !self.out.is_empty();
+        let sending = !self.unsent.is_empty();
         let read_deadline = self.read_deadline(options);
+
+        let write_deadline = self.sending_since + options.write_timeout;
+        let awaits_request = taking && read_deadline.is_some();
+        let read_deadline = read_deadline.unwrap_or(self.quiet_since);
+
         tokio::select! {
             biased;
-            () = connection.stop.cancelled(), if open => Event::Stop,
-            wrote = write_front(&mut self.write, &mut self.out), if sending => Event::Wrote(wrote),
-            Some(response) = self.working.next() => Event::Responded(response),
-            frame = self.frames.next(), if taking => Event::Frame(frame),
-            () = sleep_until(self.out_since + options.write_timeout), if sending => Event::WriteDeadline,
-            () = sleep_until(read_deadline.unwrap_or(self.quiet_since)), if taking && read_deadline.is_some() => {
-                Event::ReadDeadline
+            () = connection.stop.cancelled(), if is_open => Event::Stop,
+            wrote = write_front(&mut self.write, &mut self.unsent), if sending => {
+                Event::Wrote(wrote)
             }
+            Some(response) = self.in_progress.next() => Event::Responded(response),
+            frame = self.frames.next(), if taking => Event::Frame(frame),
+            () = sleep_until(write_deadline), if sending => Event::WriteDeadline,
+            () = sleep_until(read_deadline), if awaits_request => Event::ReadDeadline,
         }
     }
 
@@ -253,7 +287,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
         if let Some(begun) = self.frames.begun() {
             return Some(begun + options.frame_timeout);
         }
-        if !self.working.is_empty() || !self.out.is_empty() {
+        if !self.in_progress.is_empty() || !self.unsent.is_empty() {
             return None;
         }
         // A new connection must send a request soon: it takes a slot that another client may need.
@@ -280,20 +314,26 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
         connection: &Connection<S>,
         frame: bytes::Bytes,
     ) -> Result<(), ConnectionError> {
-        let bytes = frame.len();
+        let request_bytes = frame.len();
         let response = connection.dispatch.handle(frame)?;
+
         self.requests = self.requests.saturating_add(1);
-        self.held_bytes = self.held_bytes.saturating_add(bytes);
-        self.working
-            .push_back(Box::pin(async move { (response.await, bytes) }));
+        self.held_bytes = self.held_bytes.saturating_add(request_bytes);
+        self.in_progress.push_back(Box::pin(async move {
+            Answer {
+                frame: response.await,
+                request_bytes,
+            }
+        }));
+
         Ok(())
     }
 
     /// Removes the first frame from the queue, because it was sent.
     fn sent(&mut self) {
-        self.out.pop_front();
-        self.out_since = Instant::now();
-        self.quiet_since = self.out_since;
+        self.unsent.pop_front();
+        self.sending_since = Instant::now();
+        self.quiet_since = self.sending_since;
     }
 
     /// Closes the connection without losing the last responses. A socket that is closed with unread
@@ -319,9 +359,9 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
 /// Cancel safe: what was written is taken off the frame.
 async fn write_front(
     write: &mut (impl AsyncWrite + Unpin),
-    out: &mut VecDeque<SegmentedFrame>,
+    unsent: &mut VecDeque<SegmentedFrame>,
 ) -> std::io::Result<Sent> {
-    match out.front_mut().filter(|frame| frame.has_remaining()) {
+    match unsent.front_mut().filter(|frame| frame.has_remaining()) {
         Some(frame) => Ok(Sent::Bytes(write.write_buf(frame).await?)),
         // TLS can buffer bytes until a flush.
         None => {

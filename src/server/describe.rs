@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use truemirror_coordinator::LastRounds;
 use truemirror_coordinator::messages::refused;
@@ -14,7 +15,7 @@ use truemirror_domain::topics::read_only::LIFTING;
 use truemirror_domain::types::TopicPartition;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorJob, DescribedMirrorPartition,
-    DescribedMirrorTopic, HeldConfig,
+    DescribedMirrorTopic, HeldConfig, LastMirrorEpochPartition, LastMirrorEpochResult,
 };
 use truemirror_wire::switch_record::SwitchFields;
 
@@ -37,56 +38,120 @@ impl MirrorService {
             });
             return switches.collect();
         }
+
         let status = (self.status)();
-        let mut names: BTreeSet<Arc<str>> = model.mirrors().into_keys().collect();
-        names.extend((self.mirrors)().into_iter().map(|mirror| mirror.name));
-        let wanted: BTreeSet<Arc<str>> = if request.mirror_names.is_empty() {
-            names.clone()
+        let mut known_names: BTreeSet<Arc<str>> = model.mirrors().into_keys().collect();
+        known_names.extend((self.mirrors)().into_iter().map(|mirror| mirror.name));
+        let requested_names: BTreeSet<Arc<str>> = if request.mirror_names.is_empty() {
+            known_names.clone()
         } else {
             request.mirror_names.iter().cloned().collect()
         };
-        wanted
-            .into_iter()
-            .map(|name| {
-                if !names.contains(&name) {
-                    let (error_code, error_message) = refused(&Refusal::UnknownMirror);
-                    return DescribedMirror {
-                        error_code,
-                        error_message,
-                        mirror_name: name,
-                        ..DescribedMirror::default()
-                    };
-                }
+
+        let mut mirrors = Vec::new();
+        for name in requested_names {
+            if known_names.contains(&name) {
                 let shown = status.mirrors.iter().find(|mirror| *mirror.name == *name);
-                self.describe_one(name, shown)
-            })
-            .collect()
+                mirrors.push(self.describe_mirror(name, shown));
+            } else {
+                let (error_code, error_message) = refused(&Refusal::UnknownMirror);
+                mirrors.push(DescribedMirror {
+                    error_code,
+                    error_message,
+                    mirror_name: name,
+                    ..DescribedMirror::default()
+                });
+            }
+        }
+        mirrors
     }
 
-    fn describe_one(&self, name: Arc<str>, shown: Option<&MirrorStatus>) -> DescribedMirror {
+    /// For each requested partition of a source topic: the highest leader epoch that a mirror from
+    /// the request's cluster has recorded, or -1.
+    pub(super) fn look_up_last_mirror_epochs(
+        &self,
+        request: &DescribeClusterMirrorsRequest,
+    ) -> Vec<LastMirrorEpochResult> {
+        let Some(cluster_id) = &request.cluster_id else {
+            return Vec::new();
+        };
+
         let model = self.states.model();
-        let rounds = model.last_rounds(&name);
-        let desired = model.topics(&name);
+        let mut topics_by_mirror = BTreeMap::new();
+        for (name, mirror) in model.mirrors() {
+            if mirror.source_cluster_id == *cluster_id {
+                let topics = model.topics(&name);
+                topics_by_mirror.insert(name, topics);
+            }
+        }
+
+        let last_epoch = |topic_id, index| {
+            let mut highest = None;
+            for (mirror, topics) in &topics_by_mirror {
+                for (name, topic) in topics {
+                    if topic.source_topic_id == topic_id
+                        && let Some(last) =
+                            model.last_mirror(&MirrorPartition::new(mirror, name, index))
+                    {
+                        highest = highest.max(Some(last.last_mirror_epoch.0));
+                    }
+                }
+            }
+            highest
+        };
+
+        let mut results = Vec::new();
+        for lookup in &request.last_mirror_epoch_lookups {
+            let partitions = lookup
+                .partitions
+                .iter()
+                .map(|index| LastMirrorEpochPartition {
+                    partition_index: *index,
+                    last_mirror_epoch: last_epoch(lookup.topic_id, *index).unwrap_or(-1),
+                });
+            results.push(LastMirrorEpochResult {
+                topic_id: lookup.topic_id,
+                partitions: partitions.collect(),
+            });
+        }
+        results
+    }
+
+    /// `shown` is the status of the mirror, if this process has the mirror.
+    fn describe_mirror(&self, name: Arc<str>, shown: Option<&MirrorStatus>) -> DescribedMirror {
+        let model = self.states.model();
+        let last_rounds = model.last_rounds(&name);
+        let records = model.topics(&name);
+
+        // For a partition that this process owns, its status is newer than its record.
         let mut partitions: BTreeMap<TopicPartition, DescribedMirrorPartition> = model
             .partitions_of(&name)
             .into_iter()
             .map(|(key, value)| {
-                let described = recorded(&key, &value, desired.get(&key.partition.topic), &rounds);
+                let described = describe_recorded_partition(
+                    &key,
+                    &value,
+                    records.get(&key.partition.topic),
+                    &last_rounds,
+                );
                 (key.partition, described)
             })
             .collect();
-        for one in shown.iter().flat_map(|mirror| &mirror.partitions) {
-            let key = TopicPartition::of(&one.topic, one.partition);
+        for owned in shown.iter().flat_map(|mirror| &mirror.partitions) {
+            let key = TopicPartition::of(&owned.topic, owned.partition);
             let state_epoch = partitions.get(&key).map_or(-1, |known| known.state_epoch);
-            let described = live(one, state_epoch, &self.sidecar);
+            let described = describe_owned_partition(owned, state_epoch, &self.sidecar);
             partitions.insert(key, described);
         }
+
         let mut topics: BTreeMap<Arc<str>, Vec<DescribedMirrorPartition>> = BTreeMap::new();
         let filter = self.configured(&name).map(|mirror| mirror.filter);
         for (key, mut partition) in partitions {
-            let topic = desired.get(&key.topic);
+            let topic = records.get(&key.topic);
             if topic.is_some_and(|topic| topic.desired != DesiredState::Stopped)
-                && filter.as_ref().is_some_and(|one| !one.matches(&key.topic))
+                && filter
+                    .as_ref()
+                    .is_some_and(|filter| !filter.matches(&key.topic))
             {
                 partition.error_message = Some(UNSELECTED.into());
             }
@@ -95,9 +160,10 @@ impl MirrorService {
                 .map(|reason| with_command(&reason, &name, &key.topic).into());
             topics.entry(key.topic).or_default().push(partition);
         }
+
         // A topic without a recorded partition would be missing, and the stop would look complete.
         // Every topic has partition 0.
-        for (topic, record) in &desired {
+        for (topic, record) in &records {
             let is_fenced =
                 record.desired == DesiredState::Stopped && !record.write_fences.denied.is_empty();
             let reason = match record.stop_adds {
@@ -115,7 +181,8 @@ impl MirrorService {
                 }]
             });
         }
-        let remembered = model.mirror(&name);
+
+        let recorded_mirror = model.mirror(&name);
         let switch = model.switch(&name).filter(|switch| !switch.step.is_over());
         DescribedMirror {
             switch: SwitchFields::of(switch.as_deref()),
@@ -123,23 +190,23 @@ impl MirrorService {
                 .into_iter()
                 .map(|(name, partitions)| DescribedMirrorTopic {
                     partitions,
-                    ..of_topic(desired.get(&name), name)
+                    ..describe_topic(records.get(&name), name)
                 })
                 .collect(),
             jobs: shown
                 .into_iter()
                 .flat_map(|mirror| &mirror.jobs)
-                .map(job)
+                .map(describe_job)
                 .collect(),
             pair_summary: shown
                 .and_then(|mirror| mirror.pair.as_ref())
                 .map(|pair| Arc::from(pair.summary.as_str())),
-            desired_state: of_mirror(&desired),
-            write_fence: write_fence(shown, &desired).map(Arc::from),
+            desired_state: desired_state_of_mirror(&records),
+            write_fence: describe_write_fence(shown, &records).map(Arc::from),
             source_bootstrap: self
                 .configured(&name)
                 .map_or_else(|| "".into(), |mirror| Arc::clone(&mirror.source_bootstrap)),
-            source_cluster_id: remembered
+            source_cluster_id: recorded_mirror
                 .map(|mirror| mirror.source_cluster_id)
                 .unwrap_or_else(|| "".into()),
             source_reachable: shown.is_none_or(|mirror| mirror.source.reachable),
@@ -154,17 +221,19 @@ impl MirrorService {
 
 /// The write fence at a mirror's source, in words. `shown` is absent if the mirror is not
 /// configured, and then its source is unknown.
-pub(super) fn write_fence(
+pub(super) fn describe_write_fence(
     shown: Option<&MirrorStatus>,
     topics: &BTreeMap<Arc<str>, TopicValue>,
 ) -> Option<String> {
     if let Some(shown) = shown {
         return shown.write_fence.clone();
     }
-    let fenced = topics
+
+    let fenced: Vec<&str> = topics
         .iter()
-        .filter(|(_, topic)| topic.write_fences.at_source.is_some());
-    let fenced: Vec<&str> = fenced.map(|(name, _)| &**name).collect();
+        .filter(|(_, topic)| topic.write_fences.at_source.is_some())
+        .map(|(name, _)| &**name)
+        .collect();
     (!fenced.is_empty()).then(|| {
         format!(
             "the write fence of a switch may still be at the source. To remove it, remove the ACL \
@@ -175,16 +244,23 @@ pub(super) fn write_fence(
 }
 
 /// A topic as the state topic records it, without partitions.
-fn of_topic(known: Option<&TopicValue>, topic_name: Arc<str>) -> DescribedMirrorTopic {
-    let Some(known) = known else {
+fn describe_topic(record: Option<&TopicValue>, topic_name: Arc<str>) -> DescribedMirrorTopic {
+    let Some(record) = record else {
         return DescribedMirrorTopic {
             topic_name,
             ..DescribedMirrorTopic::default()
         };
     };
-    let held = known.restored_configs.iter();
-    let late = known.late_writes();
+
+    let held = record.restored_configs.iter();
+    let late = record.late_writes();
     let producers = late.iter().flat_map(|late| &late.producers);
+    // While the topic is recreated, its rescue topic is still being written.
+    let rescue_topic = match record.recreating {
+        Some(_) => None,
+        None => record.rescue_topic.clone(),
+    };
+
     DescribedMirrorTopic {
         topic_name,
         partitions: Vec::new(),
@@ -194,19 +270,16 @@ fn of_topic(known: Option<&TopicValue>, topic_name: Arc<str>) -> DescribedMirror
                 restored_value: value.clone(),
             })
             .collect(),
-        write_denied: known.write_denied,
+        write_denied: record.write_denied,
         records_after_stop: late.as_ref().map_or(0, |late| late.records),
         producers_after_stop: producers.map(Into::into).collect(),
-        desired_state: known.desired.as_state().number(),
-        state_epoch: known.state_epoch,
-        rescue_topic: known
-            .rescue_topic
-            .clone()
-            .filter(|_| known.recreating.is_none()),
+        desired_state: record.desired.as_state().number(),
+        state_epoch: record.state_epoch,
+        rescue_topic,
     }
 }
 
-fn job(status: &JobStatus) -> DescribedMirrorJob {
+fn describe_job(status: &JobStatus) -> DescribedMirrorJob {
     DescribedMirrorJob {
         name: status.job.name().into(),
         last_success_ms: status.last_success_ms.unwrap_or(-1),
@@ -215,24 +288,25 @@ fn job(status: &JobStatus) -> DescribedMirrorJob {
 }
 
 /// A partition as the state topic alone describes it.
-fn recorded(
+fn describe_recorded_partition(
     key: &MirrorPartition,
     value: &PartitionValue,
     topic: Option<&TopicValue>,
-    rounds: &LastRounds,
+    last_rounds: &LastRounds,
 ) -> DescribedMirrorPartition {
     let state = value.shown_state();
     let mut shown = topic.map_or(state, |topic| topic.shown(state));
-    let mut waits = (shown != state).then(|| Arc::from(LIFTING));
-    if rounds.delays(&key.partition.topic, key.partition.partition, shown) {
+    let mut wait_reason = (shown != state).then(|| Arc::from(LIFTING));
+    if last_rounds.delays(&key.partition.topic, key.partition.partition, shown) {
         shown = PartitionState::Stopping;
-        waits = Some(rounds.reason(&key.partition.topic).into());
+        wait_reason = Some(last_rounds.reason(&key.partition.topic).into());
     }
+
     DescribedMirrorPartition {
         partition_index: key.partition.partition,
         state_value: shown.name().into(),
         retry_attempt: value.retry_attempt,
-        error_message: waits
+        error_message: wait_reason
             .or_else(|| value.error_message.clone())
             .or_else(|| value.doubts.reason().map(Arc::from)),
         state_epoch: value.state_epoch,
@@ -241,41 +315,47 @@ fn recorded(
 }
 
 /// A partition that this process owns, with its current offsets and lag.
-fn live(one: &PartitionStatus, state_epoch: i32, sidecar: &Arc<str>) -> DescribedMirrorPartition {
+fn describe_owned_partition(
+    status: &PartitionStatus,
+    state_epoch: i32,
+    sidecar: &Arc<str>,
+) -> DescribedMirrorPartition {
     let millis = |seconds: Option<f64>| {
-        let found = seconds.and_then(|s| std::time::Duration::try_from_secs_f64(s).ok());
-        found.map_or(-1, |found| {
-            i64::try_from(found.as_millis()).unwrap_or(i64::MAX)
-        })
+        seconds
+            .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
+            .map_or(-1, |duration| {
+                i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+            })
     };
-    let attempt = i16::try_from(one.retry_attempt).unwrap_or(i16::MAX);
+    let attempt = i16::try_from(status.retry_attempt).unwrap_or(i16::MAX);
+
     DescribedMirrorPartition {
-        partition_index: one.partition,
-        source_offset: one.source_last_stable_offset.unwrap_or(-1),
-        destination_offset: one.destination_high_watermark.unwrap_or(-1),
-        lag: one.known_lag().unwrap_or(-1),
-        state_value: one.state.name().into(),
-        retry_attempt: if one.permanent { -1 } else { attempt },
-        error_message: one.reason.as_deref().map(Arc::from),
-        lag_ms: millis(one.lag_seconds),
-        undecided_records: one.undecided_records.unwrap_or(-1),
-        source_log_start_offset: one.source_log_start_offset.unwrap_or(-1),
-        next_retry_ms: millis(one.next_retry_seconds),
+        partition_index: status.partition,
+        source_offset: status.source_last_stable_offset.unwrap_or(-1),
+        destination_offset: status.destination_high_watermark.unwrap_or(-1),
+        lag: status.known_lag().unwrap_or(-1),
+        state_value: status.state.name().into(),
+        retry_attempt: if status.permanent { -1 } else { attempt },
+        error_message: status.reason.as_deref().map(Arc::from),
+        lag_ms: millis(status.lag_seconds),
+        undecided_records: status.undecided_records.unwrap_or(-1),
+        source_log_start_offset: status.source_log_start_offset.unwrap_or(-1),
+        next_retry_ms: millis(status.next_retry_seconds),
         sidecar: Some(Arc::clone(sidecar)),
         state_epoch,
-        verified_share: one.verified.map_or(-1, |verified| verified.share),
-        verified_offset: one.verified.map_or(-1, |verified| verified.offset),
-        last_verified_ms: millis(one.verified.map(|verified| verified.seconds)),
+        verified_share: status.verified.map_or(-1, |verified| verified.share),
+        verified_offset: status.verified.map_or(-1, |verified| verified.offset),
+        last_verified_ms: millis(status.verified.map(|verified| verified.seconds)),
     }
 }
 
 /// The desired state of a whole mirror: that of its topics, or UNKNOWN if they differ.
-pub(super) fn of_mirror(topics: &BTreeMap<Arc<str>, TopicValue>) -> i8 {
-    let mut all = topics.values().map(|topic| topic.desired);
-    let Some(first) = all.next() else {
+pub(super) fn desired_state_of_mirror(topics: &BTreeMap<Arc<str>, TopicValue>) -> i8 {
+    let mut states = topics.values().map(|topic| topic.desired);
+    let Some(first) = states.next() else {
         return DesiredState::Mirroring.as_state().number();
     };
-    if all.all(|desired| desired == first) {
+    if states.all(|desired| desired == first) {
         first.as_state().number()
     } else {
         PartitionState::Unknown.number()

@@ -38,9 +38,12 @@ macro_rules! calls {
     ($($method:ident $request:ident,)+) => {
         /// All offered calls, by rising keys. Ordinary clients need other calls, so they see at
         /// once that this is no broker.
-        fn offered(login: bool) -> Vec<ApiVersion> {
-            let mut offered = vec![ApiVersion::of::<ApiVersionsRequest>(), $( ApiVersion::of::<$request>(), )+];
-            if login {
+        fn offered_calls(has_login: bool) -> Vec<ApiVersion> {
+            let mut offered = vec![
+                ApiVersion::of::<ApiVersionsRequest>(),
+                $( ApiVersion::of::<$request>(), )+
+            ];
+            if has_login {
                 offered.push(ApiVersion::of::<SaslHandshakeRequest>());
                 offered.push(ApiVersion::of::<SaslAuthenticateRequest>());
             }
@@ -51,22 +54,33 @@ macro_rules! calls {
         impl<S: Service> Dispatch<S> {
             /// The future of the response to the request in `frame`. The work begins with the first
             /// poll.
-            pub(super) fn handle(&self, frame: Bytes) -> Result<BoxFuture<'static, ResponseFrame>, ConnectionError> {
-                let mut r = Reader::new(frame);
-                let header = RequestHeader::decode(&mut r).map_err(ConnectionError::Header)?;
+            pub(super) fn handle(
+                &self,
+                frame: Bytes,
+            ) -> Result<BoxFuture<'static, ResponseFrame>, ConnectionError> {
+                let mut reader = Reader::new(frame);
+                let header = RequestHeader::decode(&mut reader).map_err(ConnectionError::Header)?;
+
                 match header.api_key {
                     ApiVersionsRequest::API_KEY => {
-                        let login = self.access.has_password();
-                        let frame = versions(&self.metrics, self.peer, login, &header, &mut r)?;
+                        let has_login = self.access.has_password();
+                        let frame = answer_api_versions(
+                            &self.metrics,
+                            self.peer,
+                            has_login,
+                            &header,
+                            &mut reader,
+                        )?;
                         Ok(ready(frame).boxed())
                     }
                     $(
                         $request::API_KEY => {
-                            let request = body::<$request>(&header, &mut r)?;
+                            let request = decode_body::<$request>(&header, &mut reader)?;
                             if !self.allows($request::API_KEY)? {
                                 let refused = self.not_allowed::<$request>();
                                 return Ok(self.call::<$request>(header, ready(refused)));
                             }
+
                             let service = self.service.clone();
                             let work = async move { service.$method(request).await };
                             Ok(self.call::<$request>(header, work))
@@ -84,9 +98,9 @@ macro_rules! calls {
 
 for_every_call!(calls);
 
-pub(super) fn body<R: Request>(
+pub(super) fn decode_body<R: Request>(
     header: &RequestHeader,
-    r: &mut Reader,
+    reader: &mut Reader,
 ) -> Result<R, ConnectionError> {
     let api = R::NAME;
     let api_key = R::API_KEY;
@@ -98,8 +112,9 @@ pub(super) fn body<R: Request>(
             version,
         });
     }
+
     header
-        .decode_body(r)
+        .decode_body(reader)
         .map_err(|source| ConnectionError::Body {
             api,
             api_key,
@@ -109,7 +124,7 @@ pub(super) fn body<R: Request>(
 }
 
 /// True for calls that change what is mirrored. The log says who made them.
-fn changes(api_key: i16) -> bool {
+fn is_operator_call(api_key: i16) -> bool {
     [
         StartMirrorTopicsRequest::API_KEY,
         StopMirrorTopicsRequest::API_KEY,
@@ -124,16 +139,16 @@ fn changes(api_key: i16) -> bool {
 /// Handles ApiVersions. An unknown version of this request gets a response in version 0, with
 /// UNSUPPORTED_VERSION and the supported range (KIP-511, `ApiVersionsRequest.getErrorResponse`);
 /// its body is not read.
-pub(super) fn versions(
+pub(super) fn answer_api_versions(
     metrics: &Metrics,
     peer: SocketAddr,
-    login: bool,
+    has_login: bool,
     header: &RequestHeader,
-    r: &mut Reader,
+    reader: &mut Reader,
 ) -> Result<ResponseFrame, ConnectionError> {
-    let known = ApiVersionsRequest::VERSIONS.contains(&header.version);
-    let (version, response) = if known {
-        let request: ApiVersionsRequest = body(header, r)?;
+    let is_supported = ApiVersionsRequest::VERSIONS.contains(&header.version);
+    let (version, response) = if is_supported {
+        let request: ApiVersionsRequest = decode_body(header, reader)?;
         debug!(
             peer = %peer,
             client_id = header.client_id.as_deref(),
@@ -142,7 +157,7 @@ pub(super) fn versions(
             "client asks what the listener offers"
         );
         let response = ApiVersionsResponse {
-            api_keys: offered(login),
+            api_keys: offered_calls(has_login),
             ..ApiVersionsResponse::default()
         };
         (header.version, response)
@@ -154,7 +169,8 @@ pub(super) fn versions(
         };
         (0, response)
     };
-    count::<ApiVersionsRequest>(metrics, response.error_code);
+
+    count_request::<ApiVersionsRequest>(metrics, response.error_code);
     Ok(encode_response::<ApiVersionsRequest>(&response, version, header.correlation_id).ok())
 }
 
@@ -167,9 +183,10 @@ impl<S: Service> Dispatch<S> {
             .ok_or_else(|| ConnectionError::UserChanged {
                 user: self.access.name().to_owned(),
             })?;
+
         Ok(if api_key == WriteMirrorStatesRequest::API_KEY {
             roles.may_write_states()
-        } else if changes(api_key) {
+        } else if is_operator_call(api_key) {
             roles.may_change()
         } else {
             roles.may_look()
@@ -180,11 +197,12 @@ impl<S: Service> Dispatch<S> {
     where
         R::Response: MirrorResponse,
     {
-        let role = if changes(R::API_KEY) {
+        let role = if is_operator_call(R::API_KEY) {
             "operator"
         } else {
             "peer"
         };
+
         let api = R::NAME;
         let user = self.access.name();
         warn!(peer = %self.peer, user, api, "call refused, the user lacks the role {role}");
@@ -208,6 +226,7 @@ impl<S: Service> Dispatch<S> {
         let metrics = self.metrics.clone();
         let access = self.access.clone();
         let refuse = |code, message: String| R::Response::refused(code, Some(message.into()));
+
         let answering = async move {
             let response = timeout(limit, work).await.unwrap_or_else(|_| {
                 let message = format!(
@@ -216,16 +235,25 @@ impl<S: Service> Dispatch<S> {
                 );
                 refuse(ErrorCode::REQUEST_TIMED_OUT, message)
             });
+
             let code = response.error_code();
-            count::<R>(&metrics, code);
+            count_request::<R>(&metrics, code);
             let client_id = header.client_id.as_deref();
-            let error = name(code);
-            if changes(R::API_KEY) {
+            let error = error_label(code);
+            if is_operator_call(R::API_KEY) {
                 let user = access.name();
-                info!(peer = %peer, user, client_id, api = R::NAME, error, "operator call answered");
+                info!(
+                    peer = %peer,
+                    user,
+                    client_id,
+                    api = R::NAME,
+                    error,
+                    "operator call answered"
+                );
             } else {
                 debug!(peer = %peer, client_id, api = R::NAME, error, "call answered");
             }
+
             let encode = |response: &R::Response| {
                 encode_response::<R>(response, header.version, header.correlation_id)
             };
@@ -244,14 +272,14 @@ impl<S: Service> Dispatch<S> {
 }
 
 /// The value of the label `error`.
-fn name(code: ErrorCode) -> &'static str {
+fn error_label(code: ErrorCode) -> &'static str {
     code.mirror_name().unwrap_or("unknown")
 }
 
-fn count<R: Request>(metrics: &Metrics, code: ErrorCode) {
+fn count_request<R: Request>(metrics: &Metrics, code: ErrorCode) {
     metrics
         .listener_requests
-        .with_label_values(&[R::NAME, name(code)])
+        .with_label_values(&[R::NAME, error_label(code)])
         .inc();
 }
 
@@ -261,7 +289,7 @@ mod tests {
 
     #[test]
     fn only_mirror_calls_and_api_versions_are_offered() {
-        let offered = offered(false);
+        let offered = offered_calls(false);
         let keys: Vec<i16> = offered.iter().map(|range| range.api_key).collect();
         assert_eq!(
             keys,

@@ -41,13 +41,13 @@ impl Forecasts {
     pub(super) async fn of(&self, mirrors: impl Iterator<Item = &Arc<str>>) -> Vec<MirrorForecast> {
         let pending = mirrors.filter_map(|mirror| {
             let forecast = (self.0)(mirror)?;
-            Some(async move { described(Arc::clone(mirror), forecast.await) })
+            Some(async move { describe_forecast(Arc::clone(mirror), forecast.await) })
         });
         join_all(pending).await
     }
 }
 
-fn described(mirror_name: Arc<str>, forecast: Forecast) -> MirrorForecast {
+fn describe_forecast(mirror_name: Arc<str>, forecast: Forecast) -> MirrorForecast {
     let (groups, groups_unknown) = match forecast.groups {
         Ok(groups) => (groups, None),
         Err(reason) => (Vec::new(), Some(reason.into())),
@@ -56,15 +56,15 @@ fn described(mirror_name: Arc<str>, forecast: Forecast) -> MirrorForecast {
     MirrorForecast {
         mirror_name,
         partitions: partitions
-            .map(|(name, loss)| partition(forecast.at_ms, name, loss))
+            .map(|(name, loss)| describe_loss(forecast.at_ms, name, loss))
             .collect(),
-        groups: groups.into_iter().map(group).collect(),
+        groups: groups.into_iter().map(describe_repeat).collect(),
         groups_unknown,
         long_poll_ms: i64::try_from(forecast.long_poll.as_millis()).unwrap_or(i64::MAX),
     }
 }
 
-fn partition(at_ms: i64, name: TopicPartition, loss: Loss) -> ForecastPartition {
+fn describe_loss(at_ms: i64, name: TopicPartition, loss: Loss) -> ForecastPartition {
     let transaction = |open: Open| ForecastTransaction {
         producer_id: open.producer_id,
         start_offset: open.start_offset,
@@ -84,7 +84,7 @@ fn partition(at_ms: i64, name: TopicPartition, loss: Loss) -> ForecastPartition 
     }
 }
 
-fn group(repeat: Repeat) -> ForecastGroup {
+fn describe_repeat(repeat: Repeat) -> ForecastGroup {
     ForecastGroup {
         group_id: repeat.group,
         records: repeat.records,

@@ -25,6 +25,15 @@ pub(super) enum ReadEnd {
     Rejected(#[from] ConnectionError),
 }
 
+/// What the buffer holds.
+enum Buffered {
+    Frame(Bytes),
+    /// The frame lacks at least `missing` bytes.
+    Incomplete {
+        missing: usize,
+    },
+}
+
 /// Reads the frames of one peer.
 #[derive(Debug)]
 pub(super) struct FrameReader<R> {
@@ -70,10 +79,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Nothing is lost if this is dropped: what has come stays in the buffer.
     pub(super) async fn next(&mut self) -> Result<Bytes, ReadEnd> {
         loop {
-            let missing = match self.whole()? {
-                Ok(frame) => return Ok(frame),
-                Err(missing) => missing,
+            let missing = match self.take_frame()? {
+                Buffered::Frame(frame) => return Ok(frame),
+                Buffered::Incomplete { missing } => missing,
             };
+
             self.buffer
                 .reserve(missing.clamp(LEAST_RESERVED_BYTES, RESERVED_BYTES));
             let Ok(1..) = self.read.read_buf(&mut self.buffer).await else {
@@ -83,24 +93,26 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Takes a complete frame from the buffer, or returns how many bytes it lacks at least.
-    fn whole(&mut self) -> Result<Result<Bytes, usize>, ConnectionError> {
+    /// Takes a frame from the buffer, if all of it has arrived.
+    fn take_frame(&mut self) -> Result<Buffered, ConnectionError> {
         let Some(prefix) = self.buffer.first_chunk::<LENGTH_BYTES>() else {
-            return Ok(Err(LENGTH_BYTES.saturating_sub(self.buffer.len())));
+            let missing = LENGTH_BYTES.saturating_sub(self.buffer.len());
+            return Ok(Buffered::Incomplete { missing });
         };
+
         let length = checked_length(*prefix, self.max_frame_bytes)
             .map_err(|error| ConnectionError::of_length(*prefix, error))?;
-        let wanted = length.saturating_add(LENGTH_BYTES);
-        if let Some(missing) = wanted
-            .checked_sub(self.buffer.len())
-            .filter(|left| *left > 0)
-        {
-            return Ok(Err(missing));
+        let missing = length
+            .saturating_add(LENGTH_BYTES)
+            .saturating_sub(self.buffer.len());
+        if missing > 0 {
+            return Ok(Buffered::Incomplete { missing });
         }
+
         self.buffer.advance(LENGTH_BYTES);
         let frame = self.buffer.split_to(length).freeze();
         self.begun = (!self.buffer.is_empty()).then(Instant::now);
-        Ok(Ok(frame))
+        Ok(Buffered::Frame(frame))
     }
 
     /// The rest of the stream.

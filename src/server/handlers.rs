@@ -4,30 +4,26 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tracing::warn;
-use truemirror_coordinator::Unavailable;
-use truemirror_coordinator::messages::{
-    generation_of, read_result, refused, unavailable, write_of, write_result,
-};
-use truemirror_domain::shard::{Refusal, TopicChange};
+use truemirror_coordinator::messages::{generation_of, read_result, write_of, write_result};
+use truemirror_domain::shard::TopicChange;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeClusterMirrorsRequest,
     DescribeClusterMirrorsResponse, DescribeReadinessRequest, DescribeReadinessResponse,
-    LastMirrorEpochPartition, LastMirrorEpochResult, ListClusterMirrorsRequest,
-    ListClusterMirrorsResponse, ListedMirror, MirrorResponse, PauseMirrorTopicsRequest,
-    PauseMirrorTopicsResponse, ReadMirrorStatesRequest, ReadMirrorStatesResponse,
-    ReadMirrorStatesTopicResult, RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse,
-    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsRequest,
-    StartMirrorTopicsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
-    WriteMirrorStatesRequest, WriteMirrorStatesResponse, WriteMirrorStatesTopicResult,
+    ListClusterMirrorsRequest, ListClusterMirrorsResponse, ListedMirror, MirrorResponse,
+    PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, ReadMirrorStatesRequest,
+    ReadMirrorStatesResponse, ReadMirrorStatesTopicResult, RecoverMirrorTopicsRequest,
+    RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse,
+    StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
+    StopMirrorTopicsResponse, WriteMirrorStatesRequest, WriteMirrorStatesResponse,
+    WriteMirrorStatesTopicResult,
 };
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
-use super::changes::topic_response;
-use super::describe::{of_mirror, write_fence};
+use super::call_error::{CallError, topic_response};
+use super::describe::desired_state_of_mirror;
 use super::mirror_service::MirrorService;
 use super::service::Service;
 
@@ -66,29 +62,27 @@ impl Service for MirrorService {
         request: StopMirrorTopicsRequest,
     ) -> StopMirrorTopicsResponse {
         // The error is retriable, so the command waits until the work has moved.
-        if let Some(reason) = self
-            .sources
-            .as_ref()
-            .filter(|_| !request.dry_run)
-            .and_then(|all| all.blocked_stop(&request.mirror_name))
+        if !request.dry_run
+            && let Some(sources) = &self.sources
+            && let Some(obstacle) = sources.blocked_stop(&request.mirror_name)
         {
-            return StopMirrorTopicsResponse::refused(
-                ErrorCode::COORDINATOR_NOT_AVAILABLE,
-                Some(reason.into()),
-            );
+            return CallError::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, obstacle).into_response();
         }
-        match self.forward(&request).await {
-            Some(response) => response,
-            None if request.switch == SwitchOptionsFields::default() => {
-                topic_response(self.stop(request).await)
-            }
-            None => match self.switch(request).await {
-                Ok(switch) => StopMirrorTopicsResponse {
-                    switch,
-                    ..StopMirrorTopicsResponse::default()
-                },
-                Err((code, message)) => StopMirrorTopicsResponse::refused(code, message),
+
+        if let Some(response) = self.forward(&request).await {
+            return response;
+        }
+
+        let is_switch = request.switch != SwitchOptionsFields::default();
+        if !is_switch {
+            return topic_response(self.stop(request).await);
+        }
+        match self.switch(request).await {
+            Ok(switch) => StopMirrorTopicsResponse {
+                switch,
+                ..StopMirrorTopicsResponse::default()
             },
+            Err(error) => error.into_response(),
         }
     }
 
@@ -96,23 +90,24 @@ impl Service for MirrorService {
         &self,
         request: PauseMirrorTopicsRequest,
     ) -> PauseMirrorTopicsResponse {
-        let paused = self.change_named(&request, &request.topics, TopicChange::Pause);
-        paused.await
+        self.change_named(&request, &request.topics, TopicChange::Pause)
+            .await
     }
 
     async fn resume_mirror_topics(
         &self,
         request: ResumeMirrorTopicsRequest,
     ) -> ResumeMirrorTopicsResponse {
-        let resumed = self.change_named(&request, &request.topics, TopicChange::Resume);
-        resumed.await
+        self.change_named(&request, &request.topics, TopicChange::Resume)
+            .await
     }
 
     async fn recover_mirror_topics(
         &self,
         request: RecoverMirrorTopicsRequest,
     ) -> RecoverMirrorTopicsResponse {
-        topic_response(self.recover(request).await)
+        let outcome = self.recover(request).await;
+        topic_response(outcome.map_err(|(code, message)| CallError { code, message }))
     }
 
     async fn delete_cluster_mirror(
@@ -122,41 +117,11 @@ impl Service for MirrorService {
         if let Some(response) = self.forward(&request).await {
             return response;
         }
-        let mirror = request.mirror_name;
-        let model = self.states.model();
-        let outcome = match model.mirror(&mirror) {
-            None if model.is_loaded() => Err(refused(&Refusal::UnknownMirror)),
-            None => Err(unavailable(Unavailable::Loading)),
-            Some(_) => {
-                let status = (self.status)();
-                let shown = status.mirrors.iter().find(|one| *one.name == *mirror);
-                let fence = write_fence(shown, &model.topics(&mirror));
-                // A source that is gone for good must not prevent the deletion.
-                let is_reachable = shown.is_some_and(|shown| shown.source.reachable);
-                if let Some(fence) = fence.as_ref().filter(|_| is_reachable) {
-                    let message = format!(
-                        "the source still has the write fence. For a failback, start the mirror \
-                         in the other direction first: it takes the fence over. Remove the fence \
-                         yourself only if no mirror will copy back: {fence}"
-                    );
-                    let code = ErrorCode::CLUSTER_MIRROR_NOT_EMPTY;
-                    return DeleteClusterMirrorResponse::refused(code, Some(message.into()));
-                }
-                let outcome = self
-                    .states
-                    .delete_mirror(Arc::clone(&mirror), request.dry_run)
-                    .await;
-                if let Some(fence) = fence.filter(|_| outcome == Ok(Ok(())) && !request.dry_run) {
-                    warn!(%mirror, fence, "mirror deleted: truemirror forgets its write fence, and no mirror takes it over. Remove it yourself");
-                }
-                match outcome {
-                    Ok(outcome) => outcome.map_err(|refusal| refused(&refusal)),
-                    Err(reason) => Err(unavailable(reason)),
-                }
-            }
-        };
-        let (error_code, error_message) = outcome.err().unwrap_or((ErrorCode::NONE, None));
-        DeleteClusterMirrorResponse::refused(error_code, error_message)
+
+        match self.delete(request.mirror_name, request.dry_run).await {
+            Ok(()) => DeleteClusterMirrorResponse::refused(ErrorCode::NONE, None),
+            Err(error) => error.into_response(),
+        }
     }
 
     async fn list_cluster_mirrors(
@@ -164,35 +129,38 @@ impl Service for MirrorService {
         request: ListClusterMirrorsRequest,
     ) -> ListClusterMirrorsResponse {
         let model = self.states.model();
-        let remembered = model.mirrors();
-        let mut names: BTreeSet<Arc<str>> = remembered.keys().cloned().collect();
+        let recorded_mirrors = model.mirrors();
+
+        let mut names: BTreeSet<Arc<str>> = recorded_mirrors.keys().cloned().collect();
         let configured = (self.mirrors)().into_iter().map(|mirror| mirror.name);
         // The configuration of a process can still have a mirror that was deleted.
         names.extend(configured.filter(|name| !model.is_deleted(name)));
+
         let mirrors = names.into_iter().map(|name| {
             let topics = model.topics(&name);
-            let active = topics
+            let mirroring_count = topics
                 .values()
                 .filter(|topic| topic.desired == DesiredState::Mirroring)
                 .count();
-            let shown = topics
+            let unstopped = topics
                 .iter()
                 .filter(|(_, topic)| topic.desired != DesiredState::Stopped)
                 .map(|(name, _)| Arc::clone(name));
+
             ListedMirror {
                 source_bootstrap: self
                     .configured(&name)
                     .map_or_else(|| "".into(), |mirror| mirror.source_bootstrap),
-                source_cluster_id: remembered
+                source_cluster_id: recorded_mirrors
                     .get(&name)
                     .map_or_else(|| "".into(), |mirror| Arc::clone(&mirror.source_cluster_id)),
-                topic_count: i32::try_from(active).unwrap_or(i32::MAX),
+                topic_count: i32::try_from(mirroring_count).unwrap_or(i32::MAX),
                 topic_names: if request.include_topic_names {
-                    shown.collect()
+                    unstopped.collect()
                 } else {
                     Vec::new()
                 },
-                desired_state: of_mirror(&topics),
+                desired_state: desired_state_of_mirror(&topics),
                 mirror_name: name,
             }
         });
@@ -206,69 +174,42 @@ impl Service for MirrorService {
         &self,
         request: DescribeClusterMirrorsRequest,
     ) -> DescribeClusterMirrorsResponse {
-        let model = self.states.model();
-        let mut lookups = Vec::new();
-        if let Some(cluster_id) = &request.cluster_id {
-            let mirrors = model.mirrors();
-            let from = mirrors
-                .iter()
-                .filter(|(_, mirror)| mirror.source_cluster_id == *cluster_id);
-            let topics: Vec<_> = from
-                .flat_map(|(mirror, _)| {
-                    let topics = model.topics(mirror).into_iter();
-                    topics.map(|(name, topic)| (Arc::clone(mirror), name, topic))
-                })
-                .collect();
-            for lookup in &request.last_mirror_epoch_lookups {
-                let partitions = lookup.partitions.iter().map(|index| {
-                    let found = topics
-                        .iter()
-                        .filter(|(_, _, topic)| topic.source_topic_id == lookup.topic_id)
-                        .filter_map(|(mirror, name, _)| {
-                            let key = MirrorPartition::new(mirror, name, *index);
-                            Some(model.last_mirror(&key)?.last_mirror_epoch.0)
-                        })
-                        .max();
-                    LastMirrorEpochPartition {
-                        partition_index: *index,
-                        last_mirror_epoch: found.unwrap_or(-1),
-                    }
-                });
-                lookups.push(LastMirrorEpochResult {
-                    topic_id: lookup.topic_id,
-                    partitions: partitions.collect(),
-                });
-            }
-        }
+        let lookup_results = self.look_up_last_mirror_epochs(&request);
         let mirrors = self.describe(&request);
-        let forecasts = match request.forecast {
-            true => {
-                let names = mirrors.iter().map(|mirror| &mirror.mirror_name);
-                self.forecasts.of(names).await
-            }
-            false => Vec::new(),
-        };
+
+        let mut forecasts = Vec::new();
+        if request.forecast {
+            let names = mirrors.iter().map(|mirror| &mirror.mirror_name);
+            forecasts = self.forecasts.of(names).await;
+        }
+
         let mut epoch_forecasts = Vec::new();
-        if let Some(sources) = self.sources.as_ref().filter(|_| request.epoch_forecast) {
+        if request.epoch_forecast
+            && let Some(sources) = &self.sources
+        {
             for mirror in &mirrors {
                 if let Some(forecast) = sources.epochs(&mirror.mirror_name) {
                     epoch_forecasts.push(forecast.await);
                 }
             }
         }
+
         // One preview at a time, because a preview reads both logs.
         let mut removals = Vec::new();
         for query in request.removal_queries {
-            if let Some(preview) = self.sources.as_ref().and_then(|all| all.removals(query)) {
+            if let Some(sources) = &self.sources
+                && let Some(preview) = sources.removals(query)
+            {
                 removals.push(preview.await);
             }
         }
+
         DescribeClusterMirrorsResponse {
             mirrors,
             forecasts,
             epoch_forecasts,
             removals,
-            lookup_results: lookups,
+            lookup_results,
             members: (self.members)(),
             answering: Some(Arc::clone(&self.sidecar)),
             group_id: self.group_id.clone(),
@@ -284,19 +225,27 @@ impl Service for MirrorService {
         let mut topics = Vec::new();
         for topic in request.topics {
             let name = topic.name;
-            let indexes = || topic.partitions.iter().map(|one| one.partition_index);
+            let indexes = || {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|partition| partition.partition_index)
+            };
             if !indexes().all(|index| is_valid(&mirror, &name, index)) {
                 return malformed();
             }
-            let keys = indexes().map(|index| MirrorPartition::new(&mirror, &name, index));
-            let keys = keys.collect();
+
+            let keys = indexes()
+                .map(|index| MirrorPartition::new(&mirror, &name, index))
+                .collect();
             let responses = self.states.read_here(keys).await;
-            let results = indexes().zip(responses);
-            let partitions = results
+            let partitions = indexes()
+                .zip(responses)
                 .map(|(index, response)| read_result(index, response))
                 .collect();
             topics.push(ReadMirrorStatesTopicResult { name, partitions });
         }
+
         ReadMirrorStatesResponse {
             topics,
             ..ReadMirrorStatesResponse::default()
@@ -313,15 +262,20 @@ impl Service for MirrorService {
         for topic in &request.topics {
             for partition in &topic.partitions {
                 let index = partition.partition_index;
-                let valid = is_valid(&mirror, &topic.name, index);
-                let Some(write) = write_of(partition).filter(|_| valid) else {
+                if !is_valid(&mirror, &topic.name, index) {
+                    return malformed();
+                }
+                let Some(write) = write_of(partition) else {
                     return malformed();
                 };
                 writes.push((MirrorPartition::new(&mirror, &topic.name, index), write));
             }
         }
+
         // All topics at once: each call waits for an append.
         let responses = self.states.write_here_as(generation, writes).await;
+
+        // The responses have the order of the writes.
         let mut responses = responses.into_iter();
         let topics = request.topics.into_iter().map(|topic| {
             let results = topic.partitions.iter().zip(responses.by_ref());
@@ -332,9 +286,9 @@ impl Service for MirrorService {
                 name: topic.name,
             }
         });
-        let topics = topics.collect();
         WriteMirrorStatesResponse {
-            topics,
+            topics: topics.collect(),
+
             ..WriteMirrorStatesResponse::default()
         }
     }

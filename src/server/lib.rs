@@ -5,12 +5,15 @@
 //! needs is offered. The client's next request closes the connection.
 
 mod access;
+mod call_error;
 mod changes;
 mod connection;
 mod connection_error;
+mod delete;
 mod describe;
 mod dispatch;
 mod forecast;
+mod forwarding;
 mod frames;
 mod handlers;
 mod login;
@@ -18,6 +21,7 @@ mod mirror_service;
 mod paired_start;
 mod recover;
 mod service;
+mod start;
 mod stop;
 mod switch;
 
@@ -120,13 +124,15 @@ pub async fn serve_port<S: Service>(
         Ok(addr) => info!(addr = %addr, "listener ready for peers and operators"),
         Err(error) => warn!(%error, "listener on an unknown address"),
     }
+
     let options = Arc::new(options);
     let security = Arc::new(security);
-    let mut reloading = None;
+    let mut reload_task = None;
     let mut next_reload = Instant::now() + USERS_RELOAD_INTERVAL;
     let error_log = Arc::new(ErrorLog::new(metrics.clone()));
-    let places = ConnectionLimit::new(options.connections);
+    let connection_limit = ConnectionLimit::new(options.connections);
     let mut connections = JoinSet::new();
+
     loop {
         let accepted = tokio::select! {
             biased;
@@ -136,15 +142,16 @@ pub async fn serve_port<S: Service>(
                 // A task of its own reads the file, so that new connections do not wait. Only one
                 // such task runs. Errors of the file are logged there.
                 if let Some(users) = security.users.clone()
-                    && reloading.as_ref().is_none_or(AbortHandle::is_finished)
+                    && reload_task.as_ref().is_none_or(AbortHandle::is_finished)
                 {
-                    reloading = Some(connections.spawn(async move { drop(users.current().await) }));
+                    reload_task = Some(connections.spawn(async move { drop(users.current().await) }));
                 }
                 next_reload = Instant::now() + USERS_RELOAD_INTERVAL;
                 continue;
             }
             accepted = listener.accept() => accepted,
         };
+
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -156,14 +163,16 @@ pub async fn serve_port<S: Service>(
                 }
             }
         };
-        let (permit, eviction) = match places.take_idle(peer.ip()) {
+
+        let (permit, eviction) = match connection_limit.take_idle(peer.ip()) {
             Ok(taken) => taken,
-            Err(none) => {
-                error_log.record(peer, &none.into());
+            Err(limit_reached) => {
+                error_log.record(peer, &limit_reached.into());
                 continue;
             }
         };
-        let open = Open::new(&metrics);
+
+        let counted = CountedConnection::new(&metrics);
         let connection = Connection {
             peer,
             permit,
@@ -178,17 +187,19 @@ pub async fn serve_port<S: Service>(
             error_log: Arc::clone(&error_log),
             stop: stop.clone(),
         };
+
         let security = Arc::clone(&security);
         let error_log = Arc::clone(&error_log);
         connections.spawn(async move {
             tokio::select! {
-                biased;
-                Ok(reached) = eviction => error_log.record(peer, &reached.into()),
-                () = accept_connection(connection, stream, &security) => {}
-            }
-            drop(open);
+                            biased;
+            Ok(limit_reached) = eviction => error_log.record(peer, &limit_reached.into()),
+                            () = accept_connection(connection, stream, &security) => {}
+                        }
+            drop(counted);
         });
     }
+
     drop(listener);
     let drained = timeout(DRAIN, async {
         while connections.join_next().await.is_some() {}
@@ -210,53 +221,61 @@ async fn accept_connection<S: Service>(
 ) {
     let peer = connection.peer;
     let metrics = connection.dispatch.metrics.clone();
-    let login = |secure| {
+    let login = |is_tls| {
         let users = Arc::clone(security.users.as_ref()?);
-        Some(Login::new(users, metrics.clone(), peer, secure))
+        Some(Login::new(users, metrics.clone(), peer, is_tls))
     };
+
     let Some(tls) = &security.tls else {
         connection.serve(stream, login(false)).await;
         return;
     };
+
     let after = connection.options.login_timeout;
     let accepted = tokio::select! {
         accepted = timeout(after, tls.accept(stream)) => accepted,
         () = connection.stop.cancelled() => return,
     };
-    let error = match accepted {
-        Ok(Ok(stream)) => {
-            let shown = TlsServer::shown(&stream);
-            let known = shown.as_ref().zip(security.users.as_ref());
-            let known =
-                known.and_then(|(shown, users)| Access::by_certificate(&shown.common_name, users));
-            match known {
-                Some(access) => {
-                    connection.dispatch.access = access;
-                    connection.serve(stream, None).await;
-                }
-                None => connection.serve(stream, login(true)).await,
-            }
-            return;
+
+    let stream = match accepted {
+        Ok(Ok(stream)) => stream,
+        Ok(Err(error)) => {
+            let error = ConnectionError::TlsHandshake(error);
+            return connection.error_log.record(peer, &error);
         }
-        Ok(Err(error)) => ConnectionError::TlsHandshake(error),
-        Err(_) => ConnectionError::SlowHandshake { after },
+        Err(_) => {
+            let error = ConnectionError::SlowHandshake { after };
+            return connection.error_log.record(peer, &error);
+        }
     };
-    connection.error_log.record(connection.peer, &error);
+
+    if let Some(certificate) = TlsServer::shown(&stream)
+        && let Some(users) = &security.users
+        && let Some(access) = Access::by_certificate(&certificate.common_name, users)
+    {
+        connection.dispatch.access = access;
+        connection.serve(stream, None).await;
+    } else {
+        connection.serve(stream, login(true)).await;
+    }
 }
 
 /// How often the users file is read: a removed user loses access this soon.
 const USERS_RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The pause after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// How long the requests in progress may take after the stop.
 const DRAIN: Duration = Duration::from_secs(2);
 
-/// A connection that counts as open until it is dropped.
+/// Counts a connection in the metric of open connections, until it is dropped.
 #[derive(Debug)]
-struct Open {
+struct CountedConnection {
     metrics: Metrics,
 }
 
-impl Open {
+impl CountedConnection {
     fn new(metrics: &Metrics) -> Self {
         metrics.listener_connections.inc();
         Self {
@@ -265,7 +284,7 @@ impl Open {
     }
 }
 
-impl Drop for Open {
+impl Drop for CountedConnection {
     fn drop(&mut self) {
         self.metrics.listener_connections.dec();
     }

@@ -24,7 +24,7 @@ use truemirror_wire::schema::Request;
 
 use super::access::Access;
 use super::connection_error::ConnectionError;
-use super::dispatch::{body, versions};
+use super::dispatch::{answer_api_versions, decode_body};
 
 /// Most requests of a login: versions, mechanism, a message or two, and room for a client that
 /// repeats a request.
@@ -34,7 +34,7 @@ const MOST_REQUESTS: u32 = 10;
 static HASHING: Semaphore = Semaphore::const_new(2);
 
 /// The action after a request.
-pub(super) enum Step {
+pub(super) enum LoginAction {
     /// Send this response, and wait for the next request.
     Respond(SegmentedFrame),
     /// Send this response: the peer is logged in.
@@ -43,11 +43,15 @@ pub(super) enum Step {
     Refuse(SegmentedFrame, ConnectionError),
 }
 
-/// How far a login is.
+/// What the login expects next.
 enum State {
+    /// The handshake, which chooses the mechanism.
     Mechanism,
+    /// The only message of PLAIN.
     Plain,
+    /// The first message of SCRAM.
     Scram,
+    /// The last message of SCRAM.
     Proof {
         server: Box<ScramServer>,
         user: String,
@@ -61,7 +65,7 @@ pub(super) struct Login {
     metrics: Metrics,
     peer: SocketAddr,
     /// True over TLS: only then may a peer send its password in clear text.
-    secure: bool,
+    is_tls: bool,
     state: State,
     requests: u32,
 }
@@ -71,20 +75,20 @@ impl Login {
         users: Arc<Watched<Users>>,
         metrics: Metrics,
         peer: SocketAddr,
-        secure: bool,
+        is_tls: bool,
     ) -> Self {
         Self {
             users,
             metrics,
             peer,
-            secure,
+            is_tls,
             state: State::Mechanism,
             requests: 0,
         }
     }
 
     fn mechanisms(&self) -> &'static [Mechanism] {
-        if self.secure {
+        if self.is_tls {
             &[Mechanism::ScramSha512, Mechanism::Plain]
         } else {
             &[Mechanism::ScramSha512]
@@ -92,24 +96,28 @@ impl Login {
     }
 
     /// Handles the request in `frame`. A call that is no part of a login gets no response.
-    pub(super) async fn step(&mut self, frame: Bytes) -> Result<Step, ConnectionError> {
+    pub(super) async fn step(&mut self, frame: Bytes) -> Result<LoginAction, ConnectionError> {
         self.requests = self.requests.saturating_add(1);
         if self.requests > MOST_REQUESTS {
             return Err(ConnectionError::Login("it takes too many requests"));
         }
-        let mut r = Reader::new(frame);
-        let header = RequestHeader::decode(&mut r).map_err(ConnectionError::Header)?;
+
+        let mut reader = Reader::new(frame);
+        let header = RequestHeader::decode(&mut reader).map_err(ConnectionError::Header)?;
         match header.api_key {
             ApiVersionsRequest::API_KEY => {
-                let frame = versions(&self.metrics, self.peer, true, &header, &mut r)?;
-                frame.map(Step::Respond).ok_or(ConnectionError::Unwritable)
+                let frame =
+                    answer_api_versions(&self.metrics, self.peer, true, &header, &mut reader)?;
+                frame
+                    .map(LoginAction::Respond)
+                    .ok_or(ConnectionError::Unwritable)
             }
             SaslHandshakeRequest::API_KEY => {
-                let request: SaslHandshakeRequest = body(&header, &mut r)?;
+                let request: SaslHandshakeRequest = decode_body(&header, &mut reader)?;
                 self.handshake(&header, &request)
             }
             SaslAuthenticateRequest::API_KEY => {
-                let request: SaslAuthenticateRequest = body(&header, &mut r)?;
+                let request: SaslAuthenticateRequest = decode_body(&header, &mut reader)?;
                 self.authenticate(&header, &request.auth_bytes.0).await
             }
             api_key => Err(ConnectionError::NotLoggedIn { api_key }),
@@ -120,29 +128,31 @@ impl Login {
         &mut self,
         header: &RequestHeader,
         request: &SaslHandshakeRequest,
-    ) -> Result<Step, ConnectionError> {
+    ) -> Result<LoginAction, ConnectionError> {
         let offered = self.mechanisms();
-        let wanted = offered
+        let requested = offered
             .iter()
             .find(|offered| offered.name() == &*request.mechanism);
-        self.state = match wanted {
+        self.state = match requested {
             Some(Mechanism::Plain) => State::Plain,
             Some(_) => State::Scram,
             None => State::Mechanism,
         };
-        let error_code = match wanted {
+
+        let error_code = match requested {
             // After a handshake of version 0, messages would come without Kafka's frames. No client
             // does that any more (KIP-152).
             Some(_) if header.version == 0 => ErrorCode::UNSUPPORTED_VERSION,
             Some(_) => ErrorCode::NONE,
             None => ErrorCode::UNSUPPORTED_SASL_MECHANISM,
         };
+
         let response = SaslHandshakeResponse {
             error_code,
             mechanisms: offered.iter().map(|known| known.name().into()).collect(),
         };
         encode_response::<SaslHandshakeRequest>(&response, header.version, header.correlation_id)
-            .map(Step::Respond)
+            .map(LoginAction::Respond)
             .map_err(|_| ConnectionError::Unwritable)
     }
 
@@ -150,7 +160,7 @@ impl Login {
         &mut self,
         header: &RequestHeader,
         message: &[u8],
-    ) -> Result<Step, ConnectionError> {
+    ) -> Result<LoginAction, ConnectionError> {
         match std::mem::replace(&mut self.state, State::Mechanism) {
             State::Mechanism => Err(ConnectionError::Login("it begins without a mechanism")),
             State::Plain => self.plain(header, message).await,
@@ -166,20 +176,26 @@ impl Login {
         }
     }
 
-    async fn plain(&self, header: &RequestHeader, message: &[u8]) -> Result<Step, ConnectionError> {
+    async fn plain(
+        &self,
+        header: &RequestHeader,
+        message: &[u8],
+    ) -> Result<LoginAction, ConnectionError> {
         let Ok(login) = plain::decode(message) else {
             return refuse(header);
         };
-        let (credential, known) = self.credential(&login.username).await;
+
+        let (credential, is_known) = self.credential(&login.username).await;
         let Ok(_permit) = HASHING.acquire().await else {
             return refuse(header);
         };
+
         let name = login.username.clone();
-        let matches =
+        let is_right =
             tokio::task::spawn_blocking(move || credential.verify_password(&login.password))
                 .await
                 .unwrap_or(false);
-        if matches && known {
+        if is_right && is_known {
             self.accept(header, &name, Vec::new())
         } else {
             refuse(header)
@@ -190,21 +206,23 @@ impl Login {
         &mut self,
         header: &RequestHeader,
         message: &[u8],
-    ) -> Result<Step, ConnectionError> {
+    ) -> Result<LoginAction, ConnectionError> {
         let Ok((mut server, user)) = ScramServer::start(ScramHash::Sha512, message) else {
             return refuse(header);
         };
+
         let (credential, is_known) = self.credential(&user).await;
         let nonce = BASE64_STANDARD_NO_PAD.encode(rand::random::<[u8; 24]>());
         let Ok(challenge) = server.challenge(&credential, &nonce) else {
             return refuse(header);
         };
+
         self.state = State::Proof {
             server: Box::new(server),
             user,
             is_known,
         };
-        challenge_response(header, challenge).map(Step::Respond)
+        challenge_response(header, challenge).map(LoginAction::Respond)
     }
 
     /// The credential to check a password against, and whether the user exists. No password fits
@@ -228,9 +246,12 @@ impl Login {
         header: &RequestHeader,
         name: &str,
         last: Vec<u8>,
-    ) -> Result<Step, ConnectionError> {
+    ) -> Result<LoginAction, ConnectionError> {
         match Access::of(name, &self.users) {
-            Some(access) => Ok(Step::Accept(challenge_response(header, last)?, access)),
+            Some(access) => Ok(LoginAction::Accept(
+                challenge_response(header, last)?,
+                access,
+            )),
             None => refuse(header),
         }
     }
@@ -248,14 +269,14 @@ fn challenge_response(
 }
 
 /// Refuses a login. The message is the same for every cause.
-fn refuse(header: &RequestHeader) -> Result<Step, ConnectionError> {
+fn refuse(header: &RequestHeader) -> Result<LoginAction, ConnectionError> {
     let response = SaslAuthenticateResponse {
         error_code: ErrorCode::SASL_AUTHENTICATION_FAILED,
         error_message: Some("the login failed".into()),
         ..SaslAuthenticateResponse::default()
     };
     let error = ConnectionError::Login("the user name or the password is wrong");
-    Ok(Step::Refuse(encode(header, &response)?, error))
+    Ok(LoginAction::Refuse(encode(header, &response)?, error))
 }
 
 fn encode(

@@ -146,7 +146,10 @@ impl MirrorService {
     /// `None` if the file of this process does not have the mirror.
     pub(super) fn selector(&self, mirror: &str) -> Option<TopicSelector> {
         let configured = self.configured(mirror)?;
-        let running = self.sources.as_ref().and_then(|all| all.selector(mirror));
+        let running = self
+            .sources
+            .as_ref()
+            .and_then(|sources| sources.selector(mirror));
         Some(running.unwrap_or_else(|| TopicSelector::new(mirror, &configured.filter)))
     }
 

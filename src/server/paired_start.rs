@@ -3,16 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use truemirror_coordinator::messages::{refused, unavailable};
 use truemirror_coordinator::{Pairing, StartedBy, TurnError};
 use truemirror_domain::failback::planner::Act;
 use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::MirrorTopicResult;
 
-use super::changes::Failure;
+use super::call_error::{CallError, topic_result};
 use super::mirror_service::MirrorService;
-
-/// A topic, and whether it is started.
-type Outcome = (Arc<str>, Result<(), Failure>);
 
 impl MirrorService {
     /// The topics that the mirror selects but has not recorded, because its pair has them or an
@@ -36,80 +33,91 @@ impl MirrorService {
         topics: Vec<Arc<str>>,
         seen_offset: Option<i64>,
         dry_run: bool,
-    ) -> Result<Vec<Outcome>, Failure> {
-        let states = &self.states;
+    ) -> Result<Vec<MirrorTopicResult>, CallError> {
+        // A topic whose turn this mirror has starts like a topic of any mirror.
         let mirror = &pairing.names.mirror;
-        let own = states.start_within_turn(mirror, topics.clone(), seen_offset, dry_run);
-        let own = own.await.map_err(unavailable)?;
-        let mut outcomes = Vec::new();
-        let mut others = Vec::new();
-        for (topic, own) in topics.into_iter().zip(own) {
-            match own {
-                Ok(true) => outcomes.push((topic, Ok(()))),
-                Ok(false) => others.push(topic),
-                Err(refusal) => outcomes.push((topic, Err(refused(&refusal)))),
+        let responses = self
+            .states
+            .start_within_turn(mirror, topics.clone(), seen_offset, dry_run)
+            .await?;
+
+        let mut results = Vec::new();
+        let mut without_turn = Vec::new();
+        for (topic, has_turn) in topics.into_iter().zip(responses) {
+            match has_turn {
+                Ok(true) => results.push(topic_result(topic, Ok(()))),
+                Ok(false) => without_turn.push(topic),
+                Err(refusal) => results.push(topic_result(topic, Err(refusal.into()))),
             }
         }
-        if others.is_empty() {
-            return Ok(outcomes);
+        if without_turn.is_empty() {
+            return Ok(results);
         }
-        let started = match self.take_by_hand(pairing, others.clone(), dry_run).await {
+
+        let taken = self
+            .take_by_hand(pairing, without_turn.clone(), dry_run)
+            .await;
+        let started = match taken {
             Ok(started) => Ok(BTreeSet::from_iter(started)),
-            Err(TurnError::Unavailable(reason)) => return Err(unavailable(reason)),
-            Err(unread @ TurnError::Unread) => Err(format!(
-                "{unread}. Repeat the command then, or remove pair from the file first"
+            Err(TurnError::Unavailable(cause)) => return Err(cause.into()),
+            Err(unread @ TurnError::Unread) => Err(CallError::new(
+                ErrorCode::INVALID_REQUEST,
+                format!("{unread}. Repeat the command then, or remove pair from the file first"),
             )),
         };
-        for topic in others {
+
+        for topic in without_turn {
             let outcome = match &started {
                 Ok(started) if started.contains(&topic) => Ok(()),
-                Ok(_) => Err((
+                Ok(_) => Err(CallError::new(
                     ErrorCode::TOPIC_ALREADY_IN_CLUSTER_MIRROR,
                     pairing.names.refusal(),
                 )),
-                Err(message) => Err((ErrorCode::INVALID_REQUEST, message.clone())),
+                Err(error) => Err(error.clone()),
             };
-            let outcome = outcome.map_err(|(code, message)| (code, Some(Arc::from(message))));
-            outcomes.push((topic, outcome));
+            results.push(topic_result(topic, outcome));
         }
-        Ok(outcomes)
+        Ok(results)
     }
 
-    /// The topics that are started, or would be.
+    /// Takes the turn of each topic that the pair does not copy, on an operator's command. Returns
+    /// the topics that are started, or would be.
     async fn take_by_hand(
         &self,
         pairing: &Pairing,
         topics: Vec<Arc<str>>,
         dry_run: bool,
     ) -> Result<Vec<Arc<str>>, TurnError> {
+        let mirror = &pairing.names.mirror;
         let free = pairing.free_topics(topics).await.ok_or(TurnError::Unread)?;
         if dry_run || free.is_empty() {
             return Ok(free);
         }
-        // A typing error must not leave a record. The mirror begins with such a topic as soon as
-        // the source has it.
-        let found = pairing.at_source(free.clone()).await;
-        let found = found.ok_or(TurnError::Unread)?;
-        let (known, mut accepted): (Vec<_>, Vec<_>) = free.into_iter().partition(|topic| {
-            found.contains(topic)
-                || self
-                    .states
-                    .model()
-                    .topic(&pairing.names.mirror, topic)
-                    .is_some()
-        });
+
+        // A typing error must not leave a record. So a topic that nobody knows is accepted without
+        // one: the mirror begins with it as soon as the source has it.
+        let at_source = pairing
+            .at_source(free.clone())
+            .await
+            .ok_or(TurnError::Unread)?;
+        let model = self.states.model();
+        let (known, mut accepted): (Vec<_>, Vec<_>) = free
+            .into_iter()
+            .partition(|topic| at_source.contains(topic) || model.topic(mirror, topic).is_some());
         self.states
             .take_turns(pairing, known.clone(), StartedBy::Operator)
             .await?;
-        // The mirror may have taken its turn by itself meanwhile.
-        let own = self
+
+        // The mirror may have taken its turn by itself meanwhile, so a dry run asks who has it.
+        let responses = self
             .states
-            .start_within_turn(&pairing.names.mirror, known.clone(), None, true);
-        let own = known.into_iter().zip(own.await?);
-        accepted.extend(
-            own.filter(|(_, own)| *own == Ok(true))
-                .map(|(topic, _)| topic),
-        );
+            .start_within_turn(mirror, known.clone(), None, true)
+            .await?;
+        for (topic, has_turn) in known.into_iter().zip(responses) {
+            if has_turn == Ok(true) {
+                accepted.push(topic);
+            }
+        }
         Ok(accepted)
     }
 }

@@ -31,7 +31,10 @@ macro_rules! services {
 
             /// A later call, which other implementations need not know.
             #[doc(hidden)]
-            fn describe_readiness(&self, _: DescribeReadinessRequest) -> impl Future<Output = DescribeReadinessResponse> + Send {
+            fn describe_readiness(
+                &self,
+                _: DescribeReadinessRequest,
+            ) -> impl Future<Output = DescribeReadinessResponse> + Send {
                 async { DescribeReadinessResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None) }
             }
         }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use futures::FutureExt;
 use tokio::time::timeout;
 use tracing::warn;
-use truemirror_coordinator::messages::{refused, unavailable};
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::source_liveness::LISTING_WAIT;
 use truemirror_domain::shard::{Command, StopOptions};
@@ -20,71 +19,73 @@ use truemirror_wire::mirror_rpc::{
     MirrorTopicResult, RAISES_EPOCHS, StopMirrorTopicsRequest, is_for_all,
 };
 
-use super::changes::{Failure, matcher, seen_offset, topic_result};
+use super::call_error::{CallError, topic_result};
+use super::changes::parse_patterns;
+use super::forwarding::seen_offset;
 use super::mirror_service::MirrorService;
 
-type Outcomes = BTreeMap<Arc<str>, Result<(), Failure>>;
+/// Whether the stop of each topic is accepted.
+type Outcomes = BTreeMap<Arc<str>, Result<(), CallError>>;
 
-fn unlisted() -> Failure {
+fn destination_unlisted() -> CallError {
     let message = "the destination does not list its topics, so the stop may have left some of \
                    them out; repeat the command";
-    (ErrorCode::BROKER_NOT_AVAILABLE, Some(message.into()))
+    CallError::new(ErrorCode::BROKER_NOT_AVAILABLE, message)
 }
 
 impl MirrorService {
+    /// Stops the recorded topics first, so that a silent source delays only the other topics.
     pub(super) async fn stop(
         &self,
         request: StopMirrorTopicsRequest,
-    ) -> Result<Vec<MirrorTopicResult>, Failure> {
+    ) -> Result<Vec<MirrorTopicResult>, CallError> {
         let mirror = &request.mirror_name;
         let model = self.states.model();
-        let patterns = matcher(&request.patterns)?;
-        self.known(mirror)?;
-        if let Some(reason) = self.states.late_appender().filter(|_| !request.dry_run) {
+        let patterns = parse_patterns(&request.patterns)?;
+        self.check_mirror_exists(mirror)?;
+        if !request.dry_run
+            && let Some(reason) = self.states.late_appender()
+        {
             warn!(%mirror, reason, "the stop goes on; start no producer yet");
         }
-        let named = request.topics.iter().map(|topic| &topic.topic_name);
-        let named: BTreeSet<Arc<str>> = named.cloned().collect();
+
+        let named: BTreeSet<Arc<str>> = request
+            .topics
+            .iter()
+            .map(|topic| Arc::clone(&topic.topic_name))
+            .collect();
         let is_meant = |name: &Arc<str>| named.contains(name) || patterns.matches(name);
-        let mut before = model.topics(mirror);
+
         // A first claim is no copy yet. The stop withdraws it, and adds the topic if the source has
         // it.
-        before.retain(|_, topic| topic.claim != Some(Claim::First));
-        let recorded: BTreeSet<_> = before
+        let mut records = model.topics(mirror);
+        records.retain(|_, topic| topic.claim != Some(Claim::First));
+        let recorded: BTreeSet<_> = records
             .keys()
             .filter(|name| is_meant(name))
             .cloned()
             .collect();
-        // A second stop changes nothing, so it cannot add the raise.
-        before.retain(|_, topic| {
-            topic.desired == DesiredState::Stopped && topic.leader_epochs.raise == Raise::Off
-        });
 
-        let listing = self.sources.as_ref().and_then(|all| all.list(mirror));
+        // A second stop changes nothing, so it cannot add the raise of the leader epochs.
+        let is_stopped_without_raise = |name: &Arc<str>| {
+            records.get(name).is_some_and(|topic| {
+                topic.desired == DesiredState::Stopped && topic.leader_epochs.raise == Raise::Off
+            })
+        };
+
+        let listing = self
+            .sources
+            .as_ref()
+            .and_then(|sources| sources.list(mirror));
         let mut listing = listing.unwrap_or_else(|| async { Listing::Gone }.boxed());
-        let early = timeout(LISTING_WAIT, &mut listing).await.ok();
-        if let (Some(Listing::Topics(_)), Some(sources)) = (&early, &self.sources)
+        let early_listing = timeout(LISTING_WAIT, &mut listing).await.ok();
+        if let (Some(Listing::Topics(_)), Some(sources)) = (&early_listing, &self.sources)
             && !request.dry_run
         {
             sources.copy_configs(mirror, recorded.clone()).await;
         }
-        let first = early.as_ref().unwrap_or(&Listing::Unknown);
-        let additions = recorded.iter().map(|topic| {
-            let state = |index| {
-                let value = model.partition(&MirrorPartition::new(mirror, topic, index));
-                value.map_or(PartitionState::Unknown, |value| value.state)
-            };
-            let addition = first.addition(topic, state);
-            let is_left_out = addition.is_some() && matches!(first, Listing::Topics(_)) && model.topic(mirror, topic).is_some_and(|known| known.desired != DesiredState::Stopped && !known.is_copied());
-            if is_left_out && !request.dry_run {
-                warn!(
-                    %mirror, %topic, missing_offsets = %"unknown",
-                    "stopping a topic that is paused or being recreated; the copy lacks the new partitions of the source"
-                );
-            }
-            (Arc::clone(topic), addition)
-        });
-        let additions = additions.collect();
+        let listed_so_far = early_listing.as_ref().unwrap_or(&Listing::Unknown);
+        let additions = self.additions_of(&request, &recorded, listed_so_far);
 
         let pairing = self.states.pairing(mirror);
         // A command that finds no topic fails, so it must not move the new topics.
@@ -95,32 +96,41 @@ impl MirrorService {
         let now_ms = command.as_ref().map_or(0, |command| command.now_ms);
         let mut outcomes = self.stop_topics(&request, additions, command).await?;
 
-        let mut new: BTreeMap<_, _> = named.iter().map(|name| (Arc::clone(name), None)).collect();
-        let begun = self.begun(mirror).into_iter().filter(is_meant);
-        new.extend(begun.map(|name| (name, Some(Addition::Topic))));
-        let listing = match early {
+        let mut unrecorded: BTreeMap<_, _> =
+            named.iter().map(|name| (Arc::clone(name), None)).collect();
+        let begun = self
+            .begun_without_record(mirror)
+            .into_iter()
+            .filter(is_meant);
+        unrecorded.extend(begun.map(|name| (name, Some(Addition::Topic))));
+        let listing = match early_listing {
             Some(listing) => listing,
             None => listing.await,
         };
         match listing {
             Listing::Topics(topics) => {
                 let meant = topics.into_keys().filter(is_meant);
-                new.extend(meant.map(|name| (name, Some(Addition::Topic))));
+                unrecorded.extend(meant.map(|name| (name, Some(Addition::Topic))));
             }
             Listing::Unknown if !request.dry_run && !request.patterns.is_empty() => warn!(
-                %mirror, missing_offsets = %"unknown",
-                "the source did not list its topics, so the stop leaves out topics that are newer than the last listing"
+                %mirror,
+                missing_offsets = %"unknown",
+                "the source did not list its topics, so the stop leaves out topics that are newer \
+                 than the last listing"
             ),
             Listing::Unknown | Listing::Gone => {}
         }
 
-        new.retain(|name, _| !recorded.contains(name));
+        unrecorded.retain(|name, _| !recorded.contains(name));
 
         // In a pair the clients also move with the topics that only the other mirror has copied,
         // and with the topics that no mirror has copied.
         let mut command = None;
         if let Some(pairing) = &pairing {
-            let destination = pairing.list_destination().await.ok_or_else(unlisted)?;
+            let destination = pairing
+                .list_destination()
+                .await
+                .ok_or_else(destination_unlisted)?;
             let promoting = command.insert(Command {
                 now_ms,
                 is_for_all: is_for_all(&request.patterns) && recorded.is_empty(),
@@ -130,21 +140,22 @@ impl MirrorService {
                 let is_promoted =
                     recorded.contains(name) && !facts.destination.has_unrecorded_topic();
                 if facts.is_selected && is_meant(name) && !is_promoted {
-                    new.entry(Arc::clone(name)).or_default();
+                    unrecorded.entry(Arc::clone(name)).or_default();
                 }
             }
         }
 
-        if !new.is_empty() {
-            let new = new.into_iter().collect();
-            outcomes.extend(self.stop_topics(&request, new, command).await?);
+        if !unrecorded.is_empty() {
+            let unrecorded = unrecorded.into_iter().collect();
+            outcomes.extend(self.stop_topics(&request, unrecorded, command).await?);
         }
         if pairing.is_some() && !request.dry_run {
             self.lift_left_fences(mirror, &outcomes).await?;
         }
 
         let results = outcomes.into_iter().map(|(name, outcome)| {
-            let raises = request.raise_epochs && outcome.is_ok() && !before.contains_key(&name);
+            let raises =
+                request.raise_epochs && outcome.is_ok() && !is_stopped_without_raise(&name);
             let mut result = topic_result(name, outcome);
             if raises {
                 result.error_message = Some(RAISES_EPOCHS.into());
@@ -154,7 +165,44 @@ impl MirrorService {
         Ok(results.collect())
     }
 
-    async fn lift_left_fences(&self, mirror: &str, outcomes: &Outcomes) -> Result<(), Failure> {
+    /// What the stop must still copy for each of these topics, because the source has added it
+    /// since the last refresh.
+    fn additions_of(
+        &self,
+        request: &StopMirrorTopicsRequest,
+        topics: &BTreeSet<Arc<str>>,
+        listing: &Listing,
+    ) -> Vec<(Arc<str>, Option<Addition>)> {
+        let mirror = &request.mirror_name;
+        let model = self.states.model();
+        let has_source_listed = matches!(listing, Listing::Topics(_));
+
+        let mut additions = Vec::new();
+        for topic in topics {
+            let state_of = |index| {
+                let value = model.partition(&MirrorPartition::new(mirror, topic, index));
+                value.map_or(PartitionState::Unknown, |value| value.state)
+            };
+            let addition = listing.addition(topic, state_of);
+
+            let stands_still = model.topic(mirror, topic).is_some_and(|record| {
+                record.desired != DesiredState::Stopped && !record.is_copied()
+            });
+            if addition.is_some() && has_source_listed && stands_still && !request.dry_run {
+                warn!(
+                    %mirror,
+                    %topic,
+                    missing_offsets = %"unknown",
+                    "stopping a topic that is paused or being recreated; the copy lacks the new \
+                     partitions of the source"
+                );
+            }
+            additions.push((Arc::clone(topic), addition));
+        }
+        additions
+    }
+
+    async fn lift_left_fences(&self, mirror: &str, outcomes: &Outcomes) -> Result<(), CallError> {
         let Some(sources) = &self.sources else {
             return Ok(());
         };
@@ -162,20 +210,25 @@ impl MirrorService {
         let topics = accepted.map(|(name, _)| Arc::clone(name)).collect();
 
         let lifted = sources.lift_left_fences(mirror, topics).await;
-        lifted.map_err(|message| (ErrorCode::BROKER_NOT_AVAILABLE, Some(message.into())))
+        lifted.map_err(|error| CallError::new(ErrorCode::BROKER_NOT_AVAILABLE, error))
     }
 
     /// The topics whose partitions have states, unless the mirror refuses them. An existing
     /// destination topic gets its record only after both logs were found equal.
-    fn begun(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
+    fn begun_without_record(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
         let model = self.states.model();
         let partitions = model.partitions_of(mirror).into_keys();
         let mut topics: BTreeSet<_> = partitions.map(|key| key.partition.topic).collect();
+
         let status = (self.status)();
-        let shown = status.mirrors.iter().filter(|one| *one.name == **mirror);
-        for error in shown.flat_map(|one| &one.topic_errors) {
+        let shown = status
+            .mirrors
+            .iter()
+            .filter(|shown| *shown.name == **mirror);
+        for error in shown.flat_map(|shown| &shown.topic_errors) {
             topics.remove(&error.topic);
         }
+
         topics.retain(|topic| {
             model.topic(mirror, topic).is_none()
                 && model.rival(mirror, topic).is_none()
@@ -189,7 +242,7 @@ impl MirrorService {
         request: &StopMirrorTopicsRequest,
         topics: Vec<(Arc<str>, Option<Addition>)>,
         command: Option<Command>,
-    ) -> Result<Outcomes, Failure> {
+    ) -> Result<Outcomes, CallError> {
         let names: Vec<Arc<str>> = topics.iter().map(|(name, _)| Arc::clone(name)).collect();
         let options = StopOptions {
             seen_offset: seen_offset(request),
@@ -197,10 +250,16 @@ impl MirrorService {
             raise_epochs: request.raise_epochs,
             is_for_all: is_for_all(&request.patterns),
         };
+
         let mirror = Arc::clone(&request.mirror_name);
-        let responses = self.states.stop_topics(mirror, topics, options, command);
-        let responses = responses.await.map_err(unavailable)?.into_iter();
-        let outcomes = responses.map(|response| response.map_err(|refusal| refused(&refusal)));
+        let responses = self
+            .states
+            .stop_topics(mirror, topics, options, command)
+            .await?;
+
+        let outcomes = responses
+            .into_iter()
+            .map(|response| response.map_err(CallError::from));
         Ok(names.into_iter().zip(outcomes).collect())
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use truemirror_coordinator::messages::{refused, unavailable};
 use truemirror_coordinator::{Pairing, TurnError};
 use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::Reason;
@@ -16,45 +15,49 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{StopMirrorTopicsRequest, is_for_all};
 use truemirror_wire::switch_record::SwitchResult;
 
-use super::changes::{Failure, matcher};
+use super::call_error::CallError;
+use super::changes::parse_patterns;
 use super::mirror_service::MirrorService;
 
 /// How long a switch tries to read the state topic of the source, and the pause between two tries.
-const READ_PATIENCE: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const READ_PAUSE: Duration = Duration::from_millis(200);
 
 impl MirrorService {
     pub(super) async fn switch(
         &self,
         request: StopMirrorTopicsRequest,
-    ) -> Result<SwitchResult, Failure> {
+    ) -> Result<SwitchResult, CallError> {
         let mirror = request.mirror_name;
         let dry_run = request.dry_run;
         let mut options = request.switch.into_options();
         options.names.sort();
         options.names.dedup();
         let names = options.names.clone();
-        let patterns = matcher(&options.patterns)?;
-        self.known(&mirror)?;
+        let patterns = parse_patterns(&options.patterns)?;
+
+        self.check_mirror_exists(&mirror)?;
         if options.timeout.is_zero() || !request.topics.is_empty() || !request.patterns.is_empty() {
             let message = "a switch needs a time limit, and has its topics in its own field";
-            return Err((ErrorCode::INVALID_REQUEST, Some(message.into())));
+            return Err(CallError::new(ErrorCode::INVALID_REQUEST, message));
         }
+
         // Only a process that has the mirror in its configuration can run the switch.
         let sources = self.configured(&mirror).and(self.sources.as_ref());
-        let sources = sources.ok_or_else(|| refused(&Refusal::UnknownMirror))?;
+        let sources = sources.ok_or(Refusal::UnknownMirror)?;
         let is_meant =
             move |name: &Arc<str>| names.binary_search(name).is_ok() || patterns.matches(name);
 
         let pairing = self.states.pairing(&mirror);
-        let mut here = Vec::new();
+        let mut already_switched = Vec::new();
         if let Some(pairing) = &pairing {
-            here = Box::pin(check_turn(pairing, &is_meant)).await?;
+            already_switched = Box::pin(check_turn(pairing, &is_meant)).await?;
         }
+
         // The mirror has never had such a topic: the pair copies it to our source.
         let model = self.states.model();
         let is_unrecorded = |name: &Arc<str>| model.topic(&mirror, name).is_none();
-        let unrecorded: Vec<_> = here
+        let unrecorded: Vec<_> = already_switched
             .iter()
             .filter(|name| is_unrecorded(name))
             .cloned()
@@ -63,9 +66,11 @@ impl MirrorService {
             .names
             .retain(|name| unrecorded.binary_search(name).is_err());
 
-        let begun = (self.states).begin_switch(&mirror, options.clone(), is_meant, dry_run);
-        let selected = begun.await.map_err(unavailable)?;
-        let selected = selected.map_err(|reason| refused(&Refusal::Elsewhere(reason.into())))?;
+        let selected = self
+            .states
+            .begin_switch(&mirror, options.clone(), is_meant, dry_run)
+            .await?
+            .map_err(|reason| Refusal::Elsewhere(reason.into()))?;
         let result = SwitchResult {
             id: selected.id,
             was_running: selected.was_running,
@@ -77,20 +82,21 @@ impl MirrorService {
         if let Some(pairing) = &pairing
             && !dry_run
             && !result.was_running
-            && !here.is_empty()
+            && !already_switched.is_empty()
         {
             // A switch that begins records the command for new topics when it stops its topics.
             let is_for_all = result.topics.is_empty() && is_for_all(&options.patterns);
-            self.record_switch(pairing, here, is_for_all).await?;
+            self.record_switch(pairing, already_switched, is_for_all)
+                .await?;
         }
 
         if !dry_run || result.was_running || result.topics.is_empty() {
             return Ok(result);
         }
-        let checked = sources.check_switch(&mirror, options, result);
-        Ok(checked
-            .ok_or_else(|| refused(&Refusal::UnknownMirror))?
-            .await)
+        let checking = sources
+            .check_switch(&mirror, options, result)
+            .ok_or(Refusal::UnknownMirror)?;
+        Ok(checking.await)
     }
 
     /// Records the command for the topics that clients use at the destination already.
@@ -99,7 +105,7 @@ impl MirrorService {
         pairing: &Pairing,
         topics: Vec<Arc<str>>,
         is_for_all: bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CallError> {
         let destination = pairing.list_destination().await;
         let command = Command {
             is_for_all,
@@ -114,31 +120,33 @@ impl MirrorService {
 
         let mirror = Arc::clone(&pairing.names.mirror);
         let topics = topics.into_iter().map(|name| (name, None)).collect();
-        let recording = self
-            .states
-            .stop_topics(mirror, topics, options, Some(command));
-        // Only a topic that the destination has lost is refused. It has no clients.
-        recording.await.map(drop).map_err(unavailable)
+
+        // The responses need no look: only a topic that the destination has lost is refused, and it
+        // has no clients.
+        self.states
+            .stop_topics(mirror, topics, options, Some(command))
+            .await?;
+        Ok(())
     }
 }
 
 /// Reads the commands of the other site, which may have taken over since the last view. That view
 /// counts only if the source stays silent: a repeated command must learn that its switch is done.
-async fn read_pair(pairing: &Pairing) -> Result<(), Failure> {
+async fn read_pair(pairing: &Pairing) -> Result<(), CallError> {
     let reading = async {
         while !pairing.read_to_end().await {
             sleep(READ_PAUSE).await;
         }
     };
-    if timeout(READ_PATIENCE, reading).await.is_ok() {
+    if timeout(READ_TIMEOUT, reading).await.is_ok() {
         return Ok(());
     }
 
     let state_topic = vec![Arc::clone(&pairing.names.state_topic)];
     match pairing.at_source(state_topic).await {
-        Some(listed) if !listed.is_empty() => Err((
+        Some(listed) if !listed.is_empty() => Err(CallError::new(
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-            Some(TurnError::Unread.to_string().into()),
+            TurnError::Unread,
         )),
         Some(_) | None => Ok(()),
     }
@@ -151,7 +159,7 @@ async fn read_pair(pairing: &Pairing) -> Result<(), Failure> {
 async fn check_turn(
     pairing: &Pairing,
     is_meant: &(impl Fn(&Arc<str>) -> bool + Sync),
-) -> Result<Vec<Arc<str>>, Failure> {
+) -> Result<Vec<Arc<str>>, CallError> {
     let not_copied = || {
         let mut topics = pairing.plan().topics;
         topics.retain(|name, topic| is_meant(name) && topic.phase != Phase::Copying);
@@ -162,37 +170,35 @@ async fn check_turn(
     }
 
     read_pair(pairing).await?;
-    let mut here = Vec::new();
-    let mut due = Vec::new();
+    let mut already_switched = Vec::new();
+    let mut awaiting_turn = Vec::new();
     for (name, topic) in not_copied() {
         match topic.next_direction() {
             Direction::Conflict => {
                 let reason = pairing.names.reason(Reason::Conflict, &name);
-                return Err((
-                    ErrorCode::INVALID_REQUEST,
-                    Some(format!("topic {name}: {reason}").into()),
-                ));
+                let message = format!("topic {name}: {reason}");
+                return Err(CallError::new(ErrorCode::INVALID_REQUEST, message));
             }
-            Direction::Destination => here.push(name),
-            Direction::Source if pairing.selects(&name) => due.push(name),
+            Direction::Destination => already_switched.push(name),
+            Direction::Source if pairing.selects(&name) => awaiting_turn.push(name),
             Direction::Source | Direction::Open => {}
         }
     }
 
-    if !due.is_empty()
-        && let Some(existing) = pairing.at_source(due.clone()).await
+    if !awaiting_turn.is_empty()
+        && let Some(existing) = pairing.at_source(awaiting_turn.clone()).await
     {
-        due.retain(|name| existing.contains(name));
+        awaiting_turn.retain(|name| existing.contains(name));
     }
-    let Some(topic) = due.first() else {
-        return Ok(here);
+    let Some(topic) = awaiting_turn.first() else {
+        return Ok(already_switched);
     };
     let message = format!(
         "clients use topic {topic} at the source, and the mirror does not copy it yet; truemirror \
          describe says why"
     );
-    Err((
+    Err(CallError::new(
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-        Some(message.into()),
+        message,
     ))
 }

@@ -1,0 +1,53 @@
+//! Handles the deletion of a mirror. Must not decide whether its topics allow it: `domain::shard`
+//! does.
+
+use std::sync::Arc;
+
+use tracing::warn;
+use truemirror_coordinator::Unavailable;
+use truemirror_domain::shard::Refusal;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::call_error::CallError;
+use super::describe::describe_write_fence;
+use super::mirror_service::MirrorService;
+
+impl MirrorService {
+    pub(super) async fn delete(&self, mirror: Arc<str>, dry_run: bool) -> Result<(), CallError> {
+        let model = self.states.model();
+        match model.mirror(&mirror) {
+            Some(_) => {}
+            None if model.is_loaded() => return Err(Refusal::UnknownMirror.into()),
+            None => return Err(Unavailable::Loading.into()),
+        }
+
+        let status = (self.status)();
+        let shown = status.mirrors.iter().find(|shown| *shown.name == *mirror);
+        let fence = describe_write_fence(shown, &model.topics(&mirror));
+
+        // The deletion forgets the write fence, so no mirror would remove it later. But a source
+        // that is gone for good must not prevent the deletion.
+        let is_source_reachable = shown.is_some_and(|shown| shown.source.reachable);
+        if is_source_reachable && let Some(fence) = &fence {
+            let message = format!(
+                "the source still has the write fence. For a failback, start the mirror in the \
+                 other direction first: it takes the fence over. Remove the fence yourself only \
+                 if no mirror will copy back: {fence}"
+            );
+            return Err(CallError::new(ErrorCode::CLUSTER_MIRROR_NOT_EMPTY, message));
+        }
+
+        self.states
+            .delete_mirror(Arc::clone(&mirror), dry_run)
+            .await??;
+        if !dry_run && let Some(fence) = fence {
+            warn!(
+                %mirror,
+                fence,
+                "mirror deleted: truemirror forgets its write fence, and no mirror takes it over. \
+                 Remove it yourself"
+            );
+        }
+        Ok(())
+    }
+}

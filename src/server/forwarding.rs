@@ -1,0 +1,88 @@
+//! Forwards the request of an operator to the process that coordinates its mirror.
+
+use std::sync::Arc;
+
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{
+    DeleteClusterMirrorRequest, MirrorResponse, PauseMirrorTopicsRequest,
+    ResumeMirrorTopicsRequest, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
+};
+use truemirror_wire::schema::Request;
+
+use super::call_error::CallError;
+use super::mirror_service::MirrorService;
+
+/// The validation offset of a request that another sidecar has forwarded without a check of its
+/// own.
+const FORWARDED: i64 = i64::MAX;
+
+/// The offset at which the sender has checked the request. An operator names none, and means the
+/// topic as it is now.
+pub(super) fn seen_offset(request: &impl ForMirror) -> Option<i64> {
+    Some(request.validation_offset()).filter(|seen| (0..FORWARDED).contains(seen))
+}
+
+/// A request that a mirror's coordinator decides.
+pub(super) trait ForMirror: Request + Clone {
+    fn mirror(&self) -> &Arc<str>;
+    fn validation_offset(&self) -> i64;
+    fn dry_run(&self) -> bool;
+    fn validated_at(&self, offset: i64) -> Self;
+}
+
+macro_rules! for_mirror {
+    ($($request:ident)+) => {$(
+        impl ForMirror for $request {
+            fn mirror(&self) -> &Arc<str> {
+                &self.mirror_name
+            }
+
+            fn validation_offset(&self) -> i64 {
+                self.state_validation_offset
+            }
+
+            fn dry_run(&self) -> bool {
+                self.dry_run
+            }
+
+            fn validated_at(&self, offset: i64) -> Self {
+                Self {
+                    state_validation_offset: offset,
+                    ..self.clone()
+                }
+            }
+        }
+    )+};
+}
+
+for_mirror! {
+    StartMirrorTopicsRequest
+    StopMirrorTopicsRequest
+    PauseMirrorTopicsRequest
+    ResumeMirrorTopicsRequest
+    DeleteClusterMirrorRequest
+}
+
+impl MirrorService {
+    /// Forwards the request if another sidecar coordinates the mirror, and returns its response. A
+    /// request with an offset is not forwarded: either it was forwarded before, or its sender has
+    /// checked it against the state up to this offset.
+    pub(super) async fn forward<R: ForMirror>(&self, request: &R) -> Option<R::Response>
+    where
+        R::Response: MirrorResponse,
+    {
+        if request.validation_offset() >= 0 {
+            return None;
+        }
+
+        if let Some(sources) = &self.sources
+            && let Some(obstacle) = sources.blocked_command(request.mirror())
+        {
+            return Some(CallError::new(ErrorCode::NETWORK_EXCEPTION, obstacle).into_response());
+        }
+
+        let forwarded = request.validated_at(FORWARDED);
+        let response = self.states.forward(request.mirror(), &forwarded).await?;
+        Some(response.unwrap_or_else(|cause| CallError::from(cause).into_response()))
+    }
+}

@@ -1,0 +1,214 @@
+//! Handles a start: finds the topics that the request means, and passes them to the coordinator.
+//! `paired_start` has the part that is special to a pair.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use truemirror_domain::failover::additions::Listing;
+use truemirror_domain::shard::{Refusal, TopicChange};
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::topics::selection::TopicSelection;
+use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::mirror_rpc::{MirrorTopicResult, StartMirrorTopicsRequest};
+
+use super::call_error::{CallError, topic_result};
+use super::changes::parse_patterns;
+use super::forwarding::seen_offset;
+use super::mirror_service::MirrorService;
+
+impl MirrorService {
+    pub(super) async fn start(
+        &self,
+        request: StartMirrorTopicsRequest,
+    ) -> Result<Vec<MirrorTopicResult>, CallError> {
+        let mirror = Arc::clone(&request.mirror_name);
+        self.check_mirror_exists(&mirror)?;
+        if !request.exclude_patterns.is_empty() {
+            return Err(CallError::new(
+                ErrorCode::INVALID_REQUEST,
+                "topics are excluded in the configuration file: mirror.topics.exclude",
+            ));
+        }
+        let patterns = parse_patterns(&request.include_patterns)?;
+
+        // A pattern can match the recorded topics, and those that wait for a start without a record.
+        let model = self.states.model();
+        let mut topics: BTreeSet<Arc<str>> = model.topics(&mirror).into_keys().collect();
+        topics.extend(self.left_to_clients(&mirror));
+        let pairing = self
+            .configured(&mirror)
+            .and_then(|_| self.states.pairing(&mirror));
+        if let Some(pairing) = &pairing {
+            topics.extend(self.left_to_pair(pairing));
+        }
+        topics.retain(|name| patterns.matches(name));
+        topics.extend(
+            request
+                .topics
+                .iter()
+                .map(|topic| Arc::clone(&topic.topic_name)),
+        );
+
+        let recorded_mirror = model.mirror(&mirror);
+        if topics.is_empty() && recorded_mirror.is_none_or(|mirror| mirror.deleting) {
+            return Err(Refusal::NotBegun.into());
+        }
+
+        // The mirror may have left a topic to its clients a moment ago. A start that passes it over
+        // would leave it stopped unnoticed.
+        let selected = topics.clone();
+        let is_missed = move |name: &str| !selected.contains(name) && patterns.matches(name);
+
+        let mut results = Vec::new();
+        let mut startable = Vec::new();
+        for topic in topics {
+            match self.may_start(&mirror, &topic) {
+                Ok(()) => startable.push(topic),
+                refused => results.push(topic_result(topic, refused)),
+            }
+        }
+
+        if let Some(pairing) = &pairing {
+            let started = self
+                .start_paired(pairing, startable, seen_offset(&request), request.dry_run)
+                .await?;
+            results.extend(started);
+        } else if !startable.is_empty() {
+            results.extend(self.start_unpaired(&request, startable, is_missed).await?);
+        }
+
+        results.sort_by(|left, right| left.name.cmp(&right.name));
+        Ok(results)
+    }
+
+    /// Starts topics of a mirror that has no pair.
+    async fn start_unpaired(
+        &self,
+        request: &StartMirrorTopicsRequest,
+        topics: Vec<Arc<str>>,
+        is_missed: impl Fn(&str) -> bool + Send + 'static,
+    ) -> Result<Vec<MirrorTopicResult>, CallError> {
+        let mirror = &request.mirror_name;
+
+        let mut left_topics = topics.clone();
+        left_topics.retain(|topic| self.is_given_up(mirror, topic));
+        left_topics.extend(self.held_back_topics(mirror, &topics).await?);
+
+        let mut results = self
+            .change(request, topics, is_missed, TopicChange::Start)
+            .await?;
+        for result in &mut results {
+            // The mirror begins with the topic as soon as the source has it.
+            if result.error_code == ErrorCode::TOPIC_NOT_IN_CLUSTER_MIRROR {
+                *result = topic_result(Arc::clone(&result.name), Ok(()));
+            }
+        }
+        if request.dry_run {
+            return Ok(results);
+        }
+
+        // A stop of this mirror or of another one has left these topics to the clients. The start
+        // gives them to this mirror.
+        for topic in left_topics {
+            let is_started = results
+                .iter()
+                .any(|result| result.name == topic && result.error_code.is_none());
+            if is_started {
+                self.states.begin_topic(Arc::clone(mirror), topic).await?;
+            }
+        }
+        Ok(results)
+    }
+
+    /// Stopped topics that the mirror selects, but leaves to their clients until a `start`. The
+    /// mirror has no record of them.
+    fn left_to_clients(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
+        let model = self.states.model();
+        let status = (self.status)();
+        let refused_topics = status
+            .mirrors
+            .iter()
+            .filter(|shown| *shown.name == **mirror)
+            .flat_map(|shown| &shown.topic_errors)
+            .map(|error| Arc::clone(&error.topic));
+
+        let mut topics = model.left_topics(mirror);
+        topics.extend(refused_topics.filter(|topic| self.is_given_up(mirror, topic)));
+
+        let Some(selector) = self.selector(mirror) else {
+            return Vec::new();
+        };
+        topics.retain(|topic| selector.selects_name(topic));
+        topics
+    }
+
+    /// The new topics among `topics` that the mirror does not begin with, because all of its topics
+    /// are stopped.
+    async fn held_back_topics(
+        &self,
+        mirror: &Arc<str>,
+        topics: &[Arc<str>],
+    ) -> Result<Vec<Arc<str>>, CallError> {
+        let model = self.states.model();
+        let filter = self
+            .configured(mirror)
+            .map(|configured| configured.filter)
+            .unwrap_or_default();
+        let together = |topic: &str, other: &str| filter.selects_together(topic, other);
+        let mut new = topics.to_vec();
+        new.retain(|topic| {
+            model.holds_back(mirror, topic, together) && !self.is_given_up(mirror, topic)
+        });
+
+        // A typing error must not leave a record.
+        if let Some(first) = new.first()
+            && let Some(sources) = &self.sources
+            && let Some(listing) = sources.list(mirror)
+        {
+            let Listing::Topics(listed) = listing.await else {
+                let message = format!(
+                    "topic {first} is new to mirror {mirror}, and the source does not list its \
+                     topics now; nothing was started; repeat the command when the source answers"
+                );
+                return Err(CallError::new(ErrorCode::BROKER_NOT_AVAILABLE, message));
+            };
+            new.retain(|topic| listed.contains_key(topic));
+        }
+        Ok(new)
+    }
+
+    /// Checks that the mirror selects the topic, and that no other mirror has it.
+    fn may_start(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Result<(), CallError> {
+        let selection = self
+            .selector(mirror)
+            .map(|selector| selector.selection_of_name(topic));
+        let obstacle = match selection {
+            Some(TopicSelection::NotConfigured) => Some(format!(
+                "topic {topic} is outside mirror.topics of mirror {mirror} in the configuration \
+                 file; add it there first"
+            )),
+            Some(TopicSelection::NeverMirrored) => Some(format!(
+                "topic {topic} is an internal topic, a rescue topic or the topic of a drill, \
+                 which no mirror.topics can select; leave it out"
+            )),
+            Some(TopicSelection::CopyOfDestination) => Some(format!(
+                "topic {topic} would be a copy of a copy: the source of mirror {mirror} has it \
+                 from the destination; use the original there"
+            )),
+            // A process without the mirror in its file cannot know, and the mirror never begins
+            // with a topic that it does not select.
+            Some(TopicSelection::Selected | TopicSelection::OriginUnknown) | None => None,
+        };
+        if let Some(message) = obstacle {
+            return Err(CallError::new(ErrorCode::INVALID_REQUEST, message));
+        }
+
+        let model = self.states.model();
+        let mut others = model.mirrors().into_keys().filter(|other| other != mirror);
+        let other = others.find(|other| {
+            let recorded = model.topic(other, topic);
+            recorded.is_some_and(|topic| topic.desired != DesiredState::Stopped)
+        });
+        other.map_or(Ok(()), |other| Err(Refusal::OtherMirror(other).into()))
+    }
+}
