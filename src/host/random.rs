@@ -29,7 +29,8 @@ fn with_generator<T>(draw: impl FnOnce(&mut dyn RngCore) -> T) -> T {
 
 #[cfg(any(test, feature = "testing"))]
 thread_local! {
-    static SEEDED: std::cell::Cell<Option<rand::rngs::StdRng>> = const { std::cell::Cell::new(None) };
+    static SEEDED: std::cell::Cell<Option<rand::rngs::StdRng>> =
+        const { std::cell::Cell::new(None) };
 }
 
 /// Fixes all numbers of this thread.

@@ -45,176 +45,395 @@ const OF_PARTITIONS: &[partition::Row] = &[
     (
         "truemirror_partition_state",
         "State of the partition as a number of KIP-1279: 0 LOG_TRUNCATION, 2 MIRRORING, 7 FAILED.",
-        |of| Some(&of.state),
+        |metrics| Some(&metrics.state),
     ),
     (
         "truemirror_lag_records",
         "Offsets that the copy is behind: from the destination's high watermark to the source's \
          last stable offset.",
-        |of| Some(&of.lag_records),
+        |metrics| Some(&metrics.lag_records),
     ),
     (
         "truemirror_undecided_records",
         "Offsets that open transactions of the source hold back.",
-        |of| Some(&of.undecided_records),
+        |metrics| Some(&metrics.undecided_records),
     ),
     (
         "truemirror_lag_seconds",
         "Seconds the copy is behind; 0 while source and copy are equal.",
-        |of| Some(&of.lag_seconds),
+        |metrics| Some(&metrics.lag_seconds),
     ),
     (
         "truemirror_records_mirrored_total",
         "Records appended to the destination and acknowledged.",
-        |of| Some(&of.records_mirrored),
+        |metrics| Some(&metrics.records_mirrored),
     ),
     (
         "truemirror_bytes_mirrored_total",
         "Compressed bytes of record batches appended to the destination and acknowledged.",
-        |of| Some(&of.bytes_mirrored),
+        |metrics| Some(&metrics.bytes_mirrored),
     ),
     (
         "truemirror_batches_mirrored_total",
         "Record batches appended to the destination and acknowledged.",
-        |of| Some(&of.batches_mirrored),
+        |metrics| Some(&metrics.batches_mirrored),
     ),
     (
         "truemirror_corrupt_batches_total",
         "Damaged batches from the source. truemirror did not append them.",
-        |of| Some(&of.corrupt_batches),
+        |metrics| Some(&metrics.corrupt_batches),
     ),
     (
         "truemirror_offsets_filled_total",
         "Offsets filled because consumers of the source see no record there.",
-        |of| Some(&of.offsets_filled),
+        |metrics| Some(&metrics.offsets_filled),
     ),
     (
         "truemirror_gap_offsets_total",
         "Offsets that the source removed before the copy.",
-        |of| Some(&of.gap_offsets),
+        |metrics| Some(&metrics.gap_offsets),
     ),
     (
         "truemirror_verified_offset",
         "The newest records below this offset are equal on both clusters; absent before the first \
          comparison.",
-        |of| Some(&of.if_verified()?.verified_offset),
+        |metrics| Some(&metrics.if_verified()?.verified_offset),
     ),
     (
         "truemirror_verified_timestamp_seconds",
         "Time of the last comparison with an equal result, in seconds since 1970.",
-        |of| Some(&of.if_verified()?.verified_timestamp_seconds),
+        |metrics| Some(&metrics.if_verified()?.verified_timestamp_seconds),
     ),
 ];
 
 table::table! {
-    build_info: IntGaugeVec = "truemirror_build_info",
-        "Always 1; the label is the program's version.", &["version"];
-    partitions: IntGaugeVec = "truemirror_partitions",
-        "Number of partitions in each state.", &["mirror", "state"];
-    pub source_last_contact_seconds: GaugeVec = "truemirror_source_last_contact_seconds",
-        "Seconds since the source cluster last answered.", &["mirror"];
-    pub stop_estimate_seconds: GaugeVec = "truemirror_stop_estimate_seconds",
-        "Estimated seconds from a stop of all topics until the copies are writable, if the source is silent.", &["mirror"];
-    pub source_records_after_stop: IntGaugeVec = "truemirror_source_records_after_stop",
-        "Records that producers wrote to the source of a stopped topic; absent without such records.", &["mirror", "topic", "producer"];
-    pub destination_last_contact_seconds: Gauge = "truemirror_destination_last_contact_seconds",
-        "Seconds since the destination cluster last answered.", &[];
-    pub fetch_requests: IntCounterVec = "truemirror_fetch_requests_total",
-        "Fetch requests that the source answered.", &["mirror"];
-    pub fetch_errors: IntCounterVec = "truemirror_fetch_errors_total",
-        "Failed Fetch requests and partitions, by Kafka error name, timeout or connection.", &["mirror", "cause"];
-    pub open_transaction_seconds: GaugeVec = "truemirror_open_transaction_seconds",
-        "Seconds for which an open transaction of the source has blocked the partition; absent without such a transaction.", &PARTITION;
-    pub uncertain: IntGaugeVec = "truemirror_uncertain",
-        "1 if the copy of a compacted topic may have missed deletions, because it lagged for longer than delete.retention.ms.", &PARTITION;
-    pub append_requests: IntCounter = "truemirror_append_requests_total",
-        "Produce requests that the destination answered.", &[];
-    pub append_errors: IntCounterVec = "truemirror_append_errors_total",
-        "Refused or lost appends, by Kafka error name, timeout or connection.", &["mirror", "code"];
-    pub resumes: IntCounterVec = "truemirror_resumes_total",
-        "Times that a partition read its position from the destination again, by cause.", &["mirror", "cause"];
-    pub duplicate_answers: IntCounter = "truemirror_duplicate_answers_total",
-        "Appends that the destination recognized as duplicates.", &[];
-    pub failures: IntCounterVec = "truemirror_failures_total",
-        "Times that a partition became FAILED, by reason.", &["mirror", "reason"];
-    pub turns: IntCounterVec = "truemirror_takeover_turns_total",
-        "Takeovers in which truemirror led partitions as a broker to leave out offsets, by outcome: done or failed.", &["mirror", "outcome"];
-    pub offsets_skipped: IntCounterVec = "truemirror_offsets_skipped_total",
-        "Offsets without records that truemirror left out of the copy as the leader, so that they need no filler.", &["mirror"];
-    pub cleaner_stuck: IntGaugeVec = "truemirror_cleaner_stuck_partitions",
-        "Partitions whose fillers the log cleaner of a destination broker has not removed for 10 minutes.", &["mirror"];
-    pub state_records_skipped: IntCounterVec = "truemirror_state_records_skipped_total",
-        "Ignored records of the state topic that this version cannot read, by cause.", &["cause"];
-    pub groups: IntGaugeVec = "truemirror_groups",
-        "Consumer groups of the source with committed offsets in mirrored partitions.", &["mirror"];
-    pub group_repeats: IntGaugeVec = "truemirror_group_repeated_records",
-        "Records that consumer groups would have read again after a failover just before the last sync of their offsets.", &["mirror"];
-    pub group_offsets_committed: IntCounterVec = "truemirror_group_offsets_committed_total",
-        "Offsets of consumer groups committed at the destination.", &["mirror"];
-    pub group_offsets_skipped: IntCounterVec = "truemirror_group_offsets_skipped_total",
-        "Groups and offsets that a round left alone: groups with members at the destination (active), groups with an open \
-         transactional commit at the source (unstable), offsets that are higher at the destination (ahead).", &["mirror", "reason"];
-    pub acls_copied: IntCounterVec = "truemirror_acls_copied_total",
-        "ACLs copied to the destination.", &["mirror"];
-    pub acls_removed: IntCounterVec = "truemirror_acls_removed_total",
-        "Copied ACLs removed from the destination.", &["mirror"];
-    pub config_keys_refused: IntGaugeVec = "truemirror_config_keys_refused",
-        "Topic configs that the destination refuses; the log and truemirror describe name them. Only the process that coordinates \
-         the mirror reports it.", &["mirror"];
-    pub quotas_copied: IntCounterVec = "truemirror_quotas_copied_total",
-        "Client quotas set at the destination.", &["mirror"];
-    pub sync_failures: IntCounterVec = "truemirror_sync_failures_total",
-        "Incomplete rounds of a sync job (configs, groups, acls, quotas, read_only). The next round retries.", &["mirror", "task"];
-    pub sync_round_seconds: GaugeVec = "truemirror_sync_round_seconds",
-        "Duration of the last round of a sync job, in seconds.", &["mirror", "task"];
-    pub sync_last_success_timestamp_seconds: GaugeVec = "truemirror_sync_last_success_timestamp_seconds",
-        "Time of the last complete round of a sync job, in seconds since 1970. Only the process that coordinates the mirror \
-         reports it.", &["mirror", "task"];
-    pub group_members: IntGauge = "truemirror_group_members",
-        "truemirror processes in the consumer group, with this process; 0 before it has joined.", &[];
-    pub group_generation: IntGauge = "truemirror_group_generation",
-        "Generation of the consumer group; it grows with each rebalance.", &[];
-    pub group_contact_seconds: Gauge = "truemirror_group_contact_seconds",
-        "Seconds since the last successful contact with the consumer group, or since the start of the process.", &[];
-    pub config_differs: IntGauge = "truemirror_config_differs",
-        "Members of the group with other [[mirror]] tables than this process.", &[];
-    pub config_last_reload_successful: IntGauge = "truemirror_config_last_reload_successful",
-        "1 if the last reload of the configuration succeeded, else 0.", &[];
-    pub config_last_reload_success_timestamp_seconds: Gauge = "truemirror_config_last_reload_success_timestamp_seconds",
-        "Time of the last successful reload of the configuration, or of the start, in seconds since 1970.", &[];
-    pub certificate_expiry_timestamp_seconds: IntGaugeVec = "truemirror_certificate_expiry_timestamp_seconds",
-        "Expiry of a certificate of this process, in seconds since 1970.", &["use"];
-    pub unowned_partitions: IntGauge = "truemirror_unowned_partitions",
-        "Partitions without an owner, also while they move between processes. Only the leader of the group reports it, the others \
-         report 0.", &[];
-    pub brokers_without_sidecar: IntGauge = "truemirror_brokers_without_sidecar",
-        "Destination brokers without a truemirror process on their host (destination.broker_id); 0 if no process has a broker_id.", &[];
-    state_partitions: IntGaugeVec = "truemirror_state_partitions",
-        "Partitions of the state topic by state: loaded or still loading.", &["state"];
+    build_info: IntGaugeVec {
+        name: "truemirror_build_info",
+        help: "Always 1; the label is the program's version.",
+        labels: &["version"],
+    }
+
+    partitions: IntGaugeVec {
+        name: "truemirror_partitions",
+        help: "Number of partitions in each state.",
+        labels: &["mirror", "state"],
+    }
+
+    pub source_last_contact_seconds: GaugeVec {
+        name: "truemirror_source_last_contact_seconds",
+        help: "Seconds since the source cluster last answered.",
+        labels: &["mirror"],
+    }
+
+    pub stop_estimate_seconds: GaugeVec {
+        name: "truemirror_stop_estimate_seconds",
+        help: "Estimated seconds from a stop of all topics until the copies are writable, if the \
+               source is silent.",
+        labels: &["mirror"],
+    }
+
+    pub source_records_after_stop: IntGaugeVec {
+        name: "truemirror_source_records_after_stop",
+        help: "Records that producers wrote to the source of a stopped topic; absent without such \
+               records.",
+        labels: &["mirror", "topic", "producer"],
+    }
+
+    pub destination_last_contact_seconds: Gauge {
+        name: "truemirror_destination_last_contact_seconds",
+        help: "Seconds since the destination cluster last answered.",
+        labels: &[],
+    }
+
+    pub fetch_requests: IntCounterVec {
+        name: "truemirror_fetch_requests_total",
+        help: "Fetch requests that the source answered.",
+        labels: &["mirror"],
+    }
+
+    pub fetch_errors: IntCounterVec {
+        name: "truemirror_fetch_errors_total",
+        help: "Failed Fetch requests and partitions, by Kafka error name, timeout or connection.",
+        labels: &["mirror", "cause"],
+    }
+
+    pub open_transaction_seconds: GaugeVec {
+        name: "truemirror_open_transaction_seconds",
+        help: "Seconds for which an open transaction of the source has blocked the partition; \
+               absent without such a transaction.",
+        labels: &PARTITION,
+    }
+
+    pub uncertain: IntGaugeVec {
+        name: "truemirror_uncertain",
+        help: "1 if the copy of a compacted topic may have missed deletions, because it lagged \
+               for longer than delete.retention.ms.",
+        labels: &PARTITION,
+    }
+
+    pub append_requests: IntCounter {
+        name: "truemirror_append_requests_total",
+        help: "Produce requests that the destination answered.",
+        labels: &[],
+    }
+
+    pub append_errors: IntCounterVec {
+        name: "truemirror_append_errors_total",
+        help: "Refused or lost appends, by Kafka error name, timeout or connection.",
+        labels: &["mirror", "code"],
+    }
+
+    pub resumes: IntCounterVec {
+        name: "truemirror_resumes_total",
+        help: "Times that a partition read its position from the destination again, by cause.",
+        labels: &["mirror", "cause"],
+    }
+
+    pub duplicate_answers: IntCounter {
+        name: "truemirror_duplicate_answers_total",
+        help: "Appends that the destination recognized as duplicates.",
+        labels: &[],
+    }
+
+    pub failures: IntCounterVec {
+        name: "truemirror_failures_total",
+        help: "Times that a partition became FAILED, by reason.",
+        labels: &["mirror", "reason"],
+    }
+
+    pub turns: IntCounterVec {
+        name: "truemirror_takeover_turns_total",
+        help: "Takeovers in which truemirror led partitions as a broker to leave out offsets, by \
+               outcome: done or failed.",
+        labels: &["mirror", "outcome"],
+    }
+
+    pub offsets_skipped: IntCounterVec {
+        name: "truemirror_offsets_skipped_total",
+        help: "Offsets without records that truemirror left out of the copy as the leader, so \
+               that they need no filler.",
+        labels: &["mirror"],
+    }
+
+    pub cleaner_stuck: IntGaugeVec {
+        name: "truemirror_cleaner_stuck_partitions",
+        help: "Partitions whose fillers the log cleaner of a destination broker has not removed \
+               for 10 minutes.",
+        labels: &["mirror"],
+    }
+
+    pub state_records_skipped: IntCounterVec {
+        name: "truemirror_state_records_skipped_total",
+        help: "Ignored records of the state topic that this version cannot read, by cause.",
+        labels: &["cause"],
+    }
+
+    pub groups: IntGaugeVec {
+        name: "truemirror_groups",
+        help: "Consumer groups of the source with committed offsets in mirrored partitions.",
+        labels: &["mirror"],
+    }
+
+    pub group_repeats: IntGaugeVec {
+        name: "truemirror_group_repeated_records",
+        help: "Records that consumer groups would have read again after a failover just before \
+               the last sync of their offsets.",
+        labels: &["mirror"],
+    }
+
+    pub group_offsets_committed: IntCounterVec {
+        name: "truemirror_group_offsets_committed_total",
+        help: "Offsets of consumer groups committed at the destination.",
+        labels: &["mirror"],
+    }
+
+    pub group_offsets_skipped: IntCounterVec {
+        name: "truemirror_group_offsets_skipped_total",
+        help: "Groups and offsets that a round left alone: groups with members at the destination \
+               (active), groups with an open transactional commit at the source (unstable), \
+               offsets that are higher at the destination (ahead).",
+        labels: &["mirror", "reason"],
+    }
+
+    pub acls_copied: IntCounterVec {
+        name: "truemirror_acls_copied_total",
+        help: "ACLs copied to the destination.",
+        labels: &["mirror"],
+    }
+
+    pub acls_removed: IntCounterVec {
+        name: "truemirror_acls_removed_total",
+        help: "Copied ACLs removed from the destination.",
+        labels: &["mirror"],
+    }
+
+    pub config_keys_refused: IntGaugeVec {
+        name: "truemirror_config_keys_refused",
+        help: "Topic configs that the destination refuses; the log and truemirror describe name \
+               them. Only the process that coordinates the mirror reports it.",
+        labels: &["mirror"],
+    }
+
+    pub quotas_copied: IntCounterVec {
+        name: "truemirror_quotas_copied_total",
+        help: "Client quotas set at the destination.",
+        labels: &["mirror"],
+    }
+
+    pub sync_failures: IntCounterVec {
+        name: "truemirror_sync_failures_total",
+        help: "Incomplete rounds of a sync job (configs, groups, acls, quotas, read_only). The \
+               next round retries.",
+        labels: &["mirror", "task"],
+    }
+
+    pub sync_round_seconds: GaugeVec {
+        name: "truemirror_sync_round_seconds",
+        help: "Duration of the last round of a sync job, in seconds.",
+        labels: &["mirror", "task"],
+    }
+
+    pub sync_last_success_timestamp_seconds: GaugeVec {
+        name: "truemirror_sync_last_success_timestamp_seconds",
+        help: "Time of the last complete round of a sync job, in seconds since 1970. Only the \
+               process that coordinates the mirror reports it.",
+        labels: &["mirror", "task"],
+    }
+
+    pub group_members: IntGauge {
+        name: "truemirror_group_members",
+        help: "truemirror processes in the consumer group, with this process; 0 before it has \
+               joined.",
+        labels: &[],
+    }
+
+    pub group_generation: IntGauge {
+        name: "truemirror_group_generation",
+        help: "Generation of the consumer group; it grows with each rebalance.",
+        labels: &[],
+    }
+
+    pub group_contact_seconds: Gauge {
+        name: "truemirror_group_contact_seconds",
+        help: "Seconds since the last successful contact with the consumer group, or since the \
+               start of the process.",
+        labels: &[],
+    }
+
+    pub config_differs: IntGauge {
+        name: "truemirror_config_differs",
+        help: "Members of the group with other [[mirror]] tables than this process.",
+        labels: &[],
+    }
+
+    pub config_last_reload_successful: IntGauge {
+        name: "truemirror_config_last_reload_successful",
+        help: "1 if the last reload of the configuration succeeded, else 0.",
+        labels: &[],
+    }
+
+    pub config_last_reload_success_timestamp_seconds: Gauge {
+        name: "truemirror_config_last_reload_success_timestamp_seconds",
+        help: "Time of the last successful reload of the configuration, or of the start, in \
+               seconds since 1970.",
+        labels: &[],
+    }
+
+    pub certificate_expiry_timestamp_seconds: IntGaugeVec {
+        name: "truemirror_certificate_expiry_timestamp_seconds",
+        help: "Expiry of a certificate of this process, in seconds since 1970.",
+        labels: &["use"],
+    }
+
+    pub unowned_partitions: IntGauge {
+        name: "truemirror_unowned_partitions",
+        help: "Partitions without an owner, also while they move between processes. Only the \
+               leader of the group reports it, the others report 0.",
+        labels: &[],
+    }
+
+    pub brokers_without_sidecar: IntGauge {
+        name: "truemirror_brokers_without_sidecar",
+        help: "Destination brokers without a truemirror process on their host \
+               (destination.broker_id); 0 if no process has a broker_id.",
+        labels: &[],
+    }
+
+    state_partitions: IntGaugeVec {
+        name: "truemirror_state_partitions",
+        help: "Partitions of the state topic by state: loaded or still loading.",
+        labels: &["state"],
+    }
+
     #[doc(hidden)]
-    pub state_topic_unwritable: IntGauge = "truemirror_state_topic_unwritable",
-        "1 if the state topic takes no writes, so that a stop or a switch would fail.", &[];
+    pub state_topic_unwritable: IntGauge {
+        name: "truemirror_state_topic_unwritable",
+        help: "1 if the state topic takes no writes, so that a stop or a switch would fail.",
+        labels: &[],
+    }
+
     #[doc(hidden)]
-    pub findings: IntGaugeVec = "truemirror_readiness_findings",
-        "Obstacles to a switch and tasks of operators, as truemirror status shows them.", &["mirror", "source", "destination", "severity", "code"];
-    pub state_keys: IntGauge = "truemirror_state_keys",
-        "Keys with a value in the state topic: partitions, topics, mirrors, coordinators.", &[];
-    state_writes: IntCounterVec = "truemirror_state_writes_total",
-        "Writes of partition states by outcome: written, refused, or unavailable (truemirror retries).", &["outcome"];
-    pub throttle_seconds: CounterVec = "truemirror_throttle_seconds_total",
-        "Throttle time that brokers imposed on this process, in seconds.", &["mirror", "side"];
-    pub reconnects: IntCounterVec = "truemirror_reconnects_total",
-        "Connections made after the first.", &["mirror", "side"];
-    pub memory_held_bytes: IntGauge = "truemirror_memory_held_bytes",
-        "Bytes of records in memory between fetch and acknowledged append.", &[];
-    pub memory_limit_bytes: IntGauge = "truemirror_memory_limit_bytes",
-        "Limit of truemirror_memory_held_bytes (limits.memory).", &[];
-    pub listener_connections: IntGauge = "truemirror_listener_connections",
-        "Open connections to the listener.", &[];
-    pub listener_requests: IntCounterVec = "truemirror_listener_requests_total",
-        "Answered requests to the listener, by Kafka error name; NONE is success.", &["api", "error"];
-    pub listener_rejected: IntCounterVec = "truemirror_listener_rejected_total",
-        "Connections to the listener that truemirror closed, by reason, such as malformed requests or too many connections.", &["reason"];
+    pub findings: IntGaugeVec {
+        name: "truemirror_readiness_findings",
+        help: "Obstacles to a switch and tasks of operators, as truemirror status shows them.",
+        labels: &["mirror", "source", "destination", "severity", "code"],
+    }
+
+    pub state_keys: IntGauge {
+        name: "truemirror_state_keys",
+        help: "Keys with a value in the state topic: partitions, topics, mirrors, coordinators.",
+        labels: &[],
+    }
+
+    state_writes: IntCounterVec {
+        name: "truemirror_state_writes_total",
+        help: "Writes of partition states by outcome: written, refused, or unavailable \
+               (truemirror retries).",
+        labels: &["outcome"],
+    }
+
+    pub throttle_seconds: CounterVec {
+        name: "truemirror_throttle_seconds_total",
+        help: "Throttle time that brokers imposed on this process, in seconds.",
+        labels: &["mirror", "side"],
+    }
+
+    pub reconnects: IntCounterVec {
+        name: "truemirror_reconnects_total",
+        help: "Connections made after the first.",
+        labels: &["mirror", "side"],
+    }
+
+    pub memory_held_bytes: IntGauge {
+        name: "truemirror_memory_held_bytes",
+        help: "Bytes of records in memory between fetch and acknowledged append.",
+        labels: &[],
+    }
+
+    pub memory_limit_bytes: IntGauge {
+        name: "truemirror_memory_limit_bytes",
+        help: "Limit of truemirror_memory_held_bytes (limits.memory).",
+        labels: &[],
+    }
+
+    pub listener_connections: IntGauge {
+        name: "truemirror_listener_connections",
+        help: "Open connections to the listener.",
+        labels: &[],
+    }
+
+    pub listener_requests: IntCounterVec {
+        name: "truemirror_listener_requests_total",
+        help: "Answered requests to the listener, by Kafka error name; NONE is success.",
+        labels: &["api", "error"],
+    }
+
+    pub listener_rejected: IntCounterVec {
+        name: "truemirror_listener_rejected_total",
+        help: "Connections to the listener that truemirror closed, by reason, such as malformed \
+               requests or too many connections.",
+        labels: &["reason"],
+    }
 }
 
 impl Metrics {
@@ -225,10 +444,12 @@ impl Metrics {
     pub fn new(version: &str) -> Result<Self, prometheus::Error> {
         let metrics = Self::registered()?;
         metrics.build_info.with_label_values(&[version]).set(1);
+
         // A missing outcome must read 0.
         for outcome in StateWrite::ALL {
             metrics.state_writes.with_label_values(&[outcome.label()]);
         }
+
         #[cfg(target_os = "linux")]
         metrics.registry.register(Box::new(
             prometheus::process_collector::ProcessCollector::for_self(),
@@ -267,13 +488,14 @@ impl Metrics {
     /// Sets the number of partitions of `mirror` in each state, also 0.
     pub fn count_partitions(&self, mirror: &str, states: impl IntoIterator<Item = PartitionState>) {
         let mut counts = PartitionState::ALL.map(|state| (state, 0_i64));
-        for found in states {
+        for partition_state in states {
             for (state, count) in &mut counts {
-                if *state == found {
+                if *state == partition_state {
                     *count = count.saturating_add(1);
                 }
             }
         }
+
         for (state, count) in counts {
             self.partitions
                 .with_label_values(&[mirror, state.name()])

@@ -10,7 +10,14 @@ use prometheus::{Opts, Registry, Result};
 
 /// Each row has a field, its type, and the name, help and labels of the metric.
 macro_rules! table {
-    ($($(#[$hidden:meta])? $visible:vis $field:ident: $kind:ty = $name:literal, $help:literal, $labels:expr;)*) => {
+    ($(
+        $(#[$hidden:meta])?
+        $visible:vis $field:ident: $kind:ty {
+            name: $name:literal,
+            help: $help:literal,
+            labels: $labels:expr,
+        }
+    )*) => {
         /// All metrics. Clones share the numbers.
         #[derive(Clone, Debug)]
         pub struct Metrics {
@@ -89,15 +96,15 @@ impl<P: Atomic + 'static> Kind for GenericCounterVec<P> {
     }
 }
 
-fn remove_series<B: MetricVecBuilder>(all: &MetricVec<B>, mirror: &str) {
-    for family in all.collect() {
+fn remove_series<B: MetricVecBuilder>(metric: &MetricVec<B>, mirror: &str) {
+    for family in metric.collect() {
         for series in family.get_metric() {
             let labels = series.get_label().iter();
             let labels: HashMap<&str, &str> =
                 labels.map(|label| (label.name(), label.value())).collect();
             if labels.get("mirror") == Some(&mirror) {
                 // An error means that the series is already gone.
-                all.remove(&labels).ok();
+                metric.remove(&labels).ok();
             }
         }
     }
