@@ -1,11 +1,12 @@
 //! The commands and their arguments.
 
-pub use truemirror_cli::{CheckArgs, Command, ConfigArgs, DEFAULT_CONFIG, Flags};
+pub use truemirror_cli::{CheckArgs, Command, Flags};
+pub use truemirror_terminal::arguments::{ConfigArgs, DEFAULT_CONFIG};
 
 pub use crate::legacy::cli::{Cli, parse};
 
 pub mod check {
-    pub use truemirror_cli::check::{
+    pub use truemirror_preflight::check::{
         CheckReport, Findings, GrantFlags, Grants, Row, Verdict, grants,
     };
 
@@ -21,13 +22,13 @@ pub mod exit {
 }
 
 pub mod init {
-    pub use truemirror_cli::init::{InitArgs, InitError, InitFlags, init as init_with};
+    pub use truemirror_setup::init::{InitArgs, InitError, InitFlags, init as init_with};
 
     pub use crate::legacy::cli::init;
 }
 
 pub mod mirrors {
-    pub use truemirror_cli::mirrors::{NotOneMirror, UnknownMirror};
+    pub use truemirror_preflight::mirrors::{NotOneMirror, UnknownMirror};
 }
 
 pub mod operate {
@@ -41,27 +42,27 @@ pub mod operate {
 }
 
 pub mod plan {
-    pub use truemirror_cli::plan::{Action, Plan, PlanArgs, Row};
+    pub use truemirror_preflight::plan::{Action, Plan, PlanArgs, Row};
 
     pub use crate::legacy::cli::plan;
 }
 
 pub mod reverse {
-    pub use truemirror_cli::reverse::{ReverseArgs, ReverseError, reverse};
+    pub use truemirror_setup::reverse::{ReverseArgs, ReverseError, reverse};
 }
 
 pub mod stdin {
-    pub use truemirror_cli::stdin::StdinError;
+    pub use truemirror_terminal::stdin::StdinError;
 
     pub use crate::legacy::renamed::TypedError;
 }
 
 pub mod strimzi {
-    pub use truemirror_cli::strimzi::{StrimziArgs, StrimziError, strimzi};
+    pub use truemirror_setup::strimzi::{StrimziArgs, StrimziError, strimzi};
 }
 
 pub mod typed {
-    pub use truemirror_cli::stdin::StdinError;
+    pub use truemirror_terminal::stdin::StdinError;
 
     pub use crate::legacy::renamed::TypedError;
 }

@@ -1,32 +1,23 @@
 //! The commands and their arguments. Must not hold logic that the daemon needs.
 
-pub mod check;
 pub mod drill;
-pub mod init;
 mod logging;
-pub mod mirrors;
 mod move_states;
 pub mod operate;
-mod output;
-pub mod plan;
 pub mod program;
-mod quoting;
-pub mod reverse;
-mod selection;
-pub mod stdin;
-pub mod strimzi;
-mod survey;
-mod tables;
 pub mod user;
 pub mod verify;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use truemirror_preflight::check::GrantFlags;
+use truemirror_preflight::plan::PlanArgs;
+use truemirror_setup::init::{InitArgs, InitFlags};
+use truemirror_setup::reverse::ReverseArgs;
+use truemirror_setup::strimzi::StrimziArgs;
+use truemirror_terminal::arguments::ConfigArgs;
 
-use self::check::GrantFlags;
-use self::init::InitFlags;
 use self::operate::RemovalFlags;
 
 /// The exit codes of every command.
@@ -206,7 +197,7 @@ pub enum Command {
     /// private files beside the configuration. Changes no cluster. Replaces no file without --force
     /// or your consent.
     #[command(after_help = INIT_HELP)]
-    Init(init::InitArgs),
+    Init(InitArgs),
     /// Run the daemon until SIGTERM or SIGINT
     ///
     /// Mirrors all topics that the configuration includes. SIGTERM and SIGINT stop it within 5
@@ -229,7 +220,7 @@ pub enum Command {
     /// must create them yourself. Changes nothing. Exits with 1 if a cluster does not answer or
     /// `run` would refuse a change.
     #[command(after_help = PLAN_HELP)]
-    Plan(plan::PlanArgs),
+    Plan(PlanArgs),
     /// Compare both clusters record by record
     ///
     /// Reads every mirrored topic on both clusters as a consumer sees it, up to the ends of the
@@ -249,14 +240,14 @@ pub enum Command {
     /// Source and destination change places. Comments say what you must fill in or check. Asks no
     /// cluster; truemirror check does this with the new file.
     #[command(after_help = REVERSE_HELP)]
-    Reverse(reverse::ReverseArgs),
+    Reverse(ReverseArgs),
     /// Print a KafkaTopic for each copy, with the configs that it has after `stop`
     ///
     /// Strimzi's Topic Operator deletes every topic config that spec.config does not name. Apply
     /// these resources before you hand a stopped topic over to it. Asks only the destination, and
     /// changes nothing.
     #[command(after_help = STRIMZI_HELP)]
-    Strimzi(strimzi::StrimziArgs),
+    Strimzi(StrimziArgs),
     /// List the mirrors, with the number of topics in each state
     #[command(after_help = LIST_HELP)]
     List(operate::ListArgs),
@@ -347,17 +338,6 @@ pub struct CheckArgs {
     #[arg(long)]
     pub json: bool,
 }
-
-/// The configuration of a command.
-#[derive(Debug, Args)]
-pub struct ConfigArgs {
-    /// The configuration file (TOML)
-    #[arg(long, short, value_name = "FILE", env = "TRUEMIRROR_CONFIG", default_value = DEFAULT_CONFIG)]
-    pub config: PathBuf,
-}
-
-/// The configuration file without `--config`.
-pub const DEFAULT_CONFIG: &str = "/etc/truemirror/truemirror.toml";
 
 pub const AFTER_HELP: &str = "\
 Examples:
@@ -474,6 +454,10 @@ Each user has one table in the file. To change a password, remove the old table 
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
+    use truemirror_terminal::arguments::DEFAULT_CONFIG;
+
     use super::*;
 
     #[test]

@@ -2,9 +2,7 @@
 //! not do the work of a command.
 
 use std::fmt::Display;
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -15,23 +13,21 @@ use tracing::error;
 use truemirror_config::{Config, FullConfig, Log, LogFormat, choose_site, chosen_site};
 use truemirror_domain::error_chain::chain;
 use truemirror_kafka::record_format::hide_records;
+use truemirror_preflight::check::Sites;
+use truemirror_preflight::plan::PlanArgs;
+use truemirror_setup::init::{InitArgs, InitFlags};
+use truemirror_setup::reverse::{ReverseArgs, ReverseError};
+use truemirror_setup::strimzi::{StrimziArgs, StrimziError};
+use truemirror_terminal::arguments::ConfigArgs;
+use truemirror_terminal::output::to_json;
 
-use crate::check::Sites;
 use crate::drill::{DrillArgs, DrillError};
-use crate::init::{InitArgs, InitFlags};
 use crate::logging::start_logging;
-use crate::mirrors::UnknownMirror;
 use crate::operate::route::Choice;
-use crate::operate::{
-    OperateError, RouteFlags, TopicArgs, {self},
-};
-use crate::output::to_json;
-use crate::plan::{Plan, PlanArgs};
-use crate::reverse::{ReverseArgs, ReverseError};
-use crate::strimzi::{StrimziArgs, StrimziError};
+use crate::operate::{self, OperateError, RouteFlags, TopicArgs};
 use crate::user::UserArgs;
 use crate::verify::VerifyArgs;
-use crate::{AnyCommand, CheckArgs, Command, CommandLine, ConfigArgs, Flags, MoveStatesArgs, exit};
+use crate::{AnyCommand, CheckArgs, Command, CommandLine, Flags, MoveStatesArgs, exit};
 
 /// Runs the daemon with the configuration of a file, until a signal ends it. It is an argument, so
 /// this crate builds beside the daemon's.
@@ -173,7 +169,7 @@ fn run(args: &ConfigArgs, daemon: Daemon) -> Result<u8, u8> {
 fn init(args: &InitArgs, flags: &InitFlags) -> Result<u8, u8> {
     start_logging(&errors_only()).map_err(failed)?;
     let runtime = runtime()?;
-    match runtime.block_on(crate::init::init(args, flags)) {
+    match runtime.block_on(truemirror_setup::init::init(args, flags)) {
         Ok(None) => Ok(exit::DONE),
         Ok(Some(_)) => {
             let path = &args.config.config;
@@ -196,7 +192,7 @@ fn check(args: &CheckArgs, flags: &Flags) -> Result<u8, u8> {
         .grants
         .for_sites(&sites.own, sites.other.as_ref())
         .map_err(|reason| fail(exit::USAGE, reason))?;
-    let grants = runtime.block_on(crate::check::grants(&sites.own, &flags));
+    let grants = runtime.block_on(truemirror_preflight::check::grants(&sites.own, &flags));
     for note in &grants.notes {
         writeln!(io::stderr(), "{note}").ok();
     }
@@ -208,7 +204,7 @@ fn check(args: &CheckArgs, flags: &Flags) -> Result<u8, u8> {
 
 /// Prints the findings of `check`.
 fn report(sites: &Sites, runtime: &Runtime, flags: &Flags, json: bool) -> u8 {
-    let findings = runtime.block_on(crate::check::check(sites, &flags.grants));
+    let findings = runtime.block_on(truemirror_preflight::check::check(sites, &flags.grants));
     let text = if json {
         to_json(&findings)
     } else if flags.verbose {
@@ -219,17 +215,12 @@ fn report(sites: &Sites, runtime: &Runtime, flags: &Flags, json: bool) -> u8 {
     print(&text, findings.report.failed())
 }
 
-/// The work of `plan`, compiled once for the program and the journeys.
-pub fn planning<'a>(
-    config: &'a FullConfig,
-    mirror: Option<&'a str>,
-) -> LocalBoxFuture<'a, Result<Plan, UnknownMirror>> {
-    crate::plan::plan(config, mirror).boxed_local()
-}
-
 fn plan(args: &PlanArgs, verbose: bool) -> Result<u8, u8> {
     let (config, runtime) = prepare(&args.config, Some("error"))?;
-    let planned = runtime.block_on(planning(&config, args.mirror.as_deref()));
+    let planned = runtime.block_on(truemirror_preflight::plan::plan(
+        &config,
+        args.mirror.as_deref(),
+    ));
     let plan = planned.map_err(|unknown| fail(exit::USAGE, unknown))?;
     let text = if args.json {
         plan.json()
@@ -251,7 +242,7 @@ fn move_states(args: &MoveStatesArgs) -> Result<u8, u8> {
 
 fn strimzi(args: &StrimziArgs) -> Result<u8, u8> {
     let (config, runtime) = prepare(&args.config, Some("error"))?;
-    let text = runtime.block_on(crate::strimzi::strimzi(&config, args));
+    let text = runtime.block_on(truemirror_setup::strimzi::strimzi(&config, args));
     let text = text.map_err(|reason| match reason {
         StrimziError::Mirror(_) => fail(exit::USAGE, reason),
         StrimziError::Destination(_) => failed(reason),
@@ -294,7 +285,7 @@ fn drill(args: &DrillArgs, daemon: Daemon) -> Result<u8, u8> {
 
 /// `reverse` needs no cluster.
 fn reverse(args: &ReverseArgs) -> Result<u8, u8> {
-    let text = crate::reverse::reverse(args).map_err(|reason| match reason {
+    let text = truemirror_setup::reverse::reverse(args).map_err(|reason| match reason {
         ReverseError::Config(_) => bad_config(reason),
         ReverseError::Mirror(_) => fail(exit::USAGE, reason),
     })?;

@@ -1,18 +1,15 @@
 //! `truemirror user`: creates an entry for the users file of a listener. Must not read or write
 //! that file, nor show a password.
 
-use std::io::{
-    Write, {self},
-};
+use std::io::{self, Write};
 
 use clap::Args;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use truemirror_security::Role;
+use truemirror_setup::quoting::key;
+use truemirror_terminal::stdin::{Input, StdinError, write_prompt};
 use truemirror_wire::sasl::{CredentialError, Iterations, SALT_BYTES, ScramCredential, ScramHash};
 use zeroize::Zeroizing;
-
-use super::quoting::key;
-use super::stdin::{Input, StdinError, write_prompt};
 
 /// Arguments of `user`.
 #[derive(Debug, Args)]

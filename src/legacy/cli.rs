@@ -3,15 +3,15 @@
 use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
-use truemirror_cli::check::{CheckReport, Findings, GrantFlags, Sites};
-use truemirror_cli::init::{InitArgs, InitError, InitFlags};
-use truemirror_cli::mirrors::UnknownMirror;
 use truemirror_cli::operate::{
     ChangeArgs, OperateError, RemovalFlags, StartArgs, {self},
 };
-use truemirror_cli::plan::Plan;
 use truemirror_cli::{AFTER_HELP, Command, Flags};
 use truemirror_config::Config;
+use truemirror_preflight::check::{CheckReport, Findings, GrantFlags, Sites};
+use truemirror_preflight::mirrors::UnknownMirror;
+use truemirror_preflight::plan::Plan;
+use truemirror_setup::init::{InitArgs, InitError, InitFlags};
 
 /// Mirrors topics from one Kafka cluster to another with identical offsets
 #[derive(Debug, Parser)]
@@ -43,12 +43,12 @@ pub async fn check(config: &Config) -> CheckReport {
 /// # Errors
 /// [`UnknownMirror`]. An unreachable cluster gets a row instead.
 pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, UnknownMirror> {
-    Box::pin(truemirror_cli::plan::plan(&config.clone().into(), mirror)).await
+    truemirror_preflight::plan::plan(&config.clone().into(), mirror).await
 }
 
 /// `init_with` without flags.
 pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
-    Box::pin(truemirror_cli::init::init(args, &InitFlags::default())).await
+    truemirror_setup::init::init(args, &InitFlags::default()).await
 }
 
 /// `start_with` without flags.
@@ -68,7 +68,7 @@ pub async fn recover(args: &ChangeArgs) -> Result<bool, OperateError> {
 
 /// Checks everything that the daemon needs, and makes a script for each cluster that lacks a right.
 pub async fn check_with(config: &Config, flags: &GrantFlags) -> Findings {
-    truemirror_cli::check::check(
+    truemirror_preflight::check::check(
         &Sites {
             own: config.clone().into(),
             other: None,

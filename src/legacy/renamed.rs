@@ -37,7 +37,7 @@ renamed! {
     TakeoverTrouble = truemirror_takeover::TakeoverError;
     TlsFault = truemirror_security::TlsError;
     Told = truemirror_security::CertificateCallback;
-    TypedError = truemirror_cli::stdin::StdinError;
+    TypedError = truemirror_terminal::stdin::StdinError;
     WayOut<T> = truemirror_domain::partition::Recovery<T>;
     Wish = truemirror_domain::topics::read_only::AclAction;
     WriteAnswer = truemirror_coordinator::WriteResponse;

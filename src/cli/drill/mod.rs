@@ -27,6 +27,9 @@ use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::peer::connect;
+use truemirror_preflight::mirrors::{Endpoint, NotOneMirror, only};
+use truemirror_setup::tables::{Marks, mirror_table, written};
+use truemirror_terminal::arguments::ConfigArgs;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, MirrorTopicName, StopMirrorTopicsRequest,
 };
@@ -34,9 +37,6 @@ use truemirror_wire::records::Record;
 
 use self::canary::{Canary, POLL_INTERVAL, StepError};
 pub use self::report::{DrillReport, Loss};
-use super::ConfigArgs;
-use super::mirrors::{Endpoint, NotOneMirror, only};
-use super::tables::{Marks, mirror_table, written};
 
 /// Arguments of `drill`.
 #[derive(Debug, Args)]

@@ -4,9 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
+use truemirror_terminal::output::to_json;
 
 use super::canary::StepError;
-use crate::output::to_json;
 
 /// The loss that a failover would have caused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]

@@ -4,9 +4,7 @@ mod bursts;
 mod targets;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::io::{
-    IsTerminal, {self},
-};
+use std::io::{self, IsTerminal};
 use std::panic;
 
 use tracing::error;

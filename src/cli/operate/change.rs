@@ -1,13 +1,13 @@
 //! Commands that change the desired state of topics: sends the call and prints the outcome. Must
 //! not check if a change is allowed: the server does.
 
-use std::io::{
-    BufRead, Write, {self},
-};
+use std::io::{self, BufRead, Write};
 use std::sync::Arc;
 
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_host as host;
+use truemirror_terminal::output::counted;
+use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     ACKNOWLEDGES_TASK, ACKNOWLEDGES_WRITES, DescribedMirror, DescribedMirrorTopic, MirrorTopicName,
@@ -21,8 +21,6 @@ use super::messages::refusal;
 use super::server::{OperateError, Server, ServerArgs, accepted};
 use super::show::{state_of, unresponsive_line};
 use super::topics::{Resolved, resolve};
-use crate::output::counted;
-use crate::selection::Selection;
 
 /// A change of mirrored topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,7 @@
 //! `start`, `resume` and `recover`: show the records that the mirror would then remove, ask for
 //! confirmation and send the call. Must not check if the call is allowed: the server does.
 
-use std::io::{
-    IsTerminal, {self},
-};
+use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
 use clap::{Arg, ArgAction, ArgMatches};

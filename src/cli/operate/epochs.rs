@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use truemirror_domain::failover::epochs::time;
+use truemirror_terminal::output::{abridged, counted};
+use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, EpochForecastPartition, MirrorTopicResult, RAISES_EPOCHS,
 };
 
 use super::server::{Server, ServerArgs};
-use crate::output::{abridged, counted};
-use crate::selection::Selection;
 
 /// Names in one line.
 const NAMED: usize = 20;

@@ -8,11 +8,11 @@ use std::time::Duration;
 use truemirror_domain::failover::source_liveness::VERDICT_WAIT;
 use truemirror_domain::reasons::Code;
 use truemirror_readiness::{Depth, Finding, Report, Severity};
+use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{DescribeReadinessRequest, MirrorResponse};
 
 use super::server::{OperateError, Server, ServerArgs, accepted};
-use crate::selection::Selection;
 
 /// A switch takes a cluster for dead after this time.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);

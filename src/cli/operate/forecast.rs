@@ -9,6 +9,8 @@ use clap::Args;
 use truemirror_domain::failover::forecast::{Count, StopTime};
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_terminal::output::plain_table;
+use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
     ForecastPartition, MirrorForecast,
@@ -17,8 +19,6 @@ use truemirror_wire::mirror_rpc::{
 use super::members::{find, gather, merge};
 use super::server::{OperateError, Server, ServerArgs, duration};
 use super::show::{restored, state_of, time};
-use crate::output::plain_table;
-use crate::selection::Selection;
 
 /// Limits on the loss of a failover, for schedulers.
 #[derive(Clone, Copy, Debug, Default, Args)]

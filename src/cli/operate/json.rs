@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::records::verification::fraction;
+use truemirror_terminal::output::to_json;
 use truemirror_wire::mirror_rpc::{
     DescribedMirrorJob, DescribedMirrorTopic, MirrorRemovals, MirrorTopicResult, TopicRemoval,
 };
@@ -14,7 +15,6 @@ use super::list::Summary;
 use super::messages::refusal;
 use super::removals::is_known;
 use super::show::{Row, time, wanted};
-use crate::output::to_json;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -2,10 +2,10 @@
 //! requests.
 
 use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_terminal::output::plain_table;
 use truemirror_wire::mirror_rpc::{DescribedMirror, DescribedMirrorTopic, ListedMirror};
 
 use super::show::state_of;
-use crate::output::plain_table;
 
 /// If the partitions of a topic have several states, the topic counts under the first of these.
 const MOST_URGENT_FIRST: [PartitionState; 9] = [

@@ -22,14 +22,13 @@ mod topics;
 mod watch;
 mod writable;
 
-use std::io::{
-    IsTerminal, {self},
-};
+use std::io::{self, IsTerminal};
 
 use clap::Args;
 use truemirror_config::NamePatterns;
 use truemirror_domain::reasons::Code;
 use truemirror_host as host;
+use truemirror_terminal::selection::{Selection, topic_list};
 use truemirror_wire::mirror_rpc::{
     DeleteClusterMirrorRequest, ListClusterMirrorsRequest, MirrorResponse,
 };
@@ -43,7 +42,6 @@ pub use self::server::{OperateError, ServerArgs};
 use self::server::{Server, accepted};
 pub use self::switch::{SwitchArgs, switch};
 pub use self::topics::TopicArgs;
-use crate::selection::{Selection, topic_list};
 
 /// Arguments of `list`.
 #[derive(Debug, Args)]

@@ -9,13 +9,13 @@ use futures::stream::FuturesUnordered;
 use truemirror_config::{FullConfig, Security};
 use truemirror_domain::address::Address;
 use truemirror_host as host;
+use truemirror_preflight::survey;
 use truemirror_readiness::{Depth, Report, Verdict};
 
 use super::change::write;
 use super::findings::{PATIENCE, report};
 use super::route_flags::RouteFlags;
 use super::server::{OperateError, ServerArgs};
-use crate::survey;
 
 /// The time limit of each step of a search.
 pub(super) const STEP: Duration = Duration::from_millis(1_500);

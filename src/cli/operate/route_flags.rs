@@ -5,8 +5,7 @@ use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, value_parser};
-
-use crate::DEFAULT_CONFIG;
+use truemirror_terminal::arguments::DEFAULT_CONFIG;
 
 /// These flags stand apart from the arguments of the commands, whose types are released.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

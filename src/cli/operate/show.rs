@@ -7,13 +7,13 @@ use indicatif::HumanCount;
 use truemirror_domain::state_topic::source_watch::LateWrites;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::with_command;
+use truemirror_terminal::output::{counted, plain_table};
 use truemirror_wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
 };
 
 use super::members::{Gathered, Unresponsive};
 use super::messages::{of_state, refusal};
-use crate::output::{counted, plain_table};
 
 /// A partition with its topic and mirror.
 #[derive(Clone, Copy, Debug)]

@@ -7,7 +7,9 @@ use clap::Args;
 use serde::Serialize;
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_host as host;
+use truemirror_preflight::survey;
 use truemirror_readiness::{Depth, Finding, Severity, Verdict};
+use truemirror_terminal::output::{counted, to_json};
 use truemirror_wire::mirror_rpc::DescribedMirror;
 
 use super::change::write;
@@ -17,8 +19,7 @@ use super::route::{Route, STEP};
 use super::route_flags::RouteFlags;
 use super::server::{OperateError, ServerArgs};
 use super::watch::watch;
-use crate::output::{counted, to_json};
-use crate::{exit, survey};
+use crate::exit;
 
 /// The most findings on the screen.
 const SHOWN: usize = 10;

@@ -8,9 +8,7 @@ use truemirror_host as host;
 
 use super::change::{TopicCommand, confirm, write};
 use super::epochs;
-use super::forecast::{
-    LimitArgs, halted, {self},
-};
+use super::forecast::{self, LimitArgs, halted};
 use super::server::OperateError;
 use super::topics::Resolved;
 use super::writable::until_writable;

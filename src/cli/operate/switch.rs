@@ -2,9 +2,7 @@
 //! a step: the mirror's coordinator does.
 
 use std::collections::BTreeSet;
-use std::io::{
-    IsTerminal, {self},
-};
+use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +14,8 @@ use truemirror_host as host;
 use truemirror_kafka::network::connect::Address;
 use truemirror_kafka::network::dial::Secured;
 use truemirror_readiness::{Finding, Severity};
+use truemirror_terminal::output::{abridged, counted};
+use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, MirrorResponse, StopMirrorTopicsRequest,
@@ -29,8 +29,6 @@ use super::stop::RESTART;
 use super::topics::TopicArgs;
 use super::writable::until_writable;
 use super::{epochs, findings};
-use crate::output::{abridged, counted};
-use crate::selection::Selection;
 
 /// The time limit of the call that begins or checks a switch. `--timeout` is for the switch.
 const CALL_TIMEOUT: Duration = Duration::from_secs(35);

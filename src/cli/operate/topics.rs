@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use clap::Args;
+use truemirror_terminal::selection::{Selection, topic_list};
 use truemirror_wire::mirror_rpc::{DescribedMirror, DescribedMirrorTopic};
-
-use crate::selection::{Selection, topic_list};
 
 /// The topics of a command.
 #[derive(Clone, Debug, Args)]

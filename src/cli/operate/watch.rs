@@ -1,8 +1,6 @@
 //! `--watch`: prints an output again and again. Must not make the output.
 
-use std::io::{
-    IsTerminal, {self},
-};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use tokio::time::sleep;

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_host as host;
 use truemirror_readiness::Depth;
+use truemirror_terminal::output::counted;
 use truemirror_wire::mirror_rpc::DescribedMirror;
 
 use super::change::write;
@@ -14,7 +15,6 @@ use super::findings::report;
 use super::members::{find, gather};
 use super::server::{OperateError, ServerArgs};
 use super::show::state_of;
-use crate::output::counted;
 
 const PAUSE: Duration = Duration::from_millis(100);
 

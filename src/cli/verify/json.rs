@@ -1,10 +1,10 @@
 //! The JSON of `verify --json`. Must not compute: every number comes from the report.
 
 use serde::Serialize;
+use truemirror_terminal::output::to_json;
 use truemirror_verify::{Difference, LogRange, Outcome, PartitionReport};
 
 use super::Verified;
-use crate::output::to_json;
 
 /// All mirrors as one indented document, with a final line feed.
 pub(super) fn encode(all: &[Verified<'_>]) -> String {

@@ -4,9 +4,7 @@
 mod json;
 mod text;
 
-use std::io::{
-    IsTerminal, Write, {self},
-};
+use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,14 +17,14 @@ use truemirror_domain::records::align::Shared;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, ClusterError, Topics};
 use truemirror_kafka::network::connect::BadAddress;
+use truemirror_preflight::mirrors::{Endpoint, UnknownMirror, selected};
+use truemirror_preflight::survey;
+use truemirror_terminal::arguments::ConfigArgs;
+use truemirror_terminal::selection::{Selection, topic_list};
 use truemirror_verify::{
     PartitionHistory, Progress, ProgressView, VerifyError, VerifyOptions, VerifyReport,
     verify_with_history,
 };
-
-use super::mirrors::{Endpoint, UnknownMirror, selected};
-use super::selection::{Selection, topic_list};
-use super::{ConfigArgs, survey};
 
 /// Refresh interval of the progress bar.
 const BAR_INTERVAL: Duration = Duration::from_millis(200);

@@ -3,10 +3,10 @@
 
 use comfy_table::ContentArrangement;
 use indicatif::{DecimalBytes, HumanCount};
+use truemirror_terminal::output::plain_table;
 use truemirror_verify::{Difference, LogRange, Outcome, PartitionReport, VerifyReport};
 
 use super::Verified;
-use crate::output::plain_table;
 
 /// Tables with more rows leave out equal partitions.
 const ALL_ROWS: usize = 30;

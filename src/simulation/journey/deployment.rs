@@ -14,10 +14,11 @@ use tracing::{Instrument, debug, info, info_span};
 use truemirror_app::Daemon;
 use truemirror_cli::CommandLine;
 use truemirror_cli::operate::OperateError;
-use truemirror_cli::program::{call, planning};
+use truemirror_cli::program::call;
 use truemirror_config::FullConfig;
 use truemirror_host::simulated::Output;
 use truemirror_metrics::Metrics;
+use truemirror_preflight::plan::plan;
 
 use crate::chance::{below, chance, one_of};
 use crate::kafka::Kafka;
@@ -242,7 +243,7 @@ impl Deployment {
     pub(super) fn plan(&self) -> impl Future<Output = Vec<Value>> + use<> {
         let config = self.config(self.processes[0].port);
         async move {
-            let plan = planning(&config, None).await.unwrap().json();
+            let plan = plan(&config, None).await.unwrap().json();
             let mut plan: Value = serde_json::from_str(&plan).unwrap();
             serde_json::from_value(plan["rows"].take()).unwrap()
         }

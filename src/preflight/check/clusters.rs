@@ -1,0 +1,303 @@
+//! Checks the connections to one cluster: bootstrap servers, brokers and their API versions. Must
+//! not check topics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use kafka_protocol::messages::{
+    CreatePartitionsRequest, CreateTopicsRequest, DescribeConfigsRequest,
+    IncrementalAlterConfigsRequest, ListGroupsRequest, MetadataRequest, OffsetCommitRequest,
+    OffsetFetchRequest,
+};
+use tokio_util::task::TaskTracker;
+use truemirror_config as config;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
+use truemirror_kafka::cluster::cluster_id_of;
+use truemirror_kafka::network::connect::{Address, ConnectError};
+use truemirror_kafka::network::connection::{Connection, ConnectionOptions, UnsupportedVersion};
+use truemirror_kafka::network::dial::Secured;
+use truemirror_wire::api::delete_records::DeleteRecordsRequest;
+use truemirror_wire::api::fetch::FetchRequest;
+use truemirror_wire::api::groups::{
+    FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, SyncGroupRequest,
+};
+use truemirror_wire::api::list_offsets::ListOffsetsRequest;
+use truemirror_wire::api::produce::ProduceRequest;
+use truemirror_wire::api::producers::DescribeProducersRequest;
+use truemirror_wire::api::txn_markers::WriteTxnMarkersRequest;
+use truemirror_wire::schema::Request;
+
+use super::report::{CheckReport, some};
+use crate::mirrors::Endpoint;
+use crate::survey::{self, Connected};
+
+/// An API that truemirror uses.
+struct Need {
+    version: fn(&Connection) -> Result<i16, UnsupportedVersion>,
+    /// The effect if a broker lacks the API; `None` if truemirror cannot work without it.
+    without: Option<&'static str>,
+}
+
+const fn need<R: Request>() -> Need {
+    Need {
+        version: Connection::version_of::<R>,
+        without: None,
+    }
+}
+
+const fn optional<R: Request>(without: &'static str) -> Need {
+    Need {
+        without: Some(without),
+        ..need::<R>()
+    }
+}
+
+const NO_GROUPS: &str = "offsets of consumer groups are not synced";
+
+const SOURCE_NEEDS: &[Need] = &[
+    need::<MetadataRequest>(),
+    need::<FetchRequest>(),
+    need::<ListOffsetsRequest>(),
+    need::<DescribeConfigsRequest>(),
+    optional::<DescribeProducersRequest>(
+        "truemirror cannot name a transaction that stays open and blocks its partitions",
+    ),
+    optional::<ListGroupsRequest>(NO_GROUPS),
+    optional::<OffsetFetchRequest>(NO_GROUPS),
+];
+
+const DESTINATION_NEEDS: &[Need] = &[
+    need::<MetadataRequest>(),
+    need::<ProduceRequest>(),
+    need::<FetchRequest>(),
+    need::<ListOffsetsRequest>(),
+    need::<DescribeProducersRequest>(),
+    need::<WriteTxnMarkersRequest>(),
+    need::<DeleteRecordsRequest>(),
+    need::<CreateTopicsRequest>(),
+    need::<CreatePartitionsRequest>(),
+    need::<DescribeConfigsRequest>(),
+    need::<IncrementalAlterConfigsRequest>(),
+    need::<FindCoordinatorRequest>(),
+    need::<JoinGroupRequest>(),
+    need::<SyncGroupRequest>(),
+    need::<HeartbeatRequest>(),
+    optional::<LeaveGroupRequest>(
+        "other processes take over the work of a removed process only after group.session_timeout",
+    ),
+    optional::<OffsetFetchRequest>(NO_GROUPS),
+    optional::<OffsetCommitRequest>(NO_GROUPS),
+];
+
+/// Checks one cluster; `None` if no bootstrap server responds.
+pub(super) async fn connect(
+    endpoint: Endpoint<'_>,
+    label: &str,
+    report: &mut CheckReport,
+) -> Option<Connected> {
+    let side = endpoint.side;
+    let servers = endpoint.servers;
+    let secured = endpoint.secured();
+    let probes = servers
+        .iter()
+        .map(|server| probe(server, &secured, endpoint.connection));
+    let tried = join_all(probes).await;
+    let any = tried.iter().any(Result::is_ok);
+    let check = format!("{side} bootstrap server");
+    for (server, outcome) in servers.iter().zip(&tried) {
+        match outcome {
+            Ok(_) => report.ok(&check, label, server.to_string()),
+            // One reachable bootstrap server is enough.
+            Err(error) if any => {
+                report.warn(&check, label, found_at(server, error), remedy(error));
+            }
+            Err(error) => report.fail(&check, label, found_at(server, error), remedy(error)),
+        }
+    }
+    if !any {
+        return None;
+    }
+
+    let check = format!("{side} brokers");
+    let connected = match survey::connect(endpoint).await {
+        Ok(connected) => connected,
+        Err(error) => {
+            report.fail(&check, label, error.found, error.remedy);
+            return None;
+        }
+    };
+    let metadata = &connected.metadata;
+    let ids = servers.iter().zip(tried);
+    let ids = ids.filter_map(|(server, outcome)| Some((server, outcome.ok()??)));
+    for (server, found) in ids.filter(|(_, found)| metadata.cluster_id.as_ref() != Some(found)) {
+        let ours = metadata.cluster_id.as_deref().unwrap_or("none");
+        let found =
+            format!("{server} belongs to cluster {found}, the other servers to cluster {ours}");
+        report.fail(
+            &check,
+            label,
+            found,
+            "name only servers of one cluster in bootstrap_servers",
+        );
+    }
+    every_broker(&connected, &check, label, report);
+    versions(&connected, label, report);
+    Some(connected)
+}
+
+fn found_at(server: &Address, error: &ConnectError) -> String {
+    let message = chain(error).to_string();
+    if message.starts_with(&server.to_string()) {
+        message
+    } else {
+        format!("{server}: {message}")
+    }
+}
+
+/// Connects to one address and returns the cluster id, if the broker gives it.
+async fn probe(
+    server: &Address,
+    secured: &Secured,
+    connection: &config::Connection,
+) -> Result<Option<Arc<str>>, ConnectError> {
+    let after = connection.connect_timeout;
+    let tasks = TaskTracker::new();
+    let options = ConnectionOptions {
+        client_id: connection.client_id.as_str().into(),
+        ..ConnectionOptions::default()
+    };
+    let dialed = secured.dial(server, options, &tasks, after).await;
+    let outcome = match dialed {
+        Ok(connection) => {
+            // An error here comes again, with a row of its own, when the metadata of all topics is
+            // read.
+            let id = cluster_id_of(&connection, after).await.ok().flatten();
+            connection.close();
+            Ok(id)
+        }
+        Err(error) => Err(error),
+    };
+    tasks.close();
+    tasks.wait().await;
+    outcome
+}
+
+fn remedy(error: &ConnectError) -> &'static str {
+    match error {
+        ConnectError::Resolve { .. } | ConnectError::NoAddress { .. } => {
+            "correct the host name, or add it to the DNS of this host"
+        }
+        ConnectError::Tcp { .. } => {
+            "check that the broker runs, that the port is its listener, and that no firewall \
+             refuses the connection"
+        }
+        ConnectError::TimedOut { .. } => {
+            "check that the host is up, that no firewall drops packets, and that connect_timeout \
+             is long enough"
+        }
+        ConnectError::Setup { .. } => {
+            "use the port of a broker, not of a controller, and set the security protocol of that \
+             listener: protocol in the security table, or security.protocol in its properties_file"
+        }
+        ConnectError::Tls { .. } | ConnectError::NoHandshake { .. } => {
+            "correct the protocol, the trusted authorities or the client certificate: in this \
+             side's security table, or security.protocol and ssl.* in its properties_file"
+        }
+        ConnectError::AnotherCluster { .. } => "make every address lead to brokers of one cluster",
+        ConnectError::Login { .. } => {
+            "correct the mechanism, the user or the secret: in this side's security table, or \
+             sasl.* in its properties_file"
+        }
+        _ => "look at the broker's log",
+    }
+}
+
+fn every_broker(connected: &Connected, check: &str, label: &str, report: &mut CheckReport) {
+    let all = connected.metadata.brokers.iter();
+    let all = all.map(|(id, node)| (id, format!("{id} at {}", node.address)));
+    let names: BTreeMap<_, _> = all.collect();
+    for (id, error) in &connected.silent {
+        let name = names.get(id).map_or("", |name| name);
+        report.fail(
+            check,
+            label,
+            format!("broker {name}: {}", chain(error)),
+            format!(
+                "this host must reach the address in advertised.listeners of broker {id}: {}",
+                remedy(error)
+            ),
+        );
+    }
+    if connected.silent.is_empty() && !names.is_empty() {
+        let names: Vec<&String> = names.values().collect();
+        let found = format!("{0} of {0} reachable: {1}", names.len(), some(&names));
+        report.ok(check, label, found);
+    }
+}
+
+fn versions(connected: &Connected, label: &str, report: &mut CheckReport) {
+    let side = connected.cluster.side();
+    let needs = match side {
+        Side::Source => SOURCE_NEEDS,
+        Side::Destination => DESTINATION_NEEDS,
+    };
+    let check = format!("{side} versions");
+    let mut complete = true;
+    for (id, connection) in &connected.brokers {
+        for need in needs {
+            let Err(error) = (need.version)(connection) else {
+                continue;
+            };
+            let found = format!("broker {id}: {error}");
+            complete = false;
+            match need.without {
+                None => report.fail(
+                    &check,
+                    label,
+                    found,
+                    "the broker's Kafka version is too old or too new for this truemirror",
+                ),
+                Some(without) => report.warn(
+                    &check,
+                    label,
+                    format!("{found}: {without}"),
+                    "nothing, or upgrade the broker",
+                ),
+            }
+        }
+    }
+    if complete && !connected.brokers.is_empty() {
+        let found = format!("all {} APIs are supported", needs.len());
+        report.ok(&check, label, found);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use truemirror_kafka::network::errors::LoginError;
+
+    use super::*;
+
+    #[test]
+    fn a_remedy_for_security_names_the_table_and_the_properties_file() {
+        let address: Address = "a:1".parse().unwrap();
+        for error in [
+            ConnectError::NoHandshake {
+                address: address.clone(),
+                after: Duration::ZERO,
+            },
+            ConnectError::Login {
+                address,
+                source: Box::new(LoginError::NotAsked),
+            },
+        ] {
+            let said = remedy(&error);
+            let names_both = said.contains("security table") && said.contains("properties_file");
+            assert!(names_both, "{said}");
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! One script for each cluster that grants all rights of a configuration. Must not run it.
+
+mod flags;
+mod needed;
+mod observed;
+mod rights;
+mod scope;
+
+use std::fmt;
+
+use futures::future::join_all;
+use serde::Serialize;
+use truemirror_config::Config;
+use truemirror_domain::address::Address;
+use truemirror_domain::side::Side;
+use truemirror_host::boxed;
+use truemirror_kafka::admin::permissions::CLUSTER_ACTION;
+use truemirror_kafka::cluster::tools::{Tools, quoted};
+
+pub use self::flags::GrantFlags;
+pub(super) use self::needed::ORIGINAL;
+use self::needed::{Account, Extras, Version, needed};
+pub(super) use self::rights::{Kind, Rights};
+pub(super) use self::scope::Scope;
+use crate::mirrors::Endpoint;
+use crate::survey::{self, Connected};
+
+/// The clusters that have responded.
+pub(super) type Reached<'c> = [(Endpoint<'c>, Connected)];
+
+/// The commands for one cluster.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Script {
+    side: String,
+    pub(super) bootstrap_server: String,
+    /// The script has the rights for drills, switches and the way back.
+    #[serde(skip)]
+    pub(super) is_complete: bool,
+    /// The file of `--command-config`.
+    command_config: Option<String>,
+    commands: Vec<String>,
+}
+
+impl Script {
+    /// True if a remedy has a command that grants a right to the same principal at the same
+    /// cluster.
+    pub(super) fn has_grant_in(&self, remedy: &str) -> bool {
+        self.commands
+            .first()
+            .and_then(|command| command.split_once(" --operation"))
+            .is_some_and(|(start, _)| remedy.contains(start))
+    }
+
+    fn new(config: &Config, account: &Account<'_>, flags: &GrantFlags) -> Self {
+        let tools = account.tools();
+        let named = |principal| {
+            tools
+                .clone()
+                .with_names(principal, flags.admin_file.clone())
+        };
+        let mut commands = account.rights.commands(&named(flags.principal.clone()));
+        let takeover = config.destination.takeover.as_ref();
+        // If the controllers' listener has no login, the brokers are anonymous there too, and have
+        // the right.
+        if let Some(takeover) = takeover.filter(|_| tools.side() == Side::Destination)
+            && takeover.security.principal() != "User:ANONYMOUS"
+        {
+            let controllers = Endpoint {
+                security: &takeover.security,
+                ..account.endpoint
+            };
+            let grant = |tools: Tools| tools.grant(&[CLUSTER_ACTION.0], &["--cluster"]);
+            let command = grant(named(None).with_login(controllers.secured()));
+            if command != grant(named(None)) {
+                commands.push(command);
+            }
+        }
+        Self {
+            side: tools.side().to_string(),
+            is_complete: flags.extras.drill && flags.extras.failback && flags.extras.switch,
+            bootstrap_server: tools.server().to_owned(),
+            command_config: tools.admin_file().map(str::to_owned),
+            commands,
+        }
+    }
+}
+
+impl fmt::Display for Script {
+    /// A heading that a shell takes for a comment, and the commands.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let side = &self.side;
+        let server = quoted(&self.bootstrap_server);
+        write!(f, "# Paste this to grant all rights at the {side} {server}")?;
+        if let Some(file) = self.command_config.as_deref().map(quoted) {
+            write!(
+                f,
+                "\n# First copy the client.properties of its administrator to {file}"
+            )?;
+        }
+        write!(f, "\n\n{}", self.commands.join("\n"))
+    }
+}
+
+fn accounts<'c>(config: &'c Config, extras: Extras, reached: &Reached<'_>) -> Vec<Account<'c>> {
+    let version_of = |servers: &[Address]| -> Version {
+        let found = reached.iter().find(|(known, _)| known.servers == servers);
+        let version = found.map(|(_, connected)| observed::version(connected));
+        version.unwrap_or_default()
+    };
+    needed(config, extras, version_of)
+}
+
+fn connection<'r>(reached: &'r Reached<'_>, account: &Account<'_>) -> Option<&'r Connected> {
+    let wanted = (account.endpoint.servers, account.endpoint.security);
+    let mut all = reached.iter();
+    let found = all.find(|(known, _)| (known.servers, known.security) == wanted);
+    found.map(|(_, connected)| connected)
+}
+
+/// The scripts below the table of `check`. A cluster that lacks nothing gets none: with
+/// `allow.everyone.if.no.acl.found=true`, new ACLs would lock out its other clients.
+pub(super) async fn lacking(
+    config: &Config,
+    flags: &GrantFlags,
+    reached: &Reached<'_>,
+    has_findings: bool,
+) -> Vec<Script> {
+    let mut scripts = Vec::new();
+    // An administrator may have granted less than the script, such as single topics of a pattern.
+    if !has_findings && flags.extras == Extras::default() {
+        return scripts;
+    }
+    for account in accounts(config, flags.extras, reached) {
+        // With IAM there are no commands, and the rows name the missing rights.
+        if !account.tools().has_iam()
+            && let Some(connected) = connection(reached, &account)
+            && observed::lacks_any(connected, &account.rights).await
+        {
+            scripts.push(Script::new(config, &account, flags));
+        }
+    }
+    scripts
+}
+
+/// The output of `check --grants`.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Grants {
+    /// Only commands, with an empty line between two clusters.
+    pub script: String,
+    /// Lines for standard error.
+    pub notes: Vec<String>,
+}
+
+/// The note that stands in place of the script of a cluster with IAM.
+fn policy_note(cluster: &str, rights: &[String]) -> String {
+    format!(
+        "{cluster} gets no commands: with IAM a policy grants the rights. Allow \
+         kafka-cluster:Connect, and the actions for these rights (docs/reference/permissions.md \
+         lists them):\n  {}",
+        rights.join("\n  ")
+    )
+}
+
+/// The complete scripts. Needs no response of a cluster, so it also works before truemirror can log
+/// in.
+#[boxed]
+pub async fn grants(config: &Config, flags: &GrantFlags) -> Grants {
+    let mut reached = Vec::new();
+    let mut notes = Vec::new();
+    let all = accounts(config, Extras::default(), &[]);
+    let tried = join_all(all.iter().map(|account| survey::connect(account.endpoint))).await;
+    for (account, outcome) in all.iter().zip(tried) {
+        match outcome {
+            Ok(connected) => reached.push((account.endpoint, connected)),
+            Err(error) => notes.push(format!(
+                "the commands assume that {} has Kafka 4.0 or later and an authorizer: {}",
+                account.cluster(),
+                error.found
+            )),
+        }
+    }
+    let mut grants = printed(config, flags, &reached).await;
+    join_all(reached.iter().map(|(_, one)| one.cluster.close())).await;
+    notes.append(&mut grants.notes);
+    Grants { notes, ..grants }
+}
+
+/// The script or a note for each cluster.
+async fn printed(config: &Config, flags: &GrantFlags, reached: &Reached<'_>) -> Grants {
+    let mut scripts = Vec::new();
+    let mut notes = Vec::new();
+    for account in accounts(config, flags.extras, reached) {
+        if flags.side.is_some_and(|side| side != account.endpoint.side) {
+            continue;
+        }
+        let cluster = account.cluster();
+        let commands = Script::new(config, &account, flags).commands;
+        if account.tools().has_iam() {
+            notes.push(policy_note(&cluster, &commands));
+            continue;
+        }
+        if let Some(connected) = connection(reached, &account) {
+            if observed::has_no_authorizer(connected).await {
+                notes.push(format!("{cluster} has no authorizer and needs no commands"));
+                continue;
+            }
+            if !observed::lacks_any(connected, &account.rights).await {
+                notes.push(format!(
+                    "{cluster} shows no missing right. If it has \
+                     allow.everyone.if.no.acl.found=true, do not run its commands: they would \
+                     lock out other clients"
+                ));
+            }
+        }
+        scripts.push(commands.join("\n"));
+    }
+    Grants {
+        script: scripts.join("\n\n"),
+        notes,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cluster_with_iam_gets_a_note_and_no_commands() {
+        let text = "[destination]\nbootstrap_servers = \
+                    [\"127.0.0.1:1\"]\n[destination.security]\nprotocol = \
+                    \"SASL_SSL\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_provider = \
+                    \"aws\"\n[[mirror]]\nname = \"m\"\n[mirror.source]\nbootstrap_servers = \
+                    [\"127.0.0.1:2\"]\n[mirror.topics]\ninclude = [\"t\"]\n";
+        let config = Config::parse("f", text).unwrap();
+        let printed = printed(&config, &GrantFlags::default(), &[]).await;
+        let start = "kafka-acls.sh --bootstrap-server 127.0.0.1:2 ";
+        let mut lines = printed.script.split('\n');
+        assert!(lines.all(|line| line.starts_with(start)), "{printed:?}");
+        assert_eq!(printed.notes.len(), 1, "{printed:?}");
+        for words in [
+            "the destination 127.0.0.1:1 gets no commands: with IAM a policy grants",
+            "\n  allow Alter, DescribeConfigs on the cluster in the IAM policy",
+        ] {
+            assert!(printed.notes[0].contains(words), "{printed:?}");
+        }
+    }
+}

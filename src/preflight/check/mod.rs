@@ -1,0 +1,331 @@
+//! `truemirror check`: tests a configuration and prints a table of findings and remedies. Must not
+//! change a cluster, nor need the daemon.
+
+mod acls_and_quotas;
+mod clusters;
+mod divergence;
+mod fill;
+mod grants;
+mod group;
+mod groups;
+mod late_start;
+mod literals;
+mod memory;
+mod old_copies;
+mod ports;
+mod read_only;
+mod readiness;
+mod report;
+mod short;
+mod state;
+mod takeover;
+mod topics;
+mod transactions;
+mod write_fence;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use truemirror_config::{Config, ConfigErrors, FullConfig, Mirror};
+use truemirror_coordinator::{ReadModel, TopicSelector};
+use truemirror_domain::error_chain::chain;
+use truemirror_host::boxed;
+use truemirror_kafka::admin::{describe_broker_configs, permissions};
+
+use self::clusters::connect;
+pub use self::grants::{GrantFlags, Grants, grants};
+pub use self::report::{CheckReport, Findings, Row, Verdict};
+use super::mirrors::Endpoint;
+use super::plan::{self, Action};
+use super::survey::topics::plan_topics;
+use super::survey::{self, Connected, Pair};
+
+/// The configuration of this site, and with the file of a pair that of the other site.
+pub struct Sites {
+    pub own: FullConfig,
+    pub other: Option<FullConfig>,
+}
+
+impl Sites {
+    pub fn load(own: FullConfig, path: &Path) -> Result<Self, ConfigErrors> {
+        Ok(Self {
+            other: own.load_other_site(path).transpose()?,
+            own,
+        })
+    }
+}
+
+/// Checks everything that the daemon needs, and makes a script for each cluster that lacks a right.
+/// A silent cluster takes at most a few times `connect_timeout` and `request_timeout`.
+#[boxed]
+pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
+    let config = &sites.own;
+    let mut report = CheckReport::default();
+    let mirrors = config.mirrors.len();
+    report.ok("configuration", "all", format!("mirrors: {mirrors}"));
+    literals::check(config, &mut report);
+    ports::check(config, &mut report);
+    let mut reached = Box::pin(check_clusters(config, true, &mut report)).await;
+    if let Some(other) = sites.other.as_ref().filter(|_| reached.len() > 1) {
+        reached.extend(Box::pin(check_clusters(other, false, &mut report)).await);
+    }
+    let has_findings = report.rows.iter().any(|row| row.result != Verdict::Ok);
+    let scripts = grants::lacking(
+        config,
+        &flags.with_way_back(sites.other.as_ref()),
+        &reached,
+        has_findings,
+    )
+    .await;
+    if sites.other.is_some() && !scripts.is_empty() && !report.failed() {
+        report.warn(
+            "rights",
+            "all",
+            "a drill, a switch or the way back lacks a right",
+            "paste the commands below",
+        );
+    }
+    for (_, connected) in &reached {
+        connected.cluster.close().await;
+    }
+    let topics = reached
+        .iter()
+        .flat_map(|(_, connected)| connected.metadata.topics.keys().cloned())
+        .collect();
+    Findings {
+        report,
+        scripts,
+        topics,
+    }
+}
+
+/// Checks the clusters of one site, and returns the clusters that respond. Only a host of the site
+/// itself reaches its controllers.
+async fn check_clusters<'c>(
+    config: &'c FullConfig,
+    is_own: bool,
+    all: &mut CheckReport,
+) -> Vec<(Endpoint<'c>, Connected)> {
+    let mut report = CheckReport::default();
+    let destination = connect(Endpoint::destination(config), "destination", &mut report).await;
+    let mut states = ReadModel::default();
+    if let Some(destination) = &destination {
+        broker_configs(config, destination, &mut report).await;
+        state::topic(&config.state, destination, &mut report).await;
+        state::markers(destination, &mut report).await;
+        group::group(&config.group, destination, &mut report).await;
+        // The rows about the state topic say why it cannot be read.
+        let read = survey::state::read(&config.state, destination).await;
+        states = read.unwrap_or_default();
+        if is_own {
+            takeover::check(&config.destination, destination, &mut report).await;
+        }
+    }
+    // If two mirrors begin with the same topic, the first name gets it.
+    let mut mirrors: Vec<_> = config.mirrors.iter().enumerate().collect();
+    mirrors.sort_by(|(_, one), (_, other)| one.name.cmp(&other.name));
+    let mut taken = BTreeMap::new();
+    let mut rows = BTreeMap::new();
+    let mut reached = Vec::new();
+    let mut partitions = Vec::new();
+    for (place, mirror) in mirrors {
+        let mut report = CheckReport::default();
+        let there = destination
+            .as_ref()
+            .map(|destination| (destination, &states));
+        if let Some(checked) = check_mirror(config, mirror, there, &mut taken, &mut report).await {
+            partitions.push(checked.partitions);
+            reached.push((Endpoint::source(config, mirror), checked.source));
+        }
+        rows.insert(place, report.rows);
+    }
+    report.rows.extend(rows.into_values().flatten());
+    memory::check(config, &partitions, &mut report);
+    reached.extend(destination.map(|connected| (Endpoint::destination(config), connected)));
+    if let Some([_, Some(name)]) = config
+        .mirrors
+        .first()
+        .map(|mirror| config.added_keys(&mirror.name).names)
+    {
+        for row in report
+            .rows
+            .iter_mut()
+            .filter(|row| row.side == "destination")
+        {
+            row.side.clone_from(&name);
+        }
+    }
+    all.rows.append(&mut report.rows);
+    reached
+}
+
+/// A mirror whose source responds.
+struct CheckedMirror {
+    source: Connected,
+    /// The partitions of the selected topics.
+    partitions: usize,
+}
+
+/// Checks one mirror; `None` if its source does not respond. `taken` maps topics to the earlier
+/// mirrors that would begin with them.
+async fn check_mirror(
+    config: &FullConfig,
+    mirror: &Mirror,
+    there: Option<(&Connected, &ReadModel)>,
+    taken: &mut BTreeMap<Arc<str>, Arc<str>>,
+    report: &mut CheckReport,
+) -> Option<CheckedMirror> {
+    let source = connect(Endpoint::source(config, mirror), &mirror.name, report).await?;
+    identity(
+        mirror,
+        &source,
+        there.map(|(connected, _)| connected),
+        report,
+    );
+    if let Some(need) = survey::distance::measure(config, mirror, &source).await {
+        report.warn("distance", &mirror.name, need.found, need.remedy);
+    }
+    let mut selector = TopicSelector::new(&mirror.name, &mirror.topics.filter);
+    if let Some((destination, states)) = there {
+        let upstream = survey::state::of_source(&config.state, &source).await;
+        let pair = Pair {
+            config,
+            mirror,
+            source: &source,
+            destination,
+            states,
+            upstream: &upstream,
+        };
+        selector = pair.selector();
+        Box::pin(late_start::check(
+            &pair,
+            config.added_keys(&mirror.name).start,
+            report,
+        ))
+        .await;
+        let pairing = Box::pin(survey::topics::pairing(&pair)).await.map(Arc::new);
+        let planned = plan_topics(&pair, pairing.as_deref(), taken).await;
+        topics::check(&pair, &planned, report).await;
+        old_copies::check(config, &pair, report);
+        for row in plan::unselected::rows(&pair) {
+            let found = format!("{}: {}", row.name, row.remark);
+            report.warn("unselected topic", &row.mirror, found, SEE_FOUND);
+        }
+        groups::check(&pair, report).await;
+        acls_and_quotas::acls(&pair, report).await;
+        acls_and_quotas::quotas(&pair, report).await;
+        read_only::check(&pair, report).await;
+        write_fence::check(&pair, &planned, report).await;
+        divergence::check(&pair, &planned, report).await;
+        Box::pin(readiness::check(config, &pair, pairing, report)).await;
+        if plan::identity(&pair).is_none() {
+            let existing = plan::existing::plan(&pair, &planned).await;
+            existing_topics(existing.rows, report);
+            transactions::check(&pair, &survey::topics::to_be_copied(&planned), report).await;
+            fill::check(&pair, &planned, &existing.restarts.deleted, report).await;
+        }
+    }
+
+    let partitions = memory::partitions(&selector, &source);
+    Some(CheckedMirror { source, partitions })
+}
+
+/// Topics that already exist at the destination: `run` may refuse or delete them.
+fn existing_topics(rows: Vec<plan::Row>, report: &mut CheckReport) {
+    for row in rows {
+        let what = row.what;
+        let mirror = &row.mirror;
+        let found = format!("{}: {}", row.name, row.remark);
+        match row.action {
+            Action::Recreate => report.warn(
+                what,
+                mirror,
+                format!("{found}; run will delete the topic and copy it again"),
+                "to keep its records, set mirror.policy.on_divergence = \"fail\" or exclude the \
+                 topic",
+            ),
+            Action::Truncate => report.warn(
+                what,
+                mirror,
+                found,
+                "to keep these records, set mirror.policy.on_divergence = \"fail\" or exclude the \
+                 topic",
+            ),
+            Action::Refused => report.fail(what, mirror, found, SEE_FOUND),
+            Action::Unknown => report.warn(what, mirror, found, "run truemirror plan"),
+            _ => report.ok(what, mirror, found),
+        }
+    }
+}
+
+/// The remedy of a row whose finding already names it.
+const SEE_FOUND: &str = "follow the text under found";
+
+/// Checks that the source is the configured cluster, and not the destination.
+fn identity(
+    mirror: &Mirror,
+    source: &Connected,
+    destination: Option<&Connected>,
+    report: &mut CheckReport,
+) {
+    const CHECK: &str = "cluster id";
+    let id_of = |connected: &Connected| connected.metadata.cluster_id.clone();
+    let Some(found) = id_of(source) else {
+        return report.warn(
+            CHECK,
+            &mirror.name,
+            "the source has no cluster id",
+            "nothing; truemirror cannot notice if the address leads to another cluster",
+        );
+    };
+    if destination.and_then(id_of).is_some_and(|id| id == found) {
+        return report.fail(
+            CHECK,
+            &mirror.name,
+            format!("source and destination are the same cluster, {found}"),
+            "correct bootstrap_servers of the source or of the destination",
+        );
+    }
+    match &mirror.source.cluster_id {
+        Some(wanted) if **wanted != *found => report.fail(
+            CHECK,
+            &mirror.name,
+            format!("source is {found}, mirror.source.cluster_id is {wanted}"),
+            "correct mirror.source.bootstrap_servers or mirror.source.cluster_id",
+        ),
+        _ => report.ok(CHECK, &mirror.name, &*found),
+    }
+}
+
+/// Checks configs of the destination's brokers: how long they remember producers, and the limits of
+/// group sessions.
+async fn broker_configs(config: &Config, destination: &Connected, report: &mut CheckReport) {
+    const CHECK: &str = "producer.id.expiration.ms";
+    let Some((broker, connection)) = destination.brokers.first() else {
+        return;
+    };
+    let timeout = destination.timeout;
+    match describe_broker_configs(connection, *broker, timeout).await {
+        Ok(configs) => {
+            let value = configs
+                .get(CHECK)
+                .and_then(|entry| entry.value.clone())
+                .unwrap_or_else(|| "86400000".into());
+            report.ok(CHECK, "destination", value.to_string());
+            group::session(&config.group, *broker, &configs, report);
+        }
+        Err(error) => report.warn(
+            CHECK,
+            "destination",
+            chain(&error).to_string(),
+            format!(
+                "{}; without this right truemirror assumes Kafka's default of one day, and check \
+                 cannot test group.session_timeout",
+                destination
+                    .tools
+                    .grant(&["DescribeConfigs"], &["--cluster"])
+            ),
+        ),
+    }
+}

@@ -1,0 +1,191 @@
+//! Topics that exist at the destination before the mirror begins: `run` continues, refuses,
+//! truncates or deletes them. Must not compare records: [`truemirror_removal`] does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use truemirror_coordinator::Earlier;
+use truemirror_domain::state_topic::group_records::Ends;
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_removal::{Preview, Removal, Settings, Subject, Unknown};
+use truemirror_takeover::Takeover;
+
+use super::rows::{Action, Row};
+use crate::survey::topics::{MirrorTopics, TopicPlan, count};
+use crate::survey::{self, Pair};
+
+const WHAT: &str = "existing topic";
+
+/// The plan for the existing topics.
+#[derive(Debug, Default)]
+pub(crate) struct Existing {
+    pub rows: Vec<Row>,
+    pub(crate) restarts: Restarts,
+}
+
+/// The existing topics whose copy `run` would begin again. The commits of groups depend on them.
+#[derive(Debug, Default)]
+pub(crate) struct Restarts {
+    /// Topics that `run` continues at their end.
+    pub(super) continued: Vec<Arc<str>>,
+    /// Topics that `run` truncates, with the new ends of their partitions.
+    pub(super) truncated: BTreeMap<Arc<str>, Ends>,
+    /// Topics that `run` deletes, with their offsets.
+    pub(crate) deleted: BTreeSet<Arc<str>>,
+}
+
+/// A row for each existing topic with a partition that is not being copied, or for each partition
+/// that `run` truncates.
+pub(crate) async fn plan(pair: &Pair<'_>, topics: &MirrorTopics) -> Existing {
+    let settings = Settings::of(pair.mirror, pair.destination.timeout);
+    let mirror = &settings.mirror;
+    let states = |name: &Arc<str>, partitions: i32| {
+        let state = |index| {
+            let key = MirrorPartition::new(mirror, name, index);
+            Some((index, pair.states.partition(&key)?))
+        };
+        (0..partitions).filter_map(state).collect::<Vec<_>>()
+    };
+    let existing = topics.iter().filter(|(name, topic)| {
+        let TopicPlan::Keep { partitions, .. } = topic.plan else {
+            return false;
+        };
+        let states = states(name, partitions);
+        states.is_empty()
+            || states
+                .iter()
+                .any(|(_, value)| value.state != PartitionState::Mirroring)
+    });
+    let existing: BTreeSet<&Arc<str>> = existing.map(|(name, _)| name).collect();
+    if existing.is_empty() {
+        return Existing::default();
+    }
+    // Without the state topic of the source, whole logs are compared.
+    let there = survey::state::read(&pair.config.state, pair.source).await;
+    let earlier = Earlier {
+        mirror,
+        here: pair.states,
+        there: there
+            .as_ref()
+            .ok()
+            .zip(pair.destination.metadata.cluster_id.as_ref()),
+    };
+    let destination = &pair.destination.cluster;
+    let table = &pair.config.destination;
+    let takeover = table.takeover.as_ref();
+    let takeover =
+        takeover.map(|takeover| Takeover::new(destination.clone(), takeover, &table.connection));
+    let mut rows = Vec::new();
+    let mut restarts = Restarts::default();
+    for name in existing {
+        let [at_source, at_destination] =
+            [pair.source, pair.destination].map(|side| side.metadata.topics.get(name));
+        let Some((at_source, at_destination)) = at_source.zip(at_destination) else {
+            continue;
+        };
+        let partitions = count(at_destination);
+        let subject = Subject {
+            settings: &settings,
+            source: &pair.source.cluster,
+            destination,
+            name,
+            at_source,
+            at_destination,
+            states: &states(name, partitions),
+            shared: &earlier.shared(
+                name,
+                at_source.topic_id,
+                at_destination.topic_id,
+                partitions,
+            ),
+            compaction: &earlier
+                .compaction_notes(name, [at_source.topic_id, at_destination.topic_id]),
+            has_write_fence: earlier.has_write_fence(name),
+            restored_configs: &pair
+                .states
+                .topic(mirror, name)
+                .unwrap_or_default()
+                .restored_configs,
+        };
+        let row = |action, message: String| pair.row(WHAT, &**name, action).remark(message);
+        match Box::pin(subject.preview(takeover.as_ref())).await {
+            Ok(Preview::Continues(message)) => {
+                rows.push(row(Action::Continue, message));
+                restarts.continued.push(Arc::clone(name));
+            }
+            Ok(Preview::Fails(message)) => rows.push(row(Action::Refused, message)),
+            Ok(Preview::Removes(removal)) => {
+                rows.extend(removal_rows(pair, name, &removal, &mut restarts))
+            }
+            Err(Unknown(message)) => rows.push(row(Action::Unknown, message)),
+        }
+    }
+    Existing { rows, restarts }
+}
+
+/// The rows of a deletion or a truncation. Adds the topic to `restarts` unless `run` would refuse.
+fn removal_rows(
+    pair: &Pair<'_>,
+    name: &str,
+    removal: &Removal,
+    restarts: &mut Restarts,
+) -> Vec<Row> {
+    let Removal {
+        reason,
+        cuts,
+        amount,
+        obstacles,
+    } = removal;
+    let row = |action, message: String| pair.row(WHAT, name, action).remark(message);
+    let at_most = if amount.is_exact { "" } else { "at most " };
+    let records = format!("{at_most}{} records", amount.records);
+    let own = amount.only_at_destination;
+    let own = match (own, pair.mirror.policy.rescue) {
+        (0, _) => "no record of the topic exists only at the destination".to_owned(),
+        (_, true) => format!(
+            "{own} records of the topic exist only at the destination, and are saved in a rescue \
+             topic first"
+        ),
+        (_, false) => format!(
+            "{own} records of the topic exist only at the destination, and are lost (rescue = \
+             false)"
+        ),
+    };
+    if !obstacles.is_empty() {
+        let obstacles: Vec<String> = obstacles.iter().map(|one| pair.explain(one)).collect();
+        let obstacles = obstacles.join("; ");
+        let message = format!(
+            "{reason}; {own}; run removes none of {records} until this obstacle is gone: \
+             {obstacles}"
+        );
+        return vec![row(Action::Refused, message)];
+    }
+    if cuts.is_empty() {
+        let message = format!(
+            "{reason}; run deletes the topic with all its partitions and {records} (on_divergence \
+             = \"recreate\"); {own}"
+        );
+        restarts.deleted.insert(name.into());
+        return vec![row(Action::Recreate, message)];
+    }
+    let ends = cuts.iter().map(|(partition, cut)| (*partition, cut.from));
+    restarts.truncated.insert(name.into(), ends.collect());
+    let rows = cuts.iter().map(|(partition, cut)| {
+        let cause = match cut.is_cleaned {
+            true => "compaction has made the whole partition differ from the source",
+            false => "the source does not have them",
+        };
+        let message = format!(
+            "partition {partition}: run removes {} records from offset {} to {}, because {cause} \
+             (on_divergence = \"truncate\"); {own}",
+            cut.records,
+            cut.from,
+            cut.end.saturating_sub(1)
+        );
+        row(Action::Truncate, message)
+            .from(cut.end.to_string())
+            .to(cut.from.to_string())
+    });
+    rows.collect()
+}

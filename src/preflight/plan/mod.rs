@@ -1,0 +1,156 @@
+//! `truemirror plan`: lists the changes that `run` would make at the destination. Must not change a
+//! cluster, nor make decisions of its own: it uses the functions of `domain`, as `run` does.
+//!
+//! Each file handles one subject, and returns its rows.
+
+mod acls;
+pub(super) mod existing;
+mod fill;
+mod groups;
+mod quotas;
+mod read_only;
+mod rows;
+mod state;
+mod topics;
+pub(super) mod unselected;
+mod users;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use clap::Args;
+use truemirror_config::FullConfig;
+use truemirror_coordinator::{Pairing, ReadModel};
+use truemirror_domain::topics::desired::another_source;
+use truemirror_host::boxed;
+use truemirror_terminal::arguments::ConfigArgs;
+
+pub use self::rows::{Action, Plan, Row};
+use super::mirrors::{Endpoint, UnknownMirror, selected};
+use super::survey::topics::plan_topics;
+use super::survey::{self, Pair, connect};
+
+/// Arguments of `plan`.
+#[derive(Debug, Args)]
+pub struct PlanArgs {
+    /// The configuration.
+    #[command(flatten)]
+    pub config: ConfigArgs,
+    /// Only this mirror of the configuration
+    #[arg(long, short, value_name = "NAME")]
+    pub mirror: Option<String>,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    pub json: bool,
+}
+
+impl Pair<'_> {
+    fn row(&self, what: &'static str, name: impl Into<String>, action: Action) -> Row {
+        Row::new(&self.mirror.name, what, name, action)
+    }
+
+    /// A row about all objects of a kind.
+    fn note(&self, what: &'static str, action: Action, remark: impl Into<String>) -> Row {
+        self.row(what, "", action).remark(remark)
+    }
+}
+
+/// Plans the mirror of this name, or all mirrors.
+///
+/// # Errors
+/// [`UnknownMirror`]. An unreachable cluster gets a row instead.
+#[boxed(?Send)]
+pub async fn plan(config: &FullConfig, mirror: Option<&str>) -> Result<Plan, UnknownMirror> {
+    let mut mirrors = selected(config, mirror)?;
+    // If two mirrors begin with the same topic, the first name gets it.
+    mirrors.sort_by(|one, other| one.name.cmp(&other.name));
+    let mut plan = Plan::default();
+    let destination = match connect(Endpoint::destination(config)).await {
+        Ok(destination) => destination,
+        Err(error) => {
+            let row = Row::new("all", "destination", "", Action::Unknown);
+            plan.rows.push(row.remark(error.found));
+            return Ok(plan);
+        }
+    };
+    plan.rows
+        .extend(state::rows(&config.state, &destination).await);
+    let states = survey::state::read(&config.state, &destination).await;
+    let states = states.unwrap_or_else(|error| {
+        plan.rows
+            .push(state::row(&config.state, Action::Unknown, &error));
+        ReadModel::default()
+    });
+    let mut taken = BTreeMap::new();
+    for mirror in mirrors {
+        match connect(Endpoint::source(config, mirror)).await {
+            Ok(source) => {
+                let upstream = survey::state::of_source(&config.state, &source).await;
+                let pair = Pair {
+                    config,
+                    mirror,
+                    source: &source,
+                    destination: &destination,
+                    states: &states,
+                    upstream: &upstream,
+                };
+                plan.rows.extend(mirror_rows(&pair, &mut taken).await);
+                source.cluster.close().await;
+            }
+            Err(error) => {
+                let row = Row::new(&mirror.name, "source", "", Action::Unknown);
+                plan.rows.push(row.remark(error.found));
+            }
+        }
+    }
+    destination.cluster.close().await;
+    Ok(plan)
+}
+
+/// The rows of one mirror. `taken` maps topics to the earlier mirrors that would begin with them.
+async fn mirror_rows(pair: &Pair<'_>, taken: &mut BTreeMap<Arc<str>, Arc<str>>) -> Vec<Row> {
+    if let Some(refused) = identity(pair) {
+        return vec![refused];
+    }
+    let pairing = Box::pin(survey::topics::pairing(pair)).await;
+    let pairing = pairing.as_ref();
+    let topics = plan_topics(pair, pairing, taken).await;
+    let mut rows = topics::rows(pair, &topics);
+    rows.extend(unselected::rows(pair));
+    let existing = existing::plan(pair, &topics).await;
+    rows.extend(existing.rows);
+    rows.extend(fill::rows(pair, &topics, &existing.restarts.deleted).await);
+    rows.extend(read_only::rows(pair, &topics).await);
+    rows.extend(groups::rows(pair, &topics, existing.restarts).await);
+    let active = topics::count_active(&topics);
+    // If all topics are stopped, the mirror has failed over.
+    if active > 0 {
+        rows.extend(acls::rows(pair, pairing).await);
+        if pair.mirror.quotas.sync && pairing.is_none_or(Pairing::copies_cluster_settings) {
+            rows.extend(quotas::rows(pair).await);
+        }
+    }
+    rows.extend(users::rows(pair).await);
+    rows
+}
+
+/// A row if the source is the wrong cluster: the mirror does nothing then.
+pub(super) fn identity(pair: &Pair<'_>) -> Option<Row> {
+    let found = pair.source.metadata.cluster_id.as_ref()?;
+    let refused = |message: String| {
+        let row = pair.row("source", found.to_string(), Action::Refused);
+        Some(row.remark(message))
+    };
+    if pair.destination.metadata.cluster_id.as_ref() == Some(found) {
+        return refused(
+            "source and destination are the same cluster: correct bootstrap_servers of the source \
+             or the destination"
+                .to_owned(),
+        );
+    }
+    let begun = pair.states.mirror(&pair.mirror.name.as_str().into());
+    let begun_with = begun.map(|begun| begun.source_cluster_id);
+    let begun_with = begun_with.as_deref().filter(|id| !id.is_empty());
+    let configured = pair.mirror.source.cluster_id.as_deref();
+    another_source(found, configured, begun_with).and_then(refused)
+}

@@ -1,0 +1,537 @@
+//! The time and the disk space that offsets without records add to a copy, for each topic and in
+//! total, and the faster method if there is one. Must not choose a way: [`choose`] does, as in
+//! `run`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use indicatif::{DecimalBytes, HumanCount};
+use truemirror_config::Fill;
+use truemirror_domain::fill::{
+    Kind, LED_PARTITION_TIME, Means, Method, TAKEOVER_TIME, THRESHOLD, Way, choose, cost,
+    rough_time,
+};
+use truemirror_domain::memory::{served_partitions, takeover_bytes};
+use truemirror_domain::partition::BEHIND_HORIZON;
+use truemirror_domain::topics::cleaning::excluded_key;
+use truemirror_domain::types::BrokerId;
+use truemirror_host::boxed;
+use truemirror_kafka::records::cleaner::broker_obstacle;
+use truemirror_takeover::TAKEOVER_PARTITIONS;
+use truemirror_terminal::output::{abridged, counted};
+
+use super::stretches::{self, Part, TopicStretches, number};
+use super::{Pair, SurveyError};
+
+/// Less time is not worth a line.
+const NOTABLE: Duration = Duration::from_secs(1);
+
+/// The cost of one topic.
+#[derive(Debug)]
+pub struct TopicCost {
+    pub topic: Arc<str>,
+    pub time: Duration,
+    /// The source's log starts above the end of a copy.
+    pub has_prefix: bool,
+    pub found: String,
+    /// The remedy, if `run` would fail a partition for `prefix_limit`.
+    pub refusal: Option<String>,
+}
+
+impl TopicCost {
+    pub fn is_notable(&self) -> bool {
+        self.time >= NOTABLE || self.refusal.is_some()
+    }
+}
+
+/// The cost of all topics.
+#[derive(Debug)]
+pub struct TotalCost {
+    pub found: String,
+    /// A faster method, with its lines of configuration.
+    pub faster: Option<String>,
+}
+
+/// The costs of a mirror. The time of the records themselves comes on top.
+#[derive(Debug)]
+pub struct Costs {
+    /// The topics that have offsets without records, by name.
+    pub topics: Vec<TopicCost>,
+    /// `None` if it is not worth a line.
+    pub total: Option<TotalCost>,
+    /// Partitions that are left out, because a cluster does not tell their ends.
+    pub unreadable: Option<SurveyError>,
+}
+
+/// Estimates the rest of the copy of `topics`. The copies of `deleted` topics begin again.
+#[boxed]
+pub async fn estimate(pair: &Pair<'_>, topics: &[Arc<str>], deleted: &BTreeSet<Arc<str>>) -> Costs {
+    let found = Box::pin(stretches::read(pair, topics, deleted)).await;
+    let destination = pair.destination;
+    let brokers: Vec<BrokerId> = destination.brokers.iter().map(|(id, _)| *id).collect();
+    let cleaner_obstacle = match needs_cleaner(&found.topics) {
+        true => broker_obstacle(&destination.cluster, &brokers, destination.timeout).await,
+        false => Ok(None),
+    };
+    let excluded = excluded_key(|key| pair.mirror.topics.config_exclude.matches(key));
+    let nodes = destination.metadata.brokers.values();
+    let hosts: BTreeSet<_> = nodes.map(|node| &node.address.host).collect();
+    let memory_bytes = pair.config.limits.memory_bytes / pair.config.mirrors.len().max(1);
+    let setup = Setup {
+        fill: pair.mirror.fill,
+        has_takeover_table: pair.config.destination.takeover.is_some(),
+        hosts: number(hosts.len()).max(1),
+        served_in_takeover: number(served_partitions(takeover_bytes(memory_bytes))),
+        cleaner_obstacle: excluded.or_else(|| cleaner_obstacle.ok().flatten()),
+    };
+    Costs {
+        topics: found.topics.iter().map(|one| setup.topic(one)).collect(),
+        total: setup.total(&found.topics, &found.unsampled),
+        unreadable: found.unreadable,
+    }
+}
+
+fn needs_cleaner(topics: &[TopicStretches]) -> bool {
+    let mut parts = topics.iter().flat_map(|topic| &topic.parts);
+    parts.any(|part| part.is_cleanable)
+}
+
+/// The sum of some stretches.
+#[derive(Clone, Copy, Debug, Default)]
+struct Work {
+    /// The time of all fills, one after the other. The hosts of the brokers share it.
+    filling: Duration,
+    /// The longest fill of one partition.
+    longest: Duration,
+    /// Partitions that jump to their start in a takeover.
+    jumps: u32,
+    /// Partitions that get their records in a takeover.
+    served: u32,
+    /// On all replicas, at the peak.
+    disk_bytes: u64,
+    /// On all replicas, afterwards.
+    kept_bytes: u64,
+}
+
+impl Work {
+    fn add_part(&mut self, part: &Part, way: Way, replicas: u32) {
+        let cost = cost(part.stretch, way);
+        let time = match (way, part.stretch.kind) {
+            (Way::Leave, Kind::Holes) => {
+                self.served = self.served.saturating_add(1);
+                return;
+            }
+            (Way::Leave, Kind::Prefix | Kind::Gap) => {
+                self.jumps = self.jumps.saturating_add(1);
+                return;
+            }
+            // Each replica cleans its own log.
+            (Way::Bulk, Kind::Holes) => cost.time.saturating_mul(replicas),
+            // A follower does not read the records, so it counts half.
+            (Way::Bulk, Kind::Prefix | Kind::Gap) => {
+                cost.time.saturating_mul(replicas.saturating_add(1)) / 2
+            }
+            (Way::Control, _) => cost.time,
+        };
+        self.filling = self.filling.saturating_add(time);
+        self.longest = self.longest.max(cost.time);
+        let on_all = |bytes: u64| bytes.saturating_mul(u64::from(replicas));
+        self.disk_bytes = self.disk_bytes.saturating_add(on_all(cost.disk_bytes));
+        self.kept_bytes = self.kept_bytes.saturating_add(on_all(cost.kept_bytes));
+    }
+}
+
+/// The settings of a mirror and the facts about its destination on which costs depend.
+#[derive(Clone, Debug)]
+struct Setup {
+    fill: Fill,
+    has_takeover_table: bool,
+    /// The hosts of the destination's brokers; at least 1.
+    hosts: u32,
+    /// The partitions that get records in one takeover; at least 1.
+    served_in_takeover: u32,
+    /// Why the destination's cleaner cannot remove bulk fillers.
+    cleaner_obstacle: Option<String>,
+}
+
+impl Setup {
+    /// Takes for granted that the controllers admit truemirror, and that no group reads the copy of
+    /// a gap. A bulk fill counts if it takes most offsets.
+    fn way(&self, topic: &TopicStretches, part: &Part, method: Method) -> Way {
+        let is_cleaned =
+            part.is_cleanable && self.cleaner_obstacle.is_none() && topic.behind_horizon <= 50;
+        let means = Means {
+            measured: Duration::ZERO,
+            is_awaited: false,
+            method,
+            threshold: self.fill.threshold,
+            partitions: topic.partitions,
+            may_lead: true,
+            source_offsets: part.source_offsets,
+            may_bulk: part.stretch.kind != Kind::Holes || is_cleaned,
+        };
+        choose(part.stretch, means)
+    }
+
+    fn work(&self, topics: &[TopicStretches], method: Method) -> Work {
+        let mut work = Work::default();
+        for topic in topics {
+            for part in &topic.parts {
+                work.add_part(part, self.way(topic, part, method), topic.replicas);
+            }
+        }
+        work
+    }
+
+    /// Takeovers follow each other, while fills run on all hosts at once.
+    fn time(&self, work: Work) -> Duration {
+        let for_jumps = work.jumps.div_ceil(number(TAKEOVER_PARTITIONS));
+        let takeovers = for_jumps.saturating_add(work.served.div_ceil(self.served_in_takeover));
+        let led = LED_PARTITION_TIME.saturating_mul(work.jumps.saturating_add(work.served));
+        let filling = (work.filling / self.hosts).max(work.longest);
+        filling
+            .saturating_add(TAKEOVER_TIME.saturating_mul(takeovers))
+            .saturating_add(led)
+    }
+
+    /// The methods that take at most half the time of a slow copy. A method that needs no
+    /// controllers comes first.
+    fn faster(&self, topics: &[TopicStretches]) -> Vec<(Method, Duration)> {
+        let mut to_beat = self.time(self.work(topics, self.fill.method));
+        let mut faster = Vec::new();
+        for method in [Method::Append, Method::Takeover] {
+            let time = self.time(self.work(topics, method));
+            if to_beat > THRESHOLD && time <= to_beat / 2 {
+                faster.push((method, time));
+                to_beat = time;
+            }
+        }
+        faster
+    }
+
+    /// The lines of configuration for the faster methods.
+    fn advice(&self, faster: &[(Method, Duration)]) -> Option<String> {
+        let one = |(method, time): &(Method, Duration)| {
+            let time = rough_time(*time);
+            let name = method.name();
+            let mut text = format!(
+                "with these lines it takes about {time}:\n[mirror.fill]\nmethod = \"{name}\""
+            );
+            if *method == Method::Takeover && !self.has_takeover_table {
+                text.push_str(
+                    "\n[destination.takeover]\ncontrollers = [\"HOST:PORT\"]\nbroker_id = \
+                     900\nbind = \"IP:PORT\"\n# needs the KRaft controllers of the destination: \
+                     docs/reference/configuration.md#destinationtakeover",
+                );
+            }
+            text
+        };
+        let texts = faster.iter().map(one);
+        texts.reduce(|first, second| format!("{first}\nor {second}"))
+    }
+
+    fn topic(&self, topic: &TopicStretches) -> TopicCost {
+        let alone = std::slice::from_ref(topic);
+        let work = self.work(alone, self.fill.method);
+        let faster = self.faster(alone);
+        let time = self.time(work);
+        let kinds = [Kind::Prefix, Kind::Gap, Kind::Holes].into_iter();
+        let stretches: Vec<String> = kinds.filter_map(|kind| self.words(topic, kind)).collect();
+        let replicas = counted(usize::try_from(topic.replicas).unwrap_or(0), "replica");
+        let mut facts = vec![format!(
+            "{}. This takes about {} and {}",
+            stretches.join("; "),
+            rough_time(time),
+            disk(work, &replicas)
+        )];
+        let has = |kind| topic.parts.iter().any(|part| part.stretch.kind == kind);
+        if has(Kind::Gap) {
+            facts.push(
+                "copies that were MIRRORING before have a gap there (mirror.policy.on_gap)"
+                    .to_owned(),
+            );
+        }
+        if self.fill.method == Method::Append && needs_cleaner(alone) {
+            facts.extend(self.cleaner_obstacle.clone());
+            let percent = topic.behind_horizon;
+            if percent > 0 {
+                facts.push(format!(
+                    "holes in the last {percent} % of the offsets get control records, because \
+                     {BEHIND_HORIZON}"
+                ));
+            }
+        }
+        for (method, time) in &faster {
+            let name = method.name();
+            let time = rough_time(*time);
+            facts.push(format!("method = \"{name}\" would take about {time}"));
+        }
+        let refusal = self.above_limit(topic).map(|part| {
+            let partition = part.partition;
+            let offsets = part.stretch.missing;
+            facts.push(format!(
+                "partition {partition} has {offsets} of these offsets, mirror.fill.prefix_limit \
+                 is {}",
+                self.fill.prefix_limit
+            ));
+            let raise =
+                format!("raise mirror.fill.prefix_limit to {offsets}, or exclude the topic");
+            let takeover = faster
+                .last()
+                .filter(|(method, _)| *method == Method::Takeover);
+            match self.advice(takeover.copied().as_slice()) {
+                Some(advice) => format!("{advice}\nor {raise}"),
+                None => raise,
+            }
+        });
+        TopicCost {
+            topic: Arc::clone(&topic.topic),
+            time,
+            has_prefix: has(Kind::Prefix) || has(Kind::Gap),
+            found: facts.join("; "),
+            refusal,
+        }
+    }
+
+    /// The longest prefix, if `run` would refuse it. The limit does not apply to gaps.
+    fn above_limit<'t>(&self, topic: &'t TopicStretches) -> Option<&'t Part> {
+        let limit = u64::try_from(self.fill.longest_prefix()).unwrap_or(0);
+        let parts = topic.parts.iter();
+        parts
+            .filter(|part| part.stretch.kind == Kind::Prefix && part.stretch.missing > limit)
+            .max_by_key(|part| part.stretch.missing)
+    }
+
+    /// The stretches of one kind, with the way of the longest.
+    fn words(&self, topic: &TopicStretches, kind: Kind) -> Option<String> {
+        let parts = topic.parts.iter().filter(|part| part.stretch.kind == kind);
+        let longest = parts.clone().max_by_key(|part| part.stretch.missing)?;
+        let partitions = counted(parts.clone().count(), "partition");
+        let missing = parts.map(|part| part.stretch.missing);
+        let offsets = HumanCount(missing.fold(0, u64::saturating_add));
+        let place = match kind {
+            Kind::Prefix => format!("{offsets} offsets in front of the records of {partitions}"),
+            Kind::Gap => {
+                format!(
+                    "{offsets} offsets between the copies of {partitions} and the source's logs"
+                )
+            }
+            Kind::Holes => format!("about {offsets} offsets between the records of {partitions}"),
+        };
+        Some(match (self.way(topic, longest, self.fill.method), kind) {
+            (Way::Leave, _) => format!("truemirror leaves out {place}, as their leader"),
+            (Way::Control, _) => format!("truemirror fills {place} with control records"),
+            (Way::Bulk, Kind::Prefix) => format!("truemirror fills {place} with empty records"),
+            (Way::Bulk, Kind::Gap) => format!(
+                "truemirror fills {place} with empty records if no group reads the copies, else \
+                 far more slowly"
+            ),
+            (Way::Bulk, Kind::Holes) => {
+                format!("truemirror fills {place} in bulk, and the cleaner removes the fillers")
+            }
+        })
+    }
+
+    fn total(&self, topics: &[TopicStretches], unsampled: &[Arc<str>]) -> Option<TotalCost> {
+        let work = self.work(topics, self.fill.method);
+        let time = self.time(work);
+        let known = (time >= NOTABLE).then(|| {
+            format!(
+                "in total, the offsets without records of {} take about {} and {}, with brokers \
+                 on {}. The time of the records comes on top",
+                counted(topics.len(), "topic"),
+                rough_time(time),
+                disk(work, "all replicas"),
+                counted(usize::try_from(self.hosts).unwrap_or(0), "host"),
+            )
+        });
+        let unknown = (!unsampled.is_empty()).then(|| {
+            format!(
+                "the time for holes is unknown for {}, because the source gave no sample",
+                abridged(unsampled, 5)
+            )
+        });
+        let facts = known.into_iter().chain(unknown);
+        Some(TotalCost {
+            found: facts.reduce(|first, second| format!("{first}; {second}"))?,
+            faster: self.advice(&self.faster(topics)),
+        })
+    }
+}
+
+fn disk(work: Work, replicas: &str) -> String {
+    let peak = DecimalBytes(work.disk_bytes);
+    let kept = DecimalBytes(work.kept_bytes);
+    match (work.disk_bytes, work.kept_bytes) {
+        (0, _) => "no disk space".to_owned(),
+        (_, 0) => format!("for a while up to {peak} on {replicas}"),
+        (all, stay) if all == stay => format!("{peak} on {replicas}"),
+        _ => format!("up to {peak} on {replicas}, of which {kept} stay"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::fill::Stretch;
+
+    use super::*;
+
+    fn setup(method: Method) -> Setup {
+        Setup {
+            fill: Fill {
+                prefix_limit: 10_000_000_000,
+                method,
+                threshold: THRESHOLD,
+            },
+            has_takeover_table: false,
+            hosts: 1,
+            served_in_takeover: 6,
+            cleaner_obstacle: None,
+        }
+    }
+
+    /// A compacted topic on one replica, with a partition for each number of missing offsets.
+    fn topic(kind: Kind, missing: &[u64]) -> TopicStretches {
+        let parts = (0..).zip(missing).map(|(partition, missing)| Part {
+            partition,
+            stretch: Stretch {
+                kind,
+                missing: *missing,
+                holes: if kind == Kind::Holes { 10_000 } else { 1 },
+            },
+            is_cleanable: kind == Kind::Holes,
+            source_offsets: 0,
+        });
+        TopicStretches {
+            topic: "t".into(),
+            behind_horizon: 0,
+            partitions: number(missing.len()),
+            replicas: 1,
+            parts: parts.collect(),
+        }
+    }
+
+    fn assert_has(text: &str, parts: &[&str]) {
+        for part in parts {
+            assert!(text.contains(part), "{part} in {text}");
+        }
+    }
+
+    #[test]
+    fn each_method_has_its_time_and_disk_space() {
+        let prefixes = topic(Kind::Prefix, &[2_000_000_000; 6]);
+        let changelog = topic(Kind::Holes, &[11_000_000; 6]);
+        let gap = topic(Kind::Gap, &[1_000_000_000]);
+        for (method, topic, wanted) in [
+            (
+                Method::Append,
+                &prefixes,
+                [
+                    "12,000,000,000 offsets in front of the records of 6 partitions with empty \
+                     records",
+                    "about 20m and for a while up to 10.08 GB on 1 replica",
+                    "method = \"takeover\" would take about 3s",
+                ],
+            ),
+            (
+                Method::Takeover,
+                &prefixes,
+                ["leaves out", "about 3s", "no disk space"],
+            ),
+            (
+                Method::Append,
+                &changelog,
+                ["about 66,000,000 offsets", "in bulk", "about 1m and"],
+            ),
+            (
+                Method::ControlRecords,
+                &changelog,
+                [
+                    "with control records",
+                    "about 23m and 5.15 GB on",
+                    "\"append\" would take about 1m; method = \"takeover\" would",
+                ],
+            ),
+            (
+                Method::Append,
+                &gap,
+                ["if no group reads", "about 1m 40s", "mirror.policy.on_gap"],
+            ),
+        ] {
+            let cost = setup(method).topic(topic);
+            assert_has(&cost.found, &wanted);
+            assert_eq!(cost.refusal, None);
+        }
+    }
+
+    #[test]
+    fn hosts_share_the_fills_and_every_replica_cleans() {
+        // The kind, the offsets of each partition, the partitions, the hosts, and the seconds with
+        // three replicas.
+        for (kind, missing, partitions, hosts, wanted) in [
+            (Kind::Prefix, 2_000_000_000, 1_000, 1, 400_000),
+            (Kind::Prefix, 2_000_000_000, 1_000, 4, 100_000),
+            (Kind::Prefix, 2_000_000_000, 1, 4, 200),
+            (Kind::Holes, 11_000_000, 6, 3, 60),
+        ] {
+            let topic = TopicStretches {
+                replicas: 3,
+                ..topic(kind, &vec![missing; partitions])
+            };
+            let setup = Setup {
+                hosts,
+                ..setup(Method::Append)
+            };
+            assert_eq!(setup.topic(&topic).time.as_secs(), wanted);
+        }
+        let wide = topic(Kind::Prefix, &[2_000_000_000; 1_000]);
+        assert_eq!(setup(Method::Takeover).topic(&wide).time.as_secs(), 48);
+    }
+
+    #[test]
+    fn a_cleaner_that_is_off_is_named_and_costs_control_records() {
+        let setup = Setup {
+            cleaner_obstacle: Some("the cleaner of broker 1 is off".to_owned()),
+            ..setup(Method::Append)
+        };
+        let cost = setup.topic(&topic(Kind::Holes, &[11_000_000; 6]));
+        assert_has(&cost.found, &["control records", "23m", "broker 1 is off"]);
+    }
+
+    #[test]
+    fn the_longest_prefix_above_the_limit_is_refused_with_the_remedy() {
+        let mut low = setup(Method::Append);
+        low.fill.prefix_limit = 39;
+        let cost = low.topic(&topic(Kind::Prefix, &[39, 41, 40]));
+        let part = "partition 1 has 41 of these offsets, mirror.fill.prefix_limit is 39";
+        assert_has(&cost.found, &[part]);
+        let raise = "raise mirror.fill.prefix_limit to 41, or exclude the topic";
+        assert_eq!(cost.refusal.as_deref(), Some(raise));
+        assert_eq!(low.topic(&topic(Kind::Prefix, &[39])).refusal, None);
+        assert_eq!(low.topic(&topic(Kind::Gap, &[41])).refusal, None);
+
+        let old = topic(Kind::Prefix, &[300_000_000_000; 3]);
+        let refusal = setup(Method::Append).topic(&old).refusal.unwrap();
+        let lines = "[mirror.fill]\nmethod = \"takeover\"\n[destination.takeover]\n";
+        assert_has(&refusal, &[lines, "prefix_limit to 300000000000"]);
+        assert_eq!(setup(Method::Takeover).topic(&old).refusal, None);
+    }
+
+    #[test]
+    fn the_total_adds_the_topics_and_has_the_lines_of_a_faster_method() {
+        let append = setup(Method::Append);
+        assert!(append.total(&[topic(Kind::Prefix, &[40])], &[]).is_none());
+        let unknown = append.total(&[], &["u".into()]).unwrap();
+        assert_has(&unknown.found, &["unknown for u"]);
+        let topics = [
+            topic(Kind::Prefix, &[2_000_000_000; 6]),
+            topic(Kind::Holes, &[11_000_000; 6]),
+        ];
+        let total = append.total(&topics, &[]).unwrap();
+        assert_has(&total.found, &["2 topics take about 21m and", "1 host"]);
+        assert_has(&total.faster.unwrap(), &["about 5s:", "broker_id = 900"]);
+        let led = setup(Method::Takeover).total(&topics, &[]).unwrap();
+        assert_eq!(led.faster, None);
+    }
+}

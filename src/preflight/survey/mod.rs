@@ -1,0 +1,217 @@
+//! Both clusters of a mirror, as `check`, `plan` and `init` see them. Must not change a cluster,
+//! nor print: each command shows what it needs.
+
+pub mod cost;
+pub mod distance;
+pub(crate) mod samples;
+pub mod state;
+mod stretches;
+pub(crate) mod topics;
+pub mod verdicts;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use truemirror_config::{FullConfig, Mirror};
+use truemirror_coordinator::{ReadModel, TopicSelector, Upstream};
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::quotas::Quotas;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
+use truemirror_domain::types::BrokerId;
+use truemirror_host::boxed;
+use truemirror_kafka::admin::acls::describe_acls;
+use truemirror_kafka::admin::quotas::describe_quotas;
+use truemirror_kafka::admin::{AdminError, describe_cluster};
+use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Metadata, TopicMetadata, Topics};
+use truemirror_kafka::network::connect::ConnectError;
+use truemirror_kafka::network::connection::{Connection, RequestError};
+use truemirror_removal as removal;
+use truemirror_wire::error_code::ErrorCode;
+
+use super::mirrors::Endpoint;
+
+/// The remedy if a policy of the destination refuses to create a topic.
+const POLICY: &str =
+    "change the destination's create.topic.policy.class.name, or create the topic by hand";
+
+/// Why something is unknown or refused.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SurveyError {
+    pub found: String,
+    /// The remedy; can be empty.
+    pub remedy: String,
+}
+
+impl SurveyError {
+    pub(crate) fn new(found: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self {
+            found: found.into(),
+            remedy: remedy.into(),
+        }
+    }
+}
+
+impl fmt::Display for SurveyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.found)?;
+        match &*self.remedy {
+            "" => Ok(()),
+            remedy => write!(f, "; {remedy}"),
+        }
+    }
+}
+
+/// A reachable cluster.
+pub struct Connected {
+    pub cluster: Cluster,
+    pub metadata: Arc<Metadata>,
+    /// The reachable brokers, the controller first: only the controller handles some calls.
+    pub(crate) brokers: Vec<(BrokerId, Connection)>,
+    /// The other brokers.
+    pub(crate) silent: Vec<(BrokerId, ConnectError)>,
+    /// For printed commands.
+    pub(crate) tools: Tools,
+    /// Time limit for each response.
+    pub timeout: Duration,
+}
+
+/// Reads the metadata of all topics and connects to every broker.
+#[boxed]
+pub async fn connect<'c>(endpoint: Endpoint<'c>) -> Result<Connected, SurveyError> {
+    let cluster = Cluster::new(ClusterOptions {
+        request_timeout: endpoint.connection.connect_timeout,
+        ..endpoint.options()
+    });
+    let cluster = cluster.map_err(|error| {
+        let remedy = "correct bootstrap_servers: each entry is host:port";
+        SurveyError::new(error.to_string(), remedy)
+    })?;
+    let metadata = match cluster.refresh(Topics::All).await {
+        Ok(metadata) => metadata,
+        Err(error) => {
+            cluster.close().await;
+            let found = chain(&error).to_string();
+            return Err(SurveyError::new(found, "look at the broker's log"));
+        }
+    };
+    let ids = metadata.brokers.keys();
+    let responses = join_all(ids.clone().map(|id| cluster.broker(*id, Lane::Control))).await;
+    let mut brokers = Vec::new();
+    let mut silent = Vec::new();
+    for (id, response) in ids.zip(responses) {
+        match response {
+            Ok(connection) => brokers.push((*id, connection)),
+            Err(error) => silent.push((*id, error)),
+        }
+    }
+    brokers.sort_by_key(|(id, _)| metadata.controller != Some(*id));
+    Ok(Connected {
+        tools: cluster.tools(),
+        cluster,
+        metadata,
+        brokers,
+        silent,
+        timeout: endpoint.connection.request_timeout,
+    })
+}
+
+impl Connected {
+    /// Sends a request to all reachable brokers at once.
+    pub(crate) async fn on_each_broker<'r, T: Send, F: Future<Output = T> + Send>(
+        &'r self,
+        request: impl Fn(&'r Connection) -> F + Send,
+    ) -> Vec<(BrokerId, T)> {
+        let requests = join_all(self.brokers.iter().map(|(_, broker)| request(broker)));
+        let responses = requests.await;
+        self.brokers
+            .iter()
+            .map(|(id, _)| *id)
+            .zip(responses)
+            .collect()
+    }
+
+    pub async fn any(&self) -> Result<Connection, SurveyError> {
+        let connection = self.cluster.any(Lane::Control).await;
+        connection.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
+    }
+
+    pub(crate) async fn controller(&self) -> Result<Connection, SurveyError> {
+        let connection = self.cluster.controller().await;
+        connection.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
+    }
+
+    /// An error of the cluster, with the command that grants `operation` on it if this right is
+    /// missing.
+    pub(crate) fn refused(&self, error: &AdminError, operation: &str) -> SurveyError {
+        let remedy = match error.code() {
+            Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+                self.tools.grant(&[operation], &["--cluster"])
+            }
+            _ => String::new(),
+        };
+        SurveyError::new(chain(error).to_string(), remedy)
+    }
+
+    /// Our rights on the cluster, a bit for each operation. Without an authorizer all bits are set.
+    pub(crate) async fn rights(&self) -> Result<i32, SurveyError> {
+        let cluster = describe_cluster(&self.any().await?, self.timeout).await;
+        let cluster = cluster.map_err(|error| self.refused(&error, "Describe"))?;
+        Ok(cluster.cluster_authorized_operations)
+    }
+
+    /// The ACLs; `None` if the cluster has no authorizer.
+    pub(crate) async fn acls(&self) -> Result<Option<BTreeSet<AclRule>>, SurveyError> {
+        match describe_acls(&self.any().await?, self.timeout).await {
+            Ok(rules) => Ok(Some(rules)),
+            Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Ok(None),
+            // The destination's ACLs are also changed.
+            Err(error) => Err(match self.cluster.side() {
+                Side::Source => self.refused(&error, "Describe"),
+                Side::Destination => self.refused(&error, "Alter"),
+            }),
+        }
+    }
+
+    /// The client quotas; `None` if the cluster is older than Kafka 2.6 and does not show them.
+    pub(crate) async fn quotas(&self) -> Result<Option<Quotas>, SurveyError> {
+        match describe_quotas(&self.any().await?, self.timeout).await {
+            Ok(quotas) => Ok(Some(quotas)),
+            Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => Ok(None),
+            Err(error) => Err(self.refused(&error, "DescribeConfigs")),
+        }
+    }
+}
+
+/// Both clusters of a mirror.
+pub struct Pair<'p> {
+    pub config: &'p FullConfig,
+    pub mirror: &'p Mirror,
+    pub source: &'p Connected,
+    pub destination: &'p Connected,
+    /// The content of the state topic; empty if the topic does not exist.
+    pub states: &'p ReadModel,
+    /// The state topic of the source. See [`state::of_source`].
+    pub upstream: &'p Upstream,
+}
+
+impl Pair<'_> {
+    pub(crate) fn selector(&self) -> TopicSelector {
+        TopicSelector::new(&self.mirror.name, &self.mirror.topics.filter)
+            .with_origins(self.upstream, &self.destination.cluster)
+    }
+
+    /// The topics of the source that the mirror selects.
+    pub fn selected(&self) -> Vec<(&Arc<str>, &TopicMetadata)> {
+        self.selector().selected(&self.source.metadata)
+    }
+
+    /// An obstacle to a deletion or a cut, with the command that removes it.
+    pub(crate) fn explain(&self, error: &removal::Obstacle) -> String {
+        error.message(&self.source.cluster, &self.destination.cluster)
+    }
+}

@@ -1,0 +1,179 @@
+//! The state topic: its content, its errors, or the response to its creation. Must not create it: a
+//! creation is only validated.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use truemirror_config as config;
+use truemirror_coordinator::{ReadModel, Upstream, read_elsewhere};
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::values::{new_configs, new_replicas, unfit_configs};
+use truemirror_host::boxed;
+use truemirror_kafka::admin::{Configs, NewTopic, create_topic, describe_configs};
+use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
+use truemirror_wire::error_code::ErrorCode;
+
+use super::{Connected, SurveyError};
+
+/// Time limit for reading the state topic.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Reads the topic. Without its content the caller cannot see paused and stopped topics.
+#[boxed]
+pub async fn read(
+    state: &config::State,
+    destination: &Connected,
+) -> Result<ReadModel, SurveyError> {
+    let cluster = &destination.cluster;
+    let timeout = destination.timeout;
+    if let Some(model) = content(state, cluster, &destination.metadata, timeout).await {
+        return Ok(model);
+    }
+    let name = state.topic.as_str();
+    let rights = ["Read", "Describe"];
+    Err(SurveyError::new(
+        "cannot read the topic, so paused and stopped topics look like new topics",
+        format!(
+            "if a right is missing: {}",
+            destination.tools.grant(&rights, &["--topic", name])
+        ),
+    ))
+}
+
+/// The state topic of a source. It has no model if the source has no such topic, or if the topic
+/// cannot be read.
+#[boxed]
+pub async fn of_source(state: &config::State, source: &Connected) -> Upstream {
+    let upstream = Upstream::default();
+    if let Ok(states) = read(state, source).await
+        && states.is_loaded()
+    {
+        upstream.set(&state.topic, &states);
+    }
+    upstream
+}
+
+/// The content of a cluster's state topic; empty if `metadata` has no such topic. `None` if it
+/// cannot be read in time.
+#[boxed]
+pub async fn content(
+    state: &config::State,
+    cluster: &Cluster,
+    metadata: &Metadata,
+    timeout: Duration,
+) -> Option<ReadModel> {
+    let name: Arc<str> = state.topic.as_str().into();
+    let Some(found) = metadata.topics.get(&name) else {
+        return Some(ReadModel::default());
+    };
+    let (model, reading) = read_elsewhere(
+        cluster.clone(),
+        name,
+        i32::try_from(found.partitions.len()).unwrap_or(i32::MAX),
+        timeout,
+        // The end of this function drops the reader.
+        CancellationToken::new(),
+    );
+    let mut news = model.watch();
+    let loaded = async { while !model.is_loaded() && news.changed().await.is_ok() {} };
+    tokio::select! {
+        () = loaded => {}
+        () = reading => {}
+        () = sleep(timeout.min(TIMEOUT)) => {}
+    }
+    model.is_loaded().then_some(model)
+}
+
+/// The errors of an existing topic with so many partitions, and its configs. Without the right to
+/// read configs there are none, as for `run`.
+pub(crate) async fn errors(
+    state: &config::State,
+    partitions: usize,
+    destination: &Connected,
+) -> (Vec<SurveyError>, Configs) {
+    let name: Arc<str> = state.topic.as_str().into();
+    let mut errors = Vec::new();
+    if i32::try_from(partitions) != Ok(state.partitions) {
+        errors.push(SurveyError::new(
+            format!(
+                "{name} has {partitions} partitions, state.partitions is {}",
+                state.partitions
+            ),
+            format!(
+                "set state.partitions = {partitions} (the number never changes after the first \
+                 start), or choose another name with state.topic"
+            ),
+        ));
+    }
+    let configs = async {
+        let connection = destination.any().await.ok()?;
+        let names = [Arc::clone(&name)];
+        let described = describe_configs(&connection, &names, destination.timeout).await;
+        described.ok()?.into_iter().next()?.1.ok()
+    };
+    let configs = configs.await.unwrap_or_default();
+    for (key, wanted, found) in unfit_configs(|key| configs.get(key)?.value.clone()) {
+        errors.push(SurveyError::new(
+            format!("{name} has {key}={found}, the state topic needs {key}={wanted}"),
+            format!(
+                "if no other program uses the topic: {} --alter --entity-type topics \
+                 --entity-name {name} --add-config {key}={wanted}; else choose another name with \
+                 state.topic",
+                destination.tools.command("kafka-configs.sh")
+            ),
+        ));
+    }
+    (errors, configs)
+}
+
+/// The topic that the first start of `run` would create, or the destination's refusal.
+pub(crate) async fn creation(
+    state: &config::State,
+    destination: &Connected,
+) -> Result<NewTopic, SurveyError> {
+    let name = state.topic.as_str();
+    let new = NewTopic {
+        name: name.into(),
+        partitions: state.partitions,
+        replication_factor: new_replicas(
+            state.replication_factor,
+            destination.metadata.brokers.len(),
+        ),
+        configs: new_configs(),
+    };
+    let connection = destination.controller().await?;
+    let Err(error) = create_topic(&connection, &new, true, destination.timeout).await else {
+        return Ok(new);
+    };
+    // A process can have created the topic since the listing.
+    if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS)
+        && let Ok(now) = destination
+            .cluster
+            .refresh(Topics::Named(vec![name.into()]))
+            .await
+        && now
+            .topics
+            .get(name)
+            .is_none_or(|found| found.error != ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+    {
+        return Ok(new);
+    }
+    let grant = |operations: &[&str]| destination.tools.grant(operations, &["--topic", name]);
+    let needed = ["Create", "Write", "Read", "Describe", "DescribeConfigs"];
+    let found = chain(&error).to_string();
+    let (found, remedy) = match error.code() {
+        // Brokers leave out topics without Describe.
+        Some(ErrorCode::TOPIC_ALREADY_EXISTS) => (
+            format!("{name} exists, but truemirror lacks Describe on it"),
+            grant(needed.get(1..).unwrap_or_default()),
+        ),
+        Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+            (found, grant(&needed))
+        }
+        Some(ErrorCode::POLICY_VIOLATION) => (found, super::POLICY.to_owned()),
+        _ => (found, "look at the destination broker's log".to_owned()),
+    };
+    Err(SurveyError::new(found, remedy))
+}

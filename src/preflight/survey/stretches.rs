@@ -1,0 +1,288 @@
+//! Finds the prefixes, gaps and holes that a mirror has still to pass. Must not turn them into time
+//! or words: `cost` does.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use truemirror_domain::fill::{Kind, Stretch};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::topics::desired::tombstones_kept;
+use truemirror_domain::types::TopicPartition;
+use truemirror_host::wall_clock_ms;
+use truemirror_kafka::admin::{describe_broker_configs, effective};
+use truemirror_kafka::offsets::times::look_up;
+use truemirror_kafka::records::cleaner::{compaction_lag, horizon};
+use truemirror_verify::{Ends, VerifyOptions, read_ends};
+
+use super::samples::{self, Uncopied};
+use super::topics::configs;
+use super::{Connected, Pair, SurveyError};
+
+/// A topic with fewer offsets to copy is not sampled, because even holes alone would take about a
+/// second.
+const SAMPLED_FROM: i64 = 2_000;
+
+const HORIZONS_AT_ONCE: usize = 16;
+
+/// A stretch of one partition.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Part {
+    pub(super) partition: i32,
+    pub(super) stretch: Stretch,
+    /// For holes: this is the first copy of a compacted topic, so the cleaner can remove bulk
+    /// fillers.
+    pub(super) is_cleanable: bool,
+    /// The number of offsets that are left to copy.
+    pub(super) source_offsets: i64,
+}
+
+/// The stretches of one topic.
+#[derive(Clone, Debug)]
+pub(super) struct TopicStretches {
+    pub(super) topic: Arc<str>,
+    pub(super) partitions: u32,
+    /// The replication factor at the destination.
+    pub(super) replicas: u32,
+    pub(super) parts: Vec<Part>,
+    /// The percentage of the offsets in front of which a bulk fill would end, by the longest
+    /// partition.
+    pub(super) behind_horizon: i64,
+}
+
+/// The stretches of a mirror.
+#[derive(Debug, Default)]
+pub(super) struct Stretches {
+    pub(super) topics: Vec<TopicStretches>,
+    /// Partitions that are left out, because a cluster does not tell their ends.
+    pub(super) unreadable: Option<SurveyError>,
+    /// Topics whose holes are left out, because no sample was read.
+    pub(super) unsampled: Vec<Arc<str>>,
+}
+
+type EndsOf = HashMap<TopicPartition, Result<Ends, String>>;
+
+/// Reads the ends of all partitions of `topics`, and samples of their records. The copies of
+/// `deleted` topics begin again.
+pub(super) async fn read(
+    pair: &Pair<'_>,
+    topics: &[Arc<str>],
+    deleted: &BTreeSet<Arc<str>>,
+) -> Stretches {
+    let all = partitions(pair.source, topics);
+    let mut copied = partitions(pair.destination, topics);
+    copied.retain(|name| !deleted.contains(&name.topic));
+    let options = VerifyOptions {
+        request_timeout: pair.source.timeout,
+        patience: Duration::ZERO,
+        ..VerifyOptions::default()
+    };
+    let sources = read_ends(&pair.source.cluster, &all, &options).await;
+    let copies = read_ends(&pair.destination.cluster, &copied, &options).await;
+
+    let mut parts: BTreeMap<Arc<str>, Vec<Part>> = BTreeMap::new();
+    let mut ranges: BTreeMap<Arc<str>, Vec<(i32, Range<i64>)>> = BTreeMap::new();
+    for name in &all {
+        let (source, end) = match (sources.get(name), copies.get(name)) {
+            (Some(Ok(source)), Some(Ok(copy))) => (source, copy.high_watermark),
+            (Some(Ok(source)), None) => (source, 0),
+            _ => continue,
+        };
+        if end < source.log_start {
+            let state = recorded(pair, &name.topic, name.partition);
+            let kind = match end == 0 || state == Some(PartitionState::LogTruncation) {
+                true => Kind::Prefix,
+                false => Kind::Gap,
+            };
+            let of_topic = parts.entry(Arc::clone(&name.topic)).or_default();
+            of_topic.push(Part {
+                partition: name.partition,
+                stretch: Stretch::between(kind, end, source.log_start),
+                is_cleanable: false,
+                source_offsets: width(&(source.log_start..source.last_stable)),
+            });
+        }
+        let range = end.max(source.log_start)..source.last_stable;
+        if !range.is_empty() {
+            let of_topic = ranges.entry(Arc::clone(&name.topic)).or_default();
+            of_topic.push((name.partition, range));
+        }
+    }
+
+    let uncopied = to_be_sampled(pair.source, ranges).await;
+    let samples = samples::read(pair.source, &uncopied).await;
+    let mut unsampled = Vec::new();
+    let mut searches = Vec::new();
+    for one in uncopied.iter().filter(|one| {
+        one.is_compacted
+            && samples
+                .get(&one.topic)
+                .is_some_and(|sample| sample.missing > 0)
+    }) {
+        searches.push(async {
+            (
+                Arc::clone(&one.topic),
+                behind_horizon(pair.source, one).await.unwrap_or(0),
+            )
+        });
+    }
+    let behind: BTreeMap<Arc<str>, i64> = stream::iter(searches)
+        .buffered(HORIZONS_AT_ONCE)
+        .collect()
+        .await;
+    for one in uncopied {
+        let Some(sample) = samples.get(&one.topic) else {
+            unsampled.push(one.topic);
+            continue;
+        };
+        for (partition, range) in one.ranges.iter().filter(|_| sample.missing > 0) {
+            let state = recorded(pair, &one.topic, *partition);
+            let is_new = deleted.contains(&one.topic)
+                || state.is_none_or(|state| state == PartitionState::LogTruncation);
+            parts.entry(Arc::clone(&one.topic)).or_default().push(Part {
+                partition: *partition,
+                stretch: sample.stretch(width(range)),
+                is_cleanable: one.is_compacted && is_new,
+                source_offsets: width(range),
+            });
+        }
+    }
+
+    let default_replicas = match parts.is_empty() {
+        true => 1,
+        false => replicas_of_new_topics(pair).await,
+    };
+    let topics = parts.into_iter().map(|(topic, parts)| {
+        let source = pair.source.metadata.topics.get(&topic);
+        let copy = pair.destination.metadata.topics.get(&topic);
+        let first = copy.and_then(|copy| copy.partitions.values().next());
+        TopicStretches {
+            behind_horizon: behind.get(&topic).copied().unwrap_or(0),
+            topic,
+            partitions: source.map_or(1, |source| number(source.partitions.len())),
+            replicas: first.map_or(default_replicas, |first| number(first.replicas.len())),
+            parts,
+        }
+    });
+    Stretches {
+        topics: topics.collect(),
+        unreadable: unreadable(pair, &sources, &copies),
+        unsampled,
+    }
+}
+
+/// See [`TopicStretches::behind_horizon`]. `None` if the source does not respond.
+async fn behind_horizon(source: &Connected, topic: &Uncopied) -> Option<i64> {
+    let (index, range) = topic.ranges.first()?;
+    let cluster = &source.cluster;
+    let timeout = source.timeout;
+    let name = TopicPartition::of(&topic.topic, *index);
+    let lag_ms = compaction_lag(cluster, &name.topic, timeout).await.ok()?;
+    let horizon = horizon(cluster, &name, wall_clock_ms(), lag_ms, timeout)
+        .await
+        .ok()?;
+    let first = look_up(cluster, &name, horizon.saturating_add(1), timeout)
+        .await
+        .ok()?;
+    let behind = first.map_or(range.start, |first| {
+        first.offset.clamp(range.start, range.end)
+    })..range.end;
+    width(&behind).saturating_mul(100).checked_div(width(range))
+}
+
+fn partitions(connected: &Connected, topics: &[Arc<str>]) -> Vec<TopicPartition> {
+    let mut all = Vec::new();
+    for name in topics {
+        let topic = connected.metadata.topics.get(name);
+        let indexes = topic.into_iter().flat_map(|topic| topic.partitions.keys());
+        all.extend(indexes.map(|index| TopicPartition::of(name, *index)));
+    }
+    all
+}
+
+/// The state of a partition in the state topic. For a FAILED partition, the state of its retry.
+fn recorded(pair: &Pair<'_>, topic: &Arc<str>, partition: i32) -> Option<PartitionState> {
+    let key = MirrorPartition::new(&pair.mirror.name.as_str().into(), topic, partition);
+    let value = pair.states.partition(&key)?;
+    Some(match value.state {
+        PartitionState::Failed => value.previous_state.retried_as(),
+        state => state,
+    })
+}
+
+/// The topics that are worth a sample, the longest first.
+async fn to_be_sampled(
+    source: &Connected,
+    mut ranges: BTreeMap<Arc<str>, Vec<(i32, Range<i64>)>>,
+) -> Vec<Uncopied> {
+    ranges.retain(|_, ranges| offsets(ranges) >= SAMPLED_FROM);
+    let names: Vec<Arc<str>> = ranges.keys().cloned().collect();
+    let described = configs(source, &names).await;
+    let mut topics = Vec::new();
+    for (topic, mut ranges) in ranges {
+        ranges.sort_by_key(|(_, range)| Reverse(width(range)));
+        let configs = described.get(&topic).and_then(|found| found.as_ref().ok());
+        topics.push(Uncopied {
+            topic,
+            is_compacted: configs.is_some_and(|all| tombstones_kept(&effective(all)).is_some()),
+            ranges,
+        });
+    }
+    topics.sort_by_key(|topic| Reverse(offsets(&topic.ranges)));
+    topics
+}
+
+fn width(range: &Range<i64>) -> i64 {
+    range.end.saturating_sub(range.start)
+}
+
+fn offsets(ranges: &[(i32, Range<i64>)]) -> i64 {
+    let widths = ranges.iter().map(|(_, range)| width(range));
+    widths.fold(0, i64::saturating_add)
+}
+
+pub(super) fn number(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}
+
+/// If the brokers do not show their default, it is taken to be the usual 3.
+async fn replicas_of_new_topics(pair: &Pair<'_>) -> u32 {
+    if let Ok(configured) = u32::try_from(pair.mirror.topics.replication_factor) {
+        return configured;
+    }
+    let destination = pair.destination;
+    if let Some((broker, connection)) = destination.brokers.first()
+        && let Ok(all) = describe_broker_configs(connection, *broker, destination.timeout).await
+        && let Some(entry) = all.get("default.replication.factor")
+        && let Some(Ok(factor)) = entry.value.as_deref().map(str::parse::<u32>)
+    {
+        return factor;
+    }
+    number(destination.metadata.brokers.len()).clamp(1, 3)
+}
+
+fn unreadable(pair: &Pair<'_>, sources: &EndsOf, copies: &EndsOf) -> Option<SurveyError> {
+    let mut silent = BTreeMap::new();
+    for (ends, connected) in [(copies, pair.destination), (sources, pair.source)] {
+        for (name, found) in ends {
+            if let Err(message) = found {
+                silent.insert(name, (message, &connected.tools));
+            }
+        }
+    }
+    let (name, (message, tools)) = silent.first_key_value()?;
+    Some(SurveyError::new(
+        format!(
+            "cannot read the ends of the logs of {} partitions, such as {name}: {message}",
+            silent.len()
+        ),
+        format!(
+            "look at the topic with {}",
+            tools.describe_topic(&name.topic)
+        ),
+    ))
+}

@@ -1,0 +1,216 @@
+//! Says which copies of MirrorMaker 2 at the destination a mirror can continue. Must not compare
+//! records: `plan` does.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use truemirror_config::{Config, Mirror};
+use truemirror_coordinator::TopicSelector;
+use truemirror_preflight::plan::{Action, Row, plan};
+use truemirror_terminal::output::counted;
+
+use super::text::{Detected, Draft, shortened, usual};
+use super::{InitError, print};
+
+/// Time limit for the comparison of one mirror's copies. Its duration grows with the topics.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// The most topics that get a line of their own.
+const EXPLAINED: usize = 10;
+
+/// Prints the fate of the existing copies of one mirror.
+pub(super) async fn report(
+    config: &Config,
+    mirror: &Mirror,
+    draft: &Draft,
+    destination: &Detected,
+) -> Result<(), InitError> {
+    let copies = names(mirror, draft);
+    let selected: Vec<&str> = copies.iter().map(|name| &**name).collect();
+    let is_dropped = |name: &&str| {
+        draft.settings.copied_today.matches(name)
+            && !copies.contains(&mirror.topics.filter.prefix().copy(name))
+    };
+    let dropped: Vec<_> = draft
+        .source
+        .metadata
+        .topics
+        .keys()
+        .map(|name| &**name)
+        .filter(is_dropped)
+        .collect();
+    if !dropped.is_empty() {
+        print(&format!(
+            "MirrorMaker 2 copies these topics, and mirror {} does not: {}\n",
+            mirror.name,
+            dropped.join(", ")
+        ))?;
+    }
+    let exists = |name: &str| destination.metadata.topics.contains_key(name);
+    let renamed = draft
+        .prefix
+        .iter()
+        .flat_map(|prefix| selected.iter().map(move |name| format!("{prefix}{name}")));
+    let renamed: Vec<String> = renamed.filter(|name| exists(name)).collect();
+    let same: Vec<&str> = selected
+        .iter()
+        .copied()
+        .filter(|name| exists(name))
+        .collect();
+
+    print(&format!("existing copies of mirror {}:\n", mirror.name))?;
+    let mut lines = Vec::new();
+    if !same.is_empty() {
+        let topics = counted(same.len(), "topic");
+        print(&format!(
+            "  comparing {topics} with the source, for at most {} s\n",
+            LIMIT.as_secs()
+        ))?;
+        let planned = timeout(
+            LIMIT,
+            plan(&config.clone().into(), Some(mirror.name.as_str())),
+        )
+        .await;
+        match planned {
+            Ok(Ok(planned)) => lines = verdicts(&same, &planned.rows),
+            Ok(Err(_)) | Err(_) => lines.push(
+                "the comparison takes longer: truemirror plan shows which topics continue"
+                    .to_owned(),
+            ),
+        }
+        lines.push(
+            "stop MirrorMaker 2 before truemirror run: a second writer makes a partition FAILED"
+                .to_owned(),
+        );
+    }
+    if !renamed.is_empty() {
+        lines.push(format!(
+            "cannot be continued, because their names differ from the source's: {}. truemirror \
+             makes new copies and leaves these alone",
+            shortened(&renamed)
+        ));
+    }
+    if lines.is_empty() {
+        lines.push("none found".to_owned());
+    }
+    if draft.source.may_hide_topics || destination.may_hide_topics {
+        lines.push(
+            "an authorizer can hide topics: after the grants, truemirror plan shows all copies \
+             that continue"
+                .to_owned(),
+        );
+    }
+    for line in lines {
+        print(&format!("  {line}\n"))?;
+    }
+    Ok(())
+}
+
+/// The lines for topics that both clusters have, from the rows of a plan.
+fn verdicts(topics: &[&str], rows: &[Row]) -> Vec<String> {
+    let mut continued = Vec::new();
+    let mut others = Vec::new();
+    // A cluster that did not answer has the only row.
+    let silent = rows
+        .iter()
+        .find(|row| ["source", "destination"].contains(&row.what));
+    for &topic in topics {
+        let mut own = rows
+            .iter()
+            .filter(|row| row.name == topic && ["topic", "existing topic"].contains(&row.what));
+        match own.next().or(silent) {
+            Some(row) if row.action == Action::Refused => {
+                others.push(format!("{topic} cannot be continued: {}", row.remark))
+            }
+            Some(row) if row.action == Action::Unknown => {
+                others.push(format!("{topic} could not be compared: {}", row.remark))
+            }
+            Some(row) if row.action == Action::Leave => {
+                others.push(format!("{topic} is {}", row.remark))
+            }
+            // A topic that is mirrored already has no row.
+            Some(_) | None => continued.push(topic),
+        }
+    }
+    let mut lines = Vec::new();
+    if !continued.is_empty() {
+        lines.push(format!("can be continued: {}", shortened(&continued)));
+    }
+    let more = others.len().saturating_sub(EXPLAINED);
+    lines.extend(others.into_iter().take(EXPLAINED));
+    if more > 0 {
+        lines.push(format!("truemirror plan shows {more} more"));
+    }
+    lines
+}
+
+/// The names that the topics of a mirror have at the destination.
+pub(super) fn names(mirror: &Mirror, draft: &Draft) -> BTreeSet<Arc<str>> {
+    let filter = &mirror.topics.filter;
+    let selector = TopicSelector::new(&mirror.name, filter);
+    usual(&draft.source.metadata)
+        .into_keys()
+        .map(|name| filter.prefix().copy(name))
+        .filter(|name| selector.selects_name(name))
+        .collect()
+}
+
+/// Warns of topics that several mirrors would copy to one name.
+pub(super) fn report_rivals(config: &Config, drafts: &[Draft]) -> Result<(), InitError> {
+    let all: Vec<_> = config
+        .mirrors
+        .iter()
+        .zip(drafts)
+        .map(|(mirror, draft)| (&mirror.name, names(mirror, draft)))
+        .collect();
+    for (one, topics) in &all {
+        for (other, theirs) in all.iter().filter(|(other, _)| one < other) {
+            let both = Vec::from_iter(topics.intersection(theirs));
+            if !both.is_empty() {
+                print(&format!(
+                    "WARNING: mirrors {one} and {other} both select {}: give each a \
+                     mirror.topics.prefix\n",
+                    shortened(&both)
+                ))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_continues_only_if_the_plan_has_nothing_against_it() {
+        let row = |what, name: &str, action| Row {
+            mirror: "m".to_owned(),
+            what,
+            name: name.to_owned(),
+            action,
+            from: None,
+            to: None,
+            remark: "why".to_owned(),
+        };
+        let rows = [
+            row("existing topic", "equal", Action::Continue),
+            row("existing topic", "shifted", Action::Refused),
+            row("topic", "unread", Action::Unknown),
+            row("group", "equal", Action::Unknown),
+        ];
+        let wanted = [
+            "can be continued: equal",
+            "shifted cannot be continued: why",
+            "unread could not be compared: why",
+        ];
+        assert_eq!(verdicts(&["equal", "shifted", "unread"], &rows), wanted);
+        let silent = [row("destination", "", Action::Unknown)];
+        assert_eq!(
+            verdicts(&["equal"], &silent),
+            ["equal could not be compared: why"]
+        );
+    }
+}

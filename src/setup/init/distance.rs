@@ -1,0 +1,24 @@
+//! Says if a new mirror's source is too distant for `limits.memory`. Must not change this limit:
+//! containers are sized by it.
+
+use truemirror_config::{Config, Mirror};
+use truemirror_preflight::mirrors::Endpoint;
+use truemirror_preflight::survey::connect;
+use truemirror_preflight::survey::distance::measure;
+
+use super::{InitError, print};
+
+/// Prints nothing if the limit is enough, or if the source does not respond.
+pub(super) async fn report(config: &Config, mirror: &Mirror) -> Result<(), InitError> {
+    let Ok(source) = connect(Endpoint::source(config, mirror)).await else {
+        return Ok(());
+    };
+    let need = measure(config, mirror, &source).await;
+    source.cluster.close().await;
+    need.map_or(Ok(()), |need| {
+        print(&format!(
+            "distant source of mirror {}:\n  {}\n  {}\n",
+            mirror.name, need.found, need.remedy
+        ))
+    })
+}

@@ -1,0 +1,161 @@
+//! Writes the files of `init`: the configuration and typed passwords. Never replaces a file without
+//! consent. Must not prompt.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+/// Everybody may read the configuration, because it has no secrets.
+const FOR_ALL: u32 = 0o644;
+const FOR_THE_OWNER: u32 = 0o600;
+
+/// The configuration file to be, and the password files beside it.
+pub(super) struct Files {
+    /// The configuration.
+    pub(super) config: PathBuf,
+    /// Password files that did not exist before.
+    created: Vec<PathBuf>,
+}
+
+impl Files {
+    /// Fails if no file can be created beside `config`.
+    pub(super) fn beside(config: &Path) -> io::Result<Self> {
+        // Replace the target of a link, not the link.
+        let config = fs::canonicalize(config).or_else(|_| std::path::absolute(config))?;
+        let files = Self {
+            config,
+            created: Vec::new(),
+        };
+        let trial = files.draft();
+        create(&trial, FOR_THE_OWNER)?;
+        fs::remove_file(trial)?;
+        Ok(files)
+    }
+
+    /// A name beside the configuration that no other process uses.
+    fn draft(&self) -> PathBuf {
+        self.config
+            .with_extension(format!("draft-{}", std::process::id()))
+    }
+
+    /// The path of a password file, such as `truemirror.source-password`.
+    pub(super) fn place(&self, name: &str) -> PathBuf {
+        self.config.with_extension(name)
+    }
+
+    /// True if this run did not create the file, but it is there.
+    pub(super) fn is_foreign(&self, place: &Path) -> bool {
+        !self.created.iter().any(|created| created == place) && fs::symlink_metadata(place).is_ok()
+    }
+
+    /// Writes a password to a file that only its owner can read. The caller has asked if the file
+    /// may be replaced.
+    pub(super) fn write_password(&mut self, place: &Path, password: &str) -> io::Result<()> {
+        let is_new = !self.is_foreign(place);
+        write(&self.draft(), place, password, FOR_THE_OWNER)?;
+        if is_new {
+            self.created.push(place.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Writes the configuration, after which the passwords stay. Without `replace` an existing file
+    /// is an error.
+    pub(super) fn write_config(&mut self, text: &str, replace: bool) -> io::Result<()> {
+        if replace {
+            write(&self.draft(), &self.config, text, FOR_ALL)?;
+        } else {
+            let mut file = create(&self.config, FOR_ALL)?;
+            file.write_all(text.as_bytes()).inspect_err(|_| {
+                fs::remove_file(&self.config).ok();
+            })?;
+        }
+        self.created.clear();
+        Ok(())
+    }
+}
+
+impl Drop for Files {
+    /// Removes the passwords of a run that did not come to its end.
+    fn drop(&mut self) {
+        for password in &self.created {
+            fs::remove_file(password).ok();
+        }
+    }
+}
+
+/// A new file for the owner of its directory, also if root creates it: a service must be able to
+/// read its password.
+fn create(path: &Path, mode: u32) -> io::Result<File> {
+    let file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(mode)
+        .open(path)?;
+    if let Some(owner) = path.parent().and_then(|place| fs::metadata(place).ok()) {
+        // Only root may give files away.
+        fchown(&file, Some(owner.uid()), Some(owner.gid())).ok();
+    }
+    Ok(file)
+}
+
+/// Writes a file whole before it takes its place, because a running truemirror reads a changed file
+/// at once.
+fn write(draft: &Path, path: &Path, text: &str, mode: u32) -> io::Result<()> {
+    let written = create(draft, mode)
+        .and_then(|mut file| file.write_all(text.as_bytes()))
+        .and_then(|()| fs::rename(draft, path));
+    if written.is_err() {
+        fs::remove_file(draft).ok();
+    }
+    written
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn replacing_needs_consent_and_passwords_stay_only_with_their_configuration() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = dir.path().join("truemirror.toml");
+        let names = || {
+            let entries = fs::read_dir(dir.path()).unwrap();
+            let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+            let mut names: Vec<String> = names.collect();
+            names.sort();
+            names
+        };
+
+        let mut files = Files::beside(&config).unwrap();
+        let place = files.place("source-password");
+        files.write_password(&place, "first").unwrap();
+        assert!(!files.is_foreign(&place));
+        files.write_password(&place, "second").unwrap();
+        assert_eq!(fs::read_to_string(&place).unwrap(), "second");
+        let mode = fs::metadata(&place).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        drop(files);
+        assert_eq!(names(), [""; 0]);
+
+        let mut files = Files::beside(&config).unwrap();
+        files.write_password(&place, "third").unwrap();
+        files.write_config("old", false).unwrap();
+        drop(files);
+        assert_eq!(names(), ["truemirror.source-password", "truemirror.toml"]);
+
+        let mut files = Files::beside(&config).unwrap();
+        assert!(files.is_foreign(&place) && files.is_foreign(&config));
+        files.write_password(&place, "fourth").unwrap();
+        let refused = files.write_config("new", false).unwrap_err();
+        assert_eq!(refused.kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(fs::read_to_string(&config).unwrap(), "old");
+        files.write_config("new", true).unwrap();
+        assert_eq!(fs::read_to_string(&config).unwrap(), "new");
+        drop(files);
+        assert_eq!(names(), ["truemirror.source-password", "truemirror.toml"]);
+    }
+}

@@ -1,0 +1,76 @@
+//! Keeps the renamed copies of MirrorMaker 2 out of a pair. The way back selects topics at the
+//! destination by the same patterns, so it would take `eu.orders` for a new topic and copy it into
+//! the production cluster. Must not change a cluster.
+
+use std::collections::BTreeSet;
+
+use truemirror_kafka::cluster::Metadata;
+use truemirror_terminal::selection::literal;
+
+use super::text::usual;
+
+/// The patterns for `mirror.topics.exclude`. MirrorMaker 2 puts `prefix` in front of the name of
+/// each copy.
+pub(super) fn patterns(prefix: &str, source: &Metadata, destination: &Metadata) -> Vec<String> {
+    let originals = usual(source);
+
+    // One pattern also covers the copies that MirrorMaker 2 makes until it is stopped. It must
+    // exclude no original: neither an existing `eu.sales`, nor a future `europe` for the prefix
+    // `eu`.
+    let has_separator = prefix.ends_with(['.', '_', '-']);
+    if has_separator && !originals.keys().any(|name| name.starts_with(prefix)) {
+        return vec![format!("{}.*", literal(prefix))];
+    }
+
+    let expected = originals.keys().map(|name| format!("{prefix}{name}"));
+    let existing = usual(destination)
+        .into_keys()
+        .filter(|name| name.starts_with(prefix));
+    let copies: BTreeSet<String> = expected.chain(existing.map(str::to_owned)).collect();
+    copies
+        .iter()
+        .filter(|name| !originals.contains_key(name.as_str()))
+        .map(|name| literal(name))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_kafka::cluster::TopicMetadata;
+    use truemirror_wire::error_code::ErrorCode;
+
+    use super::*;
+
+    fn cluster(names: &[&str]) -> Metadata {
+        let topic = TopicMetadata {
+            topic_id: Default::default(),
+            is_internal: false,
+            error: ErrorCode::NONE,
+            partitions: Default::default(),
+        };
+        Metadata {
+            topics: names
+                .iter()
+                .map(|name| ((*name).into(), topic.clone()))
+                .collect(),
+            ..Metadata::default()
+        }
+    }
+
+    #[test]
+    fn old_copies_are_excluded_and_no_original_is() {
+        let destination = cluster(&["eu.orders", "eu.deleted", "local"]);
+        assert_eq!(
+            patterns("eu.", &cluster(&["orders"]), &destination),
+            [r"eu\..*"]
+        );
+        assert_eq!(
+            patterns("eu.", &cluster(&["orders", "eu.sales"]), &destination),
+            [r"eu\.deleted", r"eu\.eu\.sales", r"eu\.orders"]
+        );
+        assert_eq!(
+            patterns("eu", &cluster(&["orders"]), &cluster(&[])),
+            ["euorders"]
+        );
+    }
+}

@@ -1,0 +1,496 @@
+//! The text of the configuration that `init` writes. Must not read or write files.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use truemirror_config::{NameFilter, NamePatterns};
+use truemirror_coordinator::TopicSelector;
+use truemirror_domain::address::Address;
+use truemirror_domain::topics::desired::may_be_mirrored;
+use truemirror_domain::topics::selection::TopicSelection;
+use truemirror_kafka::cluster::{Metadata, TopicMetadata};
+use truemirror_terminal::output::{abridged, counted};
+
+use super::security::Keys;
+use crate::quoting::{key, value};
+
+/// The most names in one comment.
+const NAMED: usize = 20;
+
+/// One cluster: its connection settings and its metadata.
+#[derive(Debug)]
+pub(super) struct Detected {
+    pub(super) servers: Vec<Address>,
+    pub(super) keys: Keys,
+    pub(super) metadata: Arc<Metadata>,
+    /// Kafka's name of the security protocol.
+    pub(super) protocol: &'static str,
+    /// The principal, if the broker does not map it.
+    pub(super) principal: String,
+    /// The cluster has an authorizer, or does not say that it has none.
+    pub(super) may_hide_topics: bool,
+}
+
+impl Detected {
+    /// The cluster in one line.
+    pub(super) fn summary(&self) -> String {
+        let id = self.metadata.cluster_id.as_deref().unwrap_or("without id");
+        format!(
+            "cluster {id}, {}, {}",
+            counted(self.metadata.brokers.len(), "broker"),
+            self.protocol
+        )
+    }
+
+    /// Why the source shows no topic that a mirror can have; `None` if it shows one.
+    pub(super) fn why_no_topics(&self) -> Option<String> {
+        let why = if self.may_hide_topics {
+            format!(
+                "the source shows no topics: it has an authorizer, which hides each topic on \
+                 which {} lacks the right Describe. truemirror check prints the commands that \
+                 grant the rights for the topics of the configuration",
+                self.principal
+            )
+        } else {
+            "the source has no topics but internal ones; it has no authorizer that could hide some"
+                .to_owned()
+        };
+        usual(&self.metadata).is_empty().then_some(why)
+    }
+}
+
+/// One mirror of the configuration.
+#[derive(Debug)]
+pub(super) struct Draft {
+    pub(super) name: String,
+    pub(super) source: Detected,
+    /// Patterns.
+    pub(super) topics: Vec<String>,
+    pub(super) settings: Settings,
+    /// The text in front of the names of MirrorMaker 2's copies.
+    pub(super) prefix: Option<String>,
+}
+
+/// Further keys of a mirror. An empty list and `None` leave the default.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Settings {
+    pub(super) refresh_seconds: Option<u32>,
+    pub(super) exclude: Vec<String>,
+    pub(super) config_exclude: Vec<String>,
+    pub(super) replication_factor: Option<u32>,
+    pub(super) skips_groups: bool,
+    pub(super) groups: Vec<String>,
+    pub(super) groups_exclude: Vec<String>,
+    pub(super) groups_seconds: Option<u32>,
+    /// The names of the source and the destination of a pair.
+    pub(super) pair: Option<[String; 2]>,
+    pub(super) copies_acls: bool,
+    pub(super) prefix: Option<String>,
+    /// The topics that MirrorMaker 2 copies.
+    pub(super) copied_today: NameFilter,
+}
+
+/// The topics of the source that a mirror can have. Names with two underscores in front belong to
+/// programs, such as truemirror.
+pub(super) fn usual(source: &Metadata) -> BTreeMap<&str, &TopicMetadata> {
+    let topics = source.topics.iter().map(|(name, topic)| (&**name, topic));
+    topics
+        .filter(|(name, topic)| may_be_mirrored(name, topic.is_internal) && !name.starts_with("__"))
+        .collect()
+}
+
+/// The configuration of the mirrors to one destination.
+pub(super) fn configuration(destination: &Detected, mirrors: &[Draft]) -> String {
+    let brokers = destination.metadata.brokers.iter();
+    let brokers: Vec<String> = brokers
+        .map(|(id, node)| format!("{id} at {}", node.address))
+        .collect();
+    let name = mirrors
+        .first()
+        .map(|draft| name_line(draft, 1))
+        .unwrap_or_default();
+    let mirrors: Vec<String> = mirrors
+        .iter()
+        .map(|draft| mirror(draft) + &acls(draft, destination) + &sites(draft, destination))
+        .collect();
+    format!(
+        r#"# Written by truemirror init. truemirror.example.toml has every key with its default.
+# After a change, run truemirror check. A running truemirror puts changed [[mirror]] tables in force at once.
+
+[destination]   # truemirror copies to {to}
+{name}bootstrap_servers = {to_servers}
+# broker_id = 1   # for one process beside each broker: the id of its broker. Here: {brokers}
+
+[destination.security]
+{to_keys}
+{mirrors}"#,
+        to = comment(&destination.summary()),
+        to_servers = list(&destination.servers),
+        brokers = comment(&shortened(&brokers)),
+        to_keys = destination.keys.lines(),
+        mirrors = mirrors.join("\n"),
+    )
+}
+
+/// The tables of one mirror.
+fn mirror(draft: &Draft) -> String {
+    let source = &draft.source;
+    let settings = &draft.settings;
+    let cluster_id = source.metadata.cluster_id.as_deref().map(|id| {
+        format!(
+            "cluster_id = {}   # truemirror refuses another cluster at these addresses\n",
+            value(id)
+        )
+    });
+    let seconds = |number: u32| format!("\"{number}s\"");
+    let patterns = |texts: &[String]| (!texts.is_empty()).then(|| list(texts));
+    let topic_keys = lines([
+        ("prefix", settings.prefix.as_deref().map(value)),
+        ("exclude", patterns(&settings.exclude)),
+        ("config_exclude", patterns(&settings.config_exclude)),
+        (
+            "replication_factor",
+            settings.replication_factor.map(|factor| factor.to_string()),
+        ),
+    ]);
+    let mut groups = lines([
+        ("sync", settings.skips_groups.then(|| "false".to_owned())),
+        ("include", patterns(&settings.groups)),
+        ("exclude", patterns(&settings.groups_exclude)),
+        ("interval", settings.groups_seconds.map(seconds)),
+    ]);
+    if !groups.is_empty() {
+        groups.insert_str(0, "\n[mirror.groups]\n");
+    }
+    format!(
+        r#"[[mirror]]
+name = {name}   # in commands and metrics
+{refresh}
+[mirror.source]   # truemirror copies from {from}
+{from_name}bootstrap_servers = {from_servers}
+{cluster_id}
+[mirror.source.security]
+{from_keys}
+[mirror.topics]
+on_unselected = "keep"   # a topic that drops out of include stays read-only until truemirror stop
+{topic_keys}# Regular expressions that match whole names. ".*" also includes topics of the future.
+include = [
+{included}]
+{left_out}{groups}"#,
+        name = value(&draft.name),
+        refresh = lines([(
+            "metadata_refresh_interval",
+            settings.refresh_seconds.map(seconds)
+        )]),
+        from = comment(&source.summary()),
+        from_name = name_line(draft, 0),
+        from_servers = list(&source.servers),
+        cluster_id = cluster_id.unwrap_or_default(),
+        from_keys = source.keys.lines(),
+        included = included(draft),
+        left_out = left_out(draft),
+    )
+}
+
+fn name_line(draft: &Draft, place: usize) -> String {
+    lines([(
+        "name",
+        draft
+            .settings
+            .pair
+            .iter()
+            .flatten()
+            .nth(place)
+            .map(|name| value(name)),
+    )])
+}
+
+fn acls(draft: &Draft, destination: &Detected) -> String {
+    let off = match draft.settings.copies_acls {
+        true => "",
+        false if draft.source.may_hide_topics && destination.may_hide_topics => "# ",
+        false => return String::new(),
+    };
+    format!(
+        "\n{off}[mirror.acls]   # copies the ACLs, so that applications can work after a \
+         switch\n{off}include = [\"*\"]\n"
+    )
+}
+
+/// The tables that make the file that of a pair.
+fn sites(draft: &Draft, destination: &Detected) -> String {
+    let Some([from, to]) = draft
+        .settings
+        .pair
+        .as_ref()
+        .map(|names| names.each_ref().map(|name| key(name)))
+    else {
+        return String::new();
+    };
+    let fence = match draft.source.may_hide_topics || destination.may_hide_topics {
+        true => {
+            "\n[mirror.policy]\nfence_standby = true   # ACLs keep forgotten producers from \
+             writing to the standby\n"
+        }
+        false => "",
+    };
+    let is_one_host = draft
+        .source
+        .servers
+        .iter()
+        .chain(&destination.servers)
+        .all(|one| ["localhost", "127.0.0.1", "::1"].contains(&&*one.host));
+    let keys = lines([
+        (
+            "mirror.source.cluster_id",
+            destination.metadata.cluster_id.as_deref().map(value),
+        ),
+        (
+            "listener.bind",
+            is_one_host.then(|| value("127.0.0.1:9496")),
+        ),
+        ("http.bind", is_one_host.then(|| value("127.0.0.1:9497"))),
+    ]);
+    format!(
+        r"{fence}
+# Both sites run this file. At {from}, source and destination change places. These tables have the keys that differ.
+# After an unplanned failover, truemirror saves the records that only the standby has in a rescue topic. It then copies such a
+# topic again. With [site.NAME.destination.takeover] it only removes these records.
+[site.{to}]
+
+[site.{from}]
+{keys}"
+    )
+}
+
+/// A line for each key that has a value.
+fn lines<'k>(keys: impl IntoIterator<Item = (&'k str, Option<String>)>) -> String {
+    let lines = keys.into_iter();
+    lines
+        .filter_map(|(key, value)| Some(format!("{key} = {}\n", value?)))
+        .collect()
+}
+
+fn list(entries: &[impl ToString]) -> String {
+    let quoted = entries.iter().map(|entry| value(&entry.to_string()));
+    format!("[{}]", quoted.collect::<Vec<_>>().join(", "))
+}
+
+/// An invalid pattern matches nothing. Parsing the configuration reports it later.
+pub(super) fn filter(include: &[String], exclude: &[String]) -> NameFilter {
+    let [include, exclude] = [include, exclude].map(|texts| {
+        let mut patterns = NamePatterns::default();
+        for text in texts {
+            patterns.push(text).ok();
+        }
+        patterns
+    });
+    NameFilter { include, exclude }
+}
+
+/// Text of a cluster in a comment must not begin a new line.
+fn comment(text: &str) -> String {
+    text.replace(char::is_control, "?")
+}
+
+/// The first names, and the number of the others.
+pub(super) fn shortened(names: &[impl AsRef<str>]) -> String {
+    abridged(names, NAMED)
+}
+
+/// One line for each pattern, with what it matches now.
+fn included(draft: &Draft) -> String {
+    let source = &draft.source.metadata;
+    let all = filter(&draft.topics, &draft.settings.exclude);
+    // A map of topics for each pattern, because a pattern can be listed twice.
+    let mut by_pattern: BTreeMap<&str, BTreeMap<_, _>> = BTreeMap::new();
+    for (name, topic) in TopicSelector::new(&draft.name, &all).selected(source) {
+        for text in all.include.matching(name) {
+            by_pattern.entry(text).or_default().insert(name, topic);
+        }
+    }
+    let mut lines = String::new();
+    for text in &draft.topics {
+        let topics = by_pattern.get(text.as_str()).into_iter().flatten();
+        let matched: Vec<_> = topics.map(|(name, topic)| (*name, *topic)).collect();
+        let remark = match &*matched {
+            [] => "no topic now".to_owned(),
+            [(_, topic)] => counted(topic.partitions.len(), "partition"),
+            several => {
+                let names: Vec<&str> = several.iter().map(|(name, _)| &***name).collect();
+                comment(&shortened(&names))
+            }
+        };
+        lines.push_str(&format!("  {},   # {remark}\n", value(text)));
+    }
+    lines
+}
+
+/// A comment with the topics of the source that no pattern matches.
+fn left_out(draft: &Draft) -> String {
+    let source = &draft.source.metadata;
+    let selector = TopicSelector::new(&draft.name, &filter(&draft.topics, &draft.settings.exclude));
+    let names: Vec<&str> = source
+        .topics
+        .keys()
+        .map(|name| &**name)
+        .filter(|name| selector.selection(name, source) == TopicSelection::NotConfigured)
+        .collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    format!("# Not included: {}\n", comment(&shortened(&names)))
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_config::Config;
+    use truemirror_domain::types::{BrokerId, LeaderEpoch};
+    use truemirror_kafka::cluster::{Node, PartitionMetadata};
+    use truemirror_wire::error_code::ErrorCode;
+
+    use super::*;
+
+    fn found(host: &str, id: &str, topics: &[(&str, i32)]) -> Detected {
+        let address: Address = format!("{host}:9092").parse().unwrap();
+        let partition = || PartitionMetadata {
+            leader: None,
+            leader_epoch: LeaderEpoch(0),
+            replicas: Vec::new(),
+            isr: Vec::new(),
+            error: ErrorCode::NONE,
+        };
+        let topics = topics.iter().map(|(name, count)| {
+            let topic = TopicMetadata {
+                topic_id: Default::default(),
+                is_internal: *name == "__consumer_offsets",
+                error: ErrorCode::NONE,
+                partitions: (0..*count).map(|index| (index, partition())).collect(),
+            };
+            (Arc::from(*name), topic)
+        });
+        let node = Node {
+            address: address.clone(),
+            rack: None,
+        };
+        let metadata = Metadata {
+            brokers: [(BrokerId(1), node)].into(),
+            cluster_id: Some(id.into()),
+            controller: None,
+            topics: topics.collect(),
+        };
+        Detected {
+            servers: vec![address],
+            keys: Keys::new(&[
+                ("username".into(), "it's".into()),
+                ("password_env".into(), "P".into()),
+            ]),
+            metadata: Arc::new(metadata),
+            protocol: "SASL_PLAINTEXT",
+            principal: "User:it's".to_owned(),
+            may_hide_topics: true,
+        }
+    }
+
+    #[test]
+    fn the_configuration_loads_and_includes_only_the_found_topics() {
+        let topics = [
+            ("__consumer_offsets", 50),
+            ("__audit", 1),
+            ("orders.eu", 3),
+            ("orders-eu", 1),
+            ("payments", 2),
+        ];
+        let source = found("eu", "one\n[http]", &topics);
+        let destination = found("us", "two", &[]);
+        let names: Vec<&str> = usual(&source.metadata).into_keys().collect();
+        assert_eq!(names, ["orders-eu", "orders.eu", "payments"]);
+
+        assert_eq!(source.why_no_topics(), None);
+        let draft = Draft {
+            name: "a-to-b".to_owned(),
+            source,
+            topics: vec![r"orders\.eu".to_owned(), "pay.*|x".to_owned()],
+            settings: Settings::default(),
+            prefix: None,
+        };
+        let text = configuration(&destination, &[draft]);
+        let config = Config::parse("test", &text).unwrap_or_else(|e| panic!("{e}\n{text}"));
+        let mirror = config.mirrors.first().unwrap();
+        assert_eq!(mirror.name, "a-to-b");
+        assert_eq!(mirror.source.cluster_id.as_deref(), Some("one\n[http]"));
+        assert_eq!(mirror.source.security, config.destination.security);
+        assert_eq!(mirror.source.security.protocol(), "SASL_PLAINTEXT");
+        for (name, wanted) in [
+            ("orders.eu", true),
+            ("orders-eu", false),
+            ("payments", true),
+        ] {
+            assert_eq!(mirror.topics.filter.matches(name), wanted, "{name}");
+        }
+        for line in [
+            "on_unselected = \"keep\"",
+            "  'orders\\.eu',   # 3 partitions\n",
+            "  \"pay.*|x\",   # 2 partitions\n",
+            "# Not included: __audit, orders-eu\n",
+            "the id of its broker. Here: 1 at us:9092\n",
+        ] {
+            assert!(text.contains(line), "{line}{text}");
+        }
+    }
+
+    #[test]
+    fn each_mirror_has_its_own_settings() {
+        let texts = |text: &str| vec![text.to_owned()];
+        let draft = |name: &str, settings| Draft {
+            name: name.to_owned(),
+            source: found(name, name, &[("orders", 1), ("a.tmp", 1)]),
+            topics: texts(".*"),
+            settings,
+            prefix: None,
+        };
+        let settings = Settings {
+            pair: None,
+            copies_acls: false,
+            refresh_seconds: Some(5),
+            exclude: texts(r".*\.tmp"),
+            config_exclude: texts("retention.ms"),
+            replication_factor: Some(2),
+            skips_groups: true,
+            groups: texts("g.*"),
+            groups_exclude: texts("gone"),
+            groups_seconds: Some(7),
+            ..Settings::default()
+        };
+        let drafts = [draft("eu", settings), draft("asia", Settings::default())];
+        let text = configuration(&found("us", "us", &[]), &drafts);
+        let config = Config::parse("test", &text).unwrap_or_else(|e| panic!("{e}\n{text}"));
+        let eu = &config.mirrors[0];
+        let asia = &config.mirrors[1];
+        assert_eq!(eu.metadata_refresh_interval.as_secs(), 5);
+        assert_eq!(
+            (eu.topics.replication_factor, eu.groups.interval.as_secs()),
+            (2, 7)
+        );
+        assert!(eu.topics.config_exclude.matches("retention.ms") && !eu.groups.sync);
+        assert!(eu.groups.filter.matches("g1") && !eu.groups.filter.matches("gone"));
+        assert!(!eu.topics.filter.matches("a.tmp") && text.contains("# Not included: a.tmp\n"));
+        assert!(asia.topics.filter.matches("a.tmp") && asia.groups.sync);
+    }
+
+    #[test]
+    fn a_source_without_topics_is_explained() {
+        let mut source = found("eu", "one", &[("__consumer_offsets", 1)]);
+        let why = source.why_no_topics().unwrap();
+        assert!(why.contains("User:it's lacks the right Describe"), "{why}");
+        source.may_hide_topics = false;
+        assert!(source.why_no_topics().unwrap().contains("no authorizer"));
+    }
+
+    #[test]
+    fn a_comment_has_few_names() {
+        let names: Vec<String> = (0..22).map(|number| number.to_string()).collect();
+        assert!(shortened(&names).ends_with("18, 19 and 2 more"));
+        assert_eq!(shortened(&names[..2]), "0, 1");
+    }
+}

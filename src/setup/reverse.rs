@@ -1,0 +1,339 @@
+//! `truemirror reverse`: prints the configuration for the way back after a failover. Must not send
+//! requests: `check` does.
+
+use std::net::SocketAddr;
+
+use clap::Args;
+use toml::{Table, Value};
+use truemirror_config::{
+    Config, ConfigError, ConfigErrors, HTTP_BIND, LISTENER_BIND, tables_of, way_back,
+};
+use truemirror_preflight::mirrors::{NotOneMirror, only};
+use truemirror_terminal::arguments::ConfigArgs;
+
+use super::tables::{Marks, mirror_table, written};
+
+/// Arguments of `reverse`.
+#[derive(Debug, Args)]
+pub struct ReverseArgs {
+    /// The configuration.
+    #[command(flatten)]
+    pub config: ConfigArgs,
+    /// The mirror to reverse; optional if there is only one
+    #[arg(long, short, value_name = "NAME")]
+    pub mirror: Option<String>,
+}
+
+/// Why there is no configuration for the way back.
+#[derive(Debug, thiserror::Error)]
+pub enum ReverseError {
+    /// The configuration has errors.
+    #[error(transparent)]
+    Config(#[from] ConfigErrors),
+    /// Not one mirror.
+    #[error(transparent)]
+    Mirror(#[from] NotOneMirror),
+}
+
+/// Keys of one host or one direction, with the line that replaces them.
+const FILL_IN: [(&str, &str, &str); 3] = [
+    (
+        "destination",
+        "broker_id",
+        "# broker_id = 1     # FILL IN: node.id of the broker beside this process, if there is one",
+    ),
+    (
+        "listener",
+        "advertised",
+        "# advertised = \"HOST:PORT\"     # FILL IN with several processes: the address of this \
+         host that the others reach",
+    ),
+    (
+        "group",
+        "member_id",
+        "# member_id = \"NAME\"     # FILL IN with several processes on one host: a unique name",
+    ),
+];
+
+/// Comments in front of tables.
+const NOTES: [(&str, &str); 4] = [
+    (
+        "destination.security",
+        "# CHECK: this login came from the old source. It now needs the rights of a destination \
+         (docs/reference/permissions.md).\n# Copy the files that it names to this host.",
+    ),
+    (
+        "mirror.source.security",
+        "# CHECK: this login came from the old destination. Copy the files that it names to this \
+         host.",
+    ),
+    (
+        "mirror.topics",
+        "# CHECK: include must match every topic that you stopped. New records of other topics \
+         never go back.",
+    ),
+    (
+        "mirror.policy",
+        "# A topic here continues if the source has all of its records, as after a planned \
+         failover. \"recreate\" DELETES each other topic,\n# and copies it from the beginning. \
+         Records that only this cluster has go to a topic NAME.diverged.TIME first.\n# truemirror \
+         plan shows which topics continue. \"truncate\" removes only these records \
+         (docs/runbook/way-back.md).",
+    ),
+];
+
+/// The configuration for the way back, as TOML with comments on what must be filled in or checked.
+///
+/// # Errors
+/// See [`ReverseError`].
+pub fn reverse(args: &ReverseArgs) -> Result<String, ReverseError> {
+    let (config, tables) = Config::load_tables(&args.config.config)?;
+    let mirror = only(&config, args.mirror.as_deref())?;
+    if !mirror.topics.filter.prefix().is_empty() {
+        let message = "a mirror with a prefix has no way back, because its copies have other \
+                       names than their originals"
+            .to_owned();
+        let fault = ConfigError {
+            file: args.config.config.display().to_string(),
+            place: None,
+            key: "mirror.topics.prefix".to_owned(),
+            message,
+        };
+        return Err(ConfigErrors {
+            faults: vec![fault],
+        }
+        .into());
+    }
+    Ok(reversed(&tables, &mirror.name)?)
+}
+
+fn reversed(tables: &Table, name: &str) -> Result<String, ConfigErrors> {
+    let mut forth = mirror_table(tables, name);
+    let named = forth.get("pair").and_then(Value::as_str).map(str::to_owned);
+    let back = named.clone().unwrap_or_else(|| way_back(name));
+    let can_truncate = tables
+        .get("destination")
+        .is_some_and(|table| table.get("takeover").is_some());
+    let mut tables = tables_of(name, &written(tables, &forth, &Marks::default()), true)?;
+    let mut mirror = mirror_table(&tables, &back);
+    if forth
+        .get("topics")
+        .and_then(|topics| topics.get("start")?.as_str())
+        .is_some_and(|start| start != "earliest")
+    {
+        return Ok(after_late_start(name, tables, mirror));
+    }
+    let mut policy = taken(&mut mirror, "policy");
+    policy.insert("on_divergence".to_owned(), "recreate".into());
+    policy.entry("fence_standby").or_insert(true.into());
+    mirror.insert("policy".to_owned(), Value::Table(policy));
+    let mut topics = taken(&mut mirror, "topics");
+    topics
+        .entry("on_unselected")
+        .or_insert_with(|| "keep".into());
+    mirror.insert("topics".to_owned(), Value::Table(topics));
+    let mut out = format!(
+        "# The way back of mirror {name}. Run truemirror with this file beside the brokers of the \
+         old source.\n# Look at the lines with FILL IN and CHECK. Then run truemirror check with \
+         this file: it says what is missing.\n# Both mirrors run all the time. When either has \
+         stopped a topic, the other continues it.\n"
+    );
+    if named.is_none() {
+        out.push_str(&format!(
+            "# CHECK: the [[mirror]] table of {name} needs the line pair = \"{back}\" too. \
+             Without it only the first failback begins\n# by itself, and each later one needs: \
+             truemirror start --mirror {back} --all\n"
+        ));
+    }
+    if taken(&mut forth, "policy")
+        .get("on_divergence")
+        .is_none_or(|policy| policy.as_str() == Some("fail"))
+    {
+        let policy = if can_truncate { "truncate" } else { "recreate" };
+        out.push_str(&format!(
+            "# CHECK: [mirror.policy] of {name} needs on_divergence = \"{policy}\" and \
+             fence_standby = true. Without them only this\n# direction recovers from a failover. \
+             Then grant the rights of: truemirror check --grants --for drill,failback,switch\n"
+        ));
+    }
+    move_ports(&mut tables);
+    let marks = Marks {
+        notes: &NOTES,
+        fill_in: &FILL_IN,
+    };
+    out.push_str(&written(&tables, &mirror, &marks));
+    Ok(out)
+}
+
+/// This way back is no pair, and must not delete the originals: only they have the older records.
+fn after_late_start(name: &str, mut tables: Table, mut mirror: Table) -> String {
+    let mut topics = taken(&mut mirror, "topics");
+    topics.remove("start");
+    mirror.insert("topics".to_owned(), Value::Table(topics));
+    mirror.retain(|key, _| !["pair", "policy"].contains(&key));
+    move_ports(&mut tables);
+    let text = written(
+        &tables,
+        &mirror,
+        &Marks {
+            notes: &NOTES,
+            fill_in: &FILL_IN,
+        },
+    );
+    format!(
+        "# The way back of mirror {name}, whose copies began late. Run it beside the old source \
+         after the stop of {name}.\n{text}"
+    )
+}
+
+/// Moves the listener and the HTTP port up, so that both directions can run on one host. Port 0
+/// stays.
+fn move_ports(tables: &mut Table) {
+    let binds = [("listener", LISTENER_BIND), ("http", HTTP_BIND)].map(|(table, default)| {
+        let bind = tables
+            .get(table)
+            .and_then(|table| table.get("bind")?.as_str());
+        let bind = bind.unwrap_or(default).parse::<SocketAddr>().ok();
+        bind.filter(|bind| bind.port() != 0)
+            .map(|bind| (table, bind))
+    });
+    let ports: Vec<u16> = binds
+        .iter()
+        .flatten()
+        .map(|(_, bind)| bind.port())
+        .collect();
+    let moved = |port: u16, step: i16| {
+        port.checked_add_signed(step)
+            .filter(|new| *new != 0 && !ports.contains(new))
+    };
+    let fits = |step: &i16| ports.iter().all(|port| moved(*port, *step).is_some());
+    let step = [2, 3, -2, -3].into_iter().find(fits).unwrap_or(0);
+    for (name, mut bind) in binds.into_iter().flatten() {
+        bind.set_port(bind.port().saturating_add_signed(step));
+        let mut table = taken(tables, name);
+        table.insert("bind".to_owned(), bind.to_string().into());
+        tables.insert(name.to_owned(), Value::Table(table));
+    }
+}
+
+/// Removes a table and returns it; empty if there is none.
+fn taken(from: &mut Table, key: &str) -> Table {
+    match from.remove(key) {
+        Some(Value::Table(table)) => table,
+        _ => Table::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::fill::Method;
+
+    use super::*;
+
+    const FORTH: &str = r#"
+[destination]
+bootstrap_servers = ["us-1:9092", "us-2:9092"]
+broker_id = 3
+client_id = "tm"
+takeover = { controllers = ["us-1:9093"], broker_id = 900, bind = "10.0.0.5:9095" }
+[destination.security]
+protocol = "SASL_SSL"
+username = "writer"
+password_file = "/etc/us"
+[listener]
+advertised = "us-1:9494"
+[group]
+member_id = "one"
+id = "tm"
+[[mirror]]
+name = "other"
+[mirror.source]
+bootstrap_servers = ["ap:9092"]
+[mirror.topics]
+include = ["x"]
+[[mirror]]
+name = "eu-to-us"
+[mirror.source]
+bootstrap_servers = ["eu:9092"]
+cluster_id = "abc"
+[mirror.topics]
+include = ["orders", "a\\.b \"ü\""]
+[mirror.policy]
+on_gap = "fail"
+[mirror.fill]
+method = "takeover"
+"#;
+
+    #[test]
+    fn the_clusters_are_swapped_and_the_result_loads() {
+        let there: Table = toml::from_str(FORTH).unwrap();
+        let text = reversed(&there, "eu-to-us").unwrap();
+        let config = Config::parse("back", &text).unwrap_or_else(|error| panic!("{error}\n{text}"));
+        let servers = |all: &[truemirror_domain::address::Address]| {
+            all.iter().map(ToString::to_string).collect::<Vec<_>>()
+        };
+        let destination = &config.destination;
+        assert_eq!(servers(&destination.bootstrap_servers), ["eu:9092"]);
+        assert_eq!(destination.broker_id, None);
+        assert_eq!(destination.takeover, None);
+        assert_eq!(config.mirrors[0].fill.method, Method::Append);
+        assert_eq!(destination.connection.client_id, "tm");
+        assert_eq!(
+            (config.group.id.as_str(), &config.group.member_id),
+            ("tm", &None)
+        );
+        let [mirror] = &config.mirrors[..] else {
+            panic!("{text}");
+        };
+        assert_eq!(mirror.name, "us-to-eu");
+        assert_eq!(mirror.pair.as_deref(), Some("eu-to-us"));
+        assert!(
+            text.contains("needs the line pair = \"us-to-eu\""),
+            "{text}"
+        );
+        assert_eq!(
+            (config.listener.bind.port(), config.http.bind.port()),
+            (9496, 9497)
+        );
+        assert_eq!(
+            mirror.topics.on_unselected,
+            truemirror_config::OnUnselected::Keep
+        );
+        let source = &mirror.source;
+        assert_eq!(
+            servers(&source.bootstrap_servers),
+            ["us-1:9092", "us-2:9092"]
+        );
+        assert_eq!(source.cluster_id, None);
+        assert!(mirror.topics.filter.matches("a.b \"ü\""));
+        assert!(
+            text.contains("on_divergence = \"recreate\"\non_gap = \"fail\""),
+            "{text}"
+        );
+        // The login moves with its cluster.
+        let there = text.find("[mirror.source.security]").unwrap();
+        assert!(text[there..].contains("username = \"writer\""), "{text}");
+        assert_eq!(
+            text.matches("FILL IN:").count() + text.matches("FILL IN with").count(),
+            3
+        );
+
+        // Twice is the same cluster again.
+        let again: Table = toml::from_str(&text).unwrap();
+        let again = reversed(&again, "us-to-eu").unwrap();
+        let again = Config::parse("forth", &again).unwrap();
+        assert_eq!(again.mirrors[0].name, "eu-to-us");
+        assert_eq!(servers(&again.destination.bootstrap_servers).len(), 2);
+    }
+
+    #[test]
+    fn a_name_without_directions_gets_an_ending() {
+        for (name, back) in [
+            ("a-to-b", "b-to-a"),
+            ("plain", "plain-back"),
+            ("-to-b", "-to-b-back"),
+        ] {
+            assert_eq!(way_back(name), back);
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Writes a configuration as TOML text, with comments. Must not choose keys or values.
+
+use toml::{Table, Value};
+
+/// Comments in a written configuration.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Marks<'m> {
+    /// Tables, and the lines in front of them.
+    pub notes: &'m [(&'m str, &'m str)],
+    /// Tables and keys that are left out, and the comment in their place.
+    pub fill_in: &'m [(&'m str, &'m str, &'m str)],
+}
+
+/// A copy of the `[[mirror]]` table with this name; empty if there is none.
+pub fn mirror_table(tables: &Table, name: &str) -> Table {
+    let mirrors = tables.get("mirror").and_then(Value::as_array);
+    let mut mirrors = mirrors.into_iter().flatten().filter_map(Value::as_table);
+    let found = mirrors.find(|mirror| mirror.get("name").and_then(Value::as_str) == Some(name));
+    found.cloned().unwrap_or_default()
+}
+
+/// The text of a configuration with one mirror. `[destination]` comes first.
+pub fn written(tables: &Table, mirror: &Table, marks: &Marks<'_>) -> String {
+    let mut out = String::new();
+    let (first, others): (Vec<_>, Vec<_>) =
+        tables.iter().partition(|(name, _)| *name == "destination");
+    for (name, value) in first.into_iter().chain(others) {
+        if let Value::Table(values) = value {
+            table(&mut out, name, values, marks);
+        }
+    }
+    table(&mut out, "mirror", mirror, marks);
+    out
+}
+
+/// Writes a table and the tables in it.
+fn table(out: &mut String, path: &str, values: &Table, marks: &Marks<'_>) {
+    out.push('\n');
+    for (_, note) in marks.notes.iter().filter(|(table, _)| *table == path) {
+        out.push_str(note);
+        out.push('\n');
+    }
+    out.push_str(&match path {
+        "mirror" => "[[mirror]]\n".to_owned(),
+        path => format!("[{path}]\n"),
+    });
+    let fill_in = marks.fill_in.iter().filter(|(table, _, _)| *table == path);
+    for (key, value) in values.iter().filter(|(_, value)| !value.is_table()) {
+        if !fill_in.clone().any(|(_, known, _)| known == key) {
+            out.push_str(&format!("{key} = {}\n", literal(value)));
+        }
+    }
+    for (_, _, line) in fill_in {
+        out.push_str(line);
+        out.push('\n');
+    }
+    for (key, value) in values {
+        if let Value::Table(inner) = value {
+            table(out, &format!("{path}.{key}"), inner, marks);
+        }
+    }
+}
+
+fn literal(value: &Value) -> String {
+    match value {
+        // JSON escapes are valid in TOML. Only TOML refuses a bare DEL.
+        Value::String(text) => serde_json::Value::from(text.as_str())
+            .to_string()
+            .replace('\u{7f}', "\\u007f"),
+        Value::Integer(number) => number.to_string(),
+        Value::Float(number) => format!("{number:?}"),
+        Value::Boolean(flag) => flag.to_string(),
+        Value::Datetime(time) => time.to_string(),
+        Value::Array(all) => {
+            let all: Vec<String> = all.iter().map(literal).collect();
+            format!("[{}]", all.join(", "))
+        }
+        Value::Table(fields) => {
+            let fields = fields.iter();
+            let fields: Vec<String> = fields
+                .map(|(key, value)| format!("{key} = {}", literal(value)))
+                .collect();
+            format!("{{ {} }}", fields.join(", "))
+        }
+    }
+}
