@@ -1,16 +1,16 @@
 //! The commands and their arguments.
 
-pub use truemirror_cli::{CheckArgs, Command, Flags};
 pub use truemirror_terminal::arguments::{ConfigArgs, DEFAULT_CONFIG};
 
-pub use crate::legacy::cli::{Cli, parse};
+pub use crate::legacy::cli::command_line::{Cli, Command, Flags, parse};
+pub use crate::legacy::cli::preflight::CheckArgs;
 
 pub mod check {
     pub use truemirror_preflight::check::{
-        CheckReport, Findings, GrantFlags, Grants, Row, Verdict, grants,
+        CheckReport, Findings, GrantFlags, Grants, Row, Verdict,
     };
 
-    pub use crate::legacy::cli::{check, check_with};
+    pub use crate::legacy::cli::preflight::{check, check_with, grants};
 }
 
 pub mod drill {
@@ -22,9 +22,9 @@ pub mod exit {
 }
 
 pub mod init {
-    pub use truemirror_setup::init::{InitArgs, InitError, InitFlags, init as init_with};
+    pub use truemirror_setup::init::InitError;
 
-    pub use crate::legacy::cli::init;
+    pub use crate::legacy::cli::init::{InitArgs, InitFlags, init, init_with};
 }
 
 pub mod mirrors {
@@ -33,18 +33,20 @@ pub mod mirrors {
 
 pub mod operate {
     pub use truemirror_cli::operate::{
-        ChangeArgs, DeleteArgs, DescribeArgs, LimitArgs, ListArgs, MirrorArgs, OperateError,
-        RemovalFlags, ServerArgs, StartArgs, StopArgs, SwitchArgs, TopicArgs, delete, list, pause,
-        recover as recover_with, resume as resume_with, start as start_with, stop, switch,
+        LimitArgs, OperateError, RemovalFlags, ServerArgs, TopicArgs,
     };
 
-    pub use crate::legacy::cli::{describe, recover, resume, start};
+    pub use crate::legacy::cli::operate::{
+        ChangeArgs, DeleteArgs, DescribeArgs, ListArgs, MirrorArgs, StartArgs, StopArgs,
+        SwitchArgs, delete, describe, list, pause, recover, recover_with, resume, resume_with,
+        start, start_with, stop, switch,
+    };
 }
 
 pub mod plan {
-    pub use truemirror_preflight::plan::{Action, Plan, PlanArgs, Row};
+    pub use truemirror_preflight::plan::{Action, Plan, Row};
 
-    pub use crate::legacy::cli::plan;
+    pub use crate::legacy::cli::preflight::{PlanArgs, plan};
 }
 
 pub mod reverse {

@@ -1,11 +1,9 @@
 //! Commands that change the desired state of topics: sends the call and prints the outcome. Must
 //! not check if a change is allowed: the server does.
 
-use std::io::{self, BufRead, Write};
 use std::sync::Arc;
 
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_host as host;
 use truemirror_terminal::output::counted;
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
@@ -16,10 +14,13 @@ use truemirror_wire::mirror_rpc::{
 };
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
-use super::members::{find, gather};
+use super::arguments::ChangeFlags;
+use super::console::{eprint, print};
+use super::members::{find_mirror, gather};
 use super::messages::refusal;
-use super::server::{OperateError, Server, ServerArgs, accepted};
+use super::server::{OperateError, Server, ServerArgs, ensure_accepted};
 use super::show::{state_of, unresponsive_line};
+use super::target::Target;
 use super::topics::{Resolved, resolve};
 
 /// A change of mirrored topics.
@@ -40,6 +41,7 @@ impl Change {
         let desired = desired
             .and_then(DesiredState::from_state)
             .unwrap_or_default();
+
         match self {
             Self::Start => true,
             Self::Pause => desired == DesiredState::Mirroring,
@@ -79,17 +81,15 @@ impl Outcome {
         self.code.is_none() && self.topics.is_empty()
     }
 
-    /// The number of accepted topics. Fails if the server refused the whole request; the first
-    /// error of a topic stands in the same field.
+    /// The number of accepted topics. Fails if the server refused the whole request. The code of
+    /// the response repeats the first error of a topic, so only another code is such a refusal.
     pub(super) fn accepted_count(&self, mirror: &str) -> Result<usize, OperateError> {
         let codes = self.topics.iter().map(|topic| topic.error_code);
         if !codes.clone().any(|code| code == self.code) {
-            accepted(
-                &format!("mirror {mirror}"),
-                self.code,
-                self.message.as_ref(),
-            )?;
+            let subject = format!("mirror {mirror}");
+            ensure_accepted(&subject, self.code, self.message.as_ref())?;
         }
+
         Ok(codes.filter(|code| code.is_none()).count())
     }
 }
@@ -108,7 +108,19 @@ pub(super) struct TopicCommand<'a> {
     pub(super) raise_epochs: bool,
 }
 
-impl TopicCommand<'_> {
+impl<'a> TopicCommand<'a> {
+    pub(super) fn new(change: Change, target: &'a Target, flags: &ChangeFlags) -> Self {
+        Self {
+            server: &target.server,
+            mirror: &target.mirror,
+            dry_run: flags.dry_run,
+            change,
+            selection: flags.topics.selection(),
+            exclude: &[],
+            raise_epochs: false,
+        }
+    }
+
     /// The topics to change, and the mirror if a pattern made it necessary to describe it. The
     /// server resolves the patterns of a start, because only the server knows the topics of the
     /// source.
@@ -118,11 +130,13 @@ impl TopicCommand<'_> {
         if self.change == Change::Start || !self.selection.has_patterns() {
             return Ok((resolve(&self.selection, None, |_| true), None));
         }
+
         let gathered = gather(self.server, Some(self.mirror)).await?;
         for unresponsive in &gathered.unresponsive {
-            write(host::stderr(), &unresponsive_line(unresponsive))?;
+            eprint(&unresponsive_line(unresponsive))?;
         }
-        let mirror = find(&gathered, self.mirror)?;
+
+        let mirror = find_mirror(&gathered, self.mirror)?;
         let applies = |topic: &DescribedMirrorTopic| self.change.applies_to(topic);
         let resolved = resolve(&self.selection, Some(mirror), applies);
         Ok((resolved, Some(mirror.clone())))
@@ -140,10 +154,11 @@ impl TopicCommand<'_> {
         let patterns: Vec<_> = self.selection.patterns.texts().map(Arc::from).collect();
         let topic = |topic_name| MirrorTopicName { topic_name };
         let topics: Vec<_> = names.iter().cloned().map(topic).collect();
+
+        // The five responses have different types with the same fields.
         macro_rules! call {
-            ($request:ident: $($field:ident),+) => {{
-                let request = $request { mirror_name, dry_run, $($field),+ };
-                let response = server.call(&request).await?;
+            ($request:expr) => {{
+                let response = server.call(&$request).await?;
                 Outcome {
                     code: response.error_code,
                     message: response.error_message,
@@ -157,23 +172,44 @@ impl TopicCommand<'_> {
                     topic_name,
                     ..StartMirrorTopic::default()
                 };
-                let topics = names.iter().cloned().map(topic).collect();
-                let include_patterns = patterns;
-                let exclude_patterns = self.exclude.iter().map(|text| Arc::from(&**text)).collect();
-                call!(StartMirrorTopicsRequest: topics, state_validation_offset, include_patterns, exclude_patterns)
+                call!(StartMirrorTopicsRequest {
+                    mirror_name,
+                    dry_run,
+                    topics: names.iter().cloned().map(topic).collect(),
+                    state_validation_offset,
+                    include_patterns: patterns,
+                    exclude_patterns: self.exclude.iter().map(|text| Arc::from(&**text)).collect()
+                })
             }
-            Change::Pause => call!(PauseMirrorTopicsRequest: topics, state_validation_offset),
-            Change::Resume => call!(ResumeMirrorTopicsRequest: topics, state_validation_offset),
-            Change::Stop => {
-                let raise_epochs = self.raise_epochs;
-                let switch = SwitchOptionsFields::default();
-                call!(StopMirrorTopicsRequest: topics, state_validation_offset, patterns, switch, raise_epochs)
-            }
-            Change::Recover => {
-                let forwarded = false;
-                call!(RecoverMirrorTopicsRequest: topics, forwarded)
-            }
+            Change::Pause => call!(PauseMirrorTopicsRequest {
+                mirror_name,
+                dry_run,
+                topics,
+                state_validation_offset
+            }),
+            Change::Resume => call!(ResumeMirrorTopicsRequest {
+                mirror_name,
+                dry_run,
+                topics,
+                state_validation_offset
+            }),
+            Change::Stop => call!(StopMirrorTopicsRequest {
+                mirror_name,
+                dry_run,
+                topics,
+                state_validation_offset,
+                patterns,
+                switch: SwitchOptionsFields::default(),
+                raise_epochs: self.raise_epochs
+            }),
+            Change::Recover => call!(RecoverMirrorTopicsRequest {
+                mirror_name,
+                dry_run,
+                topics,
+                forwarded: false
+            }),
         };
+
         if self.change == Change::Start && outcome.is_empty() {
             return Err(self.no_topic());
         }
@@ -188,87 +224,93 @@ impl TopicCommand<'_> {
     }
 
     /// Prints that the command changes no topic. Fails if no topic matches.
-    pub(super) fn nothing_to_do(&self, resolved: &Resolved) -> Result<bool, OperateError> {
+    pub(super) fn print_nothing_to_do(&self, resolved: &Resolved) -> Result<bool, OperateError> {
         if resolved.left_out.is_empty() {
             return Err(self.no_topic());
         }
+
         let mirror = self.mirror;
         let effect = self.change.effect(true);
         let found = counted(resolved.left_out.len(), "topic");
         let line =
             format!("mirror {mirror}: nothing to do: {found} found, none of them {effect}\n");
-        write(host::stdout(), &line).map(|()| true)
+        print(&line)?;
+        Ok(true)
     }
 
     /// Prints one line for each topic and a summary; true if no topic was refused.
-    pub(super) fn print(&self, outcome: &Outcome) -> Result<bool, OperateError> {
-        let good = outcome.accepted_count(self.mirror)?;
-        let refused = outcome.topics.len().saturating_sub(good);
-        let mirror = self.mirror;
-        let effect = self.change.effect(self.dry_run);
-        let acknowledged = match self.dry_run {
-            true => "would be acknowledged",
-            false => "acknowledged",
-        };
-        let lines = outcome.topics.iter().map(|topic| {
-            if is_acknowledged(topic) {
-                let has_writes = topic.error_message.as_deref() == Some(ACKNOWLEDGES_WRITES);
-                let subject = if has_writes {
-                    "writes after the stop"
-                } else {
-                    "task"
-                };
-                return format!("{}: {subject} {acknowledged}\n", topic.name);
-            }
-            if topic.error_code.is_none() {
-                return format!("{}: {effect}\n", topic.name);
-            }
-            let message = refusal(topic.error_code, topic.error_message.as_deref());
-            format!("{}: REFUSED: {message}\n", topic.name)
-        });
-        let mut text: String = lines.collect();
-        let alarms = outcome.topics.iter().filter(|one| is_acknowledged(one));
-        let summary = match alarms.count() {
-            0 => format!("{} {effect}", counted(good, "topic")),
-            all if all == good => format!("{} {acknowledged}", counted(all, "topic")),
-            some => format!(
-                "{} {effect}, {some} {acknowledged}",
-                counted(good.saturating_sub(some), "topic")
-            ),
-        };
-        text.push_str(&format!("mirror {mirror}: {summary}"));
+    pub(super) fn print_outcome(&self, outcome: &Outcome) -> Result<bool, OperateError> {
+        let accepted = outcome.accepted_count(self.mirror)?;
+        let refused = outcome.topics.len().saturating_sub(accepted);
+        let acknowledged = outcome
+            .topics
+            .iter()
+            .filter(|topic| is_acknowledged(topic))
+            .count();
+
+        let mut text: String = outcome
+            .topics
+            .iter()
+            .map(|topic| self.topic_line(topic))
+            .collect();
+        let summary = self.summary(accepted, acknowledged);
+        text.push_str(&format!("mirror {}: {summary}", self.mirror));
         if refused > 0 {
             text.push_str(&format!(", {refused} refused"));
         }
         if self.dry_run {
             text.push_str(" (dry run, nothing was changed)");
-        } else if good > 0 && self.change == Change::Stop {
+        } else if accepted > 0 && self.change == Change::Stop {
             text.push_str("; topics are writable when truemirror describe shows STOPPED");
         }
-        write(host::stdout(), &(text + "\n")).map(|()| refused == 0)
+
+        print(&(text + "\n"))?;
+        Ok(refused == 0)
+    }
+
+    fn topic_line(&self, topic: &MirrorTopicResult) -> String {
+        let name = &topic.name;
+        let message = topic.error_message.as_deref();
+        if is_acknowledged(topic) {
+            let subject = if message == Some(ACKNOWLEDGES_WRITES) {
+                "writes after the stop"
+            } else {
+                "task"
+            };
+            format!("{name}: {subject} {}\n", self.acknowledgement())
+        } else if topic.error_code.is_none() {
+            format!("{name}: {}\n", self.change.effect(self.dry_run))
+        } else {
+            format!("{name}: REFUSED: {}\n", refusal(topic.error_code, message))
+        }
+    }
+
+    /// The acknowledged topics are among the accepted ones.
+    fn summary(&self, accepted: usize, acknowledged: usize) -> String {
+        let effect = self.change.effect(self.dry_run);
+        let acknowledgement = self.acknowledgement();
+        let changed = counted(accepted.saturating_sub(acknowledged), "topic");
+        if acknowledged == 0 {
+            format!("{changed} {effect}")
+        } else if acknowledged == accepted {
+            format!("{} {acknowledgement}", counted(acknowledged, "topic"))
+        } else {
+            format!("{changed} {effect}, {acknowledged} {acknowledgement}")
+        }
+    }
+
+    const fn acknowledgement(&self) -> &'static str {
+        if self.dry_run {
+            "would be acknowledged"
+        } else {
+            "acknowledged"
+        }
     }
 }
 
 /// True if a recovery has only ended a task of the topic.
 fn is_acknowledged(topic: &MirrorTopicResult) -> bool {
     [Some(ACKNOWLEDGES_WRITES), Some(ACKNOWLEDGES_TASK)].contains(&topic.error_message.as_deref())
-}
-
-/// Asks for the word "yes": a stray return key must not confirm.
-pub(super) fn confirm(question: &str) -> Result<(), OperateError> {
-    write(host::stderr(), question)?;
-    let mut line = String::new();
-    let read = io::stdin().lock().read_line(&mut line);
-    match read.is_ok() && line.trim().eq_ignore_ascii_case("yes") {
-        true => Ok(()),
-        false => Err(OperateError::Declined),
-    }
-}
-
-/// Writes and flushes `text`.
-pub(super) fn write(mut to: impl Write, text: &str) -> Result<(), OperateError> {
-    let written = to.write_all(text.as_bytes()).and_then(|()| to.flush());
-    written.map_err(OperateError::Output)
 }
 
 #[cfg(test)]

@@ -4,47 +4,14 @@
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
-use clap::{Arg, ArgAction, ArgMatches};
-use truemirror_host as host;
 use truemirror_wire::mirror_rpc::MirrorRemovals;
 
-use super::change::{Change, Outcome, TopicCommand, confirm, write};
+use super::arguments::RemovalFlags;
+use super::change::{Change, Outcome, TopicCommand};
+use super::console::{confirm, print};
 use super::json;
 use super::removals::{Previewer, removal_text};
 use super::server::OperateError;
-
-/// The flags of commands that can lead to a deletion or a truncation. They stand apart from the
-/// arguments of these commands, because `pause` has the same argument type and no such flags.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct RemovalFlags {
-    /// Remove records without a confirmation.
-    pub yes: bool,
-    /// Print JSON.
-    pub json: bool,
-}
-
-impl RemovalFlags {
-    pub(crate) fn definitions() -> [Arg; 2] {
-        let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
-        let yes = "Do not ask for confirmation if records will be removed at the destination";
-        let json = flag("json").help("Print a JSON array instead of text");
-        [flag("yes").short('y').help(yes), json]
-    }
-
-    /// The flags of the subcommand in `matches`.
-    pub(crate) fn from_matches(matches: &ArgMatches) -> Self {
-        let is_set = |name| {
-            let command = matches.subcommand();
-            command.is_some_and(|(_, flags)| {
-                matches!(flags.try_get_one::<bool>(name), Ok(Some(&true)))
-            })
-        };
-        Self {
-            yes: is_set("yes"),
-            json: is_set("json"),
-        }
-    }
-}
 
 impl TopicCommand<'_> {
     /// Starts, resumes or recovers topics; true if no topic was refused.
@@ -56,14 +23,21 @@ impl TopicCommand<'_> {
         } else if flags.json && !resolved.left_out.is_empty() {
             (Outcome::default(), MirrorRemovals::default())
         } else {
-            return self.nothing_to_do(&resolved);
+            return self.print_nothing_to_do(&resolved);
         };
+
         if !flags.json {
-            return self.print(&outcome);
+            return self.print_outcome(&outcome);
         }
-        let good = outcome.accepted_count(self.mirror)?;
-        let text = json::changes(self.mirror, self.dry_run, &outcome.topics, &removals);
-        write(host::stdout(), &text).map(|()| good == outcome.topics.len())
+
+        let accepted = outcome.accepted_count(self.mirror)?;
+        print(&json::changes(
+            self.mirror,
+            self.dry_run,
+            &outcome.topics,
+            &removals,
+        ))?;
+        Ok(accepted == outcome.topics.len())
     }
 
     /// Prints the removals of the topics that a dry run accepts, and asks for confirmation at a
@@ -77,6 +51,7 @@ impl TopicCommand<'_> {
         let Some(previewer) = Previewer::find(self.server, self.mirror, starts).await? else {
             return Ok(MirrorRemovals::default());
         };
+
         let outcome = self.send(topics, true).await?;
         // A dry run that was refused as a whole would hide the removals.
         outcome.accepted_count(self.mirror)?;
@@ -85,12 +60,13 @@ impl TopicCommand<'_> {
             .into_iter()
             .filter(|topic| topic.error_code.is_none());
         let names: Vec<Arc<str>> = accepted.map(|topic| topic.name).collect();
+
         let removals = previewer.removals(&names).await;
         let text = removal_text(&removals, self.dry_run);
         if !text.is_empty() && !self.dry_run && !flags.yes && io::stdin().is_terminal() {
             confirm(&format!("{text}\nType yes to go on: "))?;
         } else if !flags.json {
-            write(host::stdout(), &text)?;
+            print(&text)?;
         }
         Ok(removals)
     }

@@ -28,24 +28,23 @@ async fn fetch(
         ..DescribeClusterMirrorsRequest::default()
     };
     let call = async { Server::connect(args).await?.describe(&request).await };
-    let reason = match call
+    let no_forecast = |reason: &str| format!("leader epochs: no forecast: {reason}");
+    let mut response = call
         .await
-        .map(|mut response| response.epoch_forecasts.pop())
-    {
-        Ok(Some(forecast)) => match forecast.error_message {
-            Some(reason) => reason.to_string(),
-            None => {
-                let mut partitions = forecast.partitions;
-                partitions.retain(|one| selection.means(&one.topic_name));
-                return Ok(partitions);
-            }
-        },
-        Ok(None) => "the process at --server has an older version, or no such mirror in its \
-                     configuration"
-            .to_owned(),
-        Err(error) => error.first_line(),
+        .map_err(|error| no_forecast(&error.first_line()))?;
+
+    let Some(forecast) = response.epoch_forecasts.pop() else {
+        return Err(no_forecast(
+            "the process at --server has an older version, or no such mirror in its configuration",
+        ));
     };
-    Err(format!("leader epochs: no forecast: {reason}"))
+    if let Some(reason) = forecast.error_message {
+        return Err(no_forecast(&reason));
+    }
+
+    let mut partitions = forecast.partitions;
+    partitions.retain(|partition| selection.means(&partition.topic_name));
+    Ok(partitions)
 }
 
 /// The forecast for the selected topics of a mirror, as lines with final line feeds.
@@ -70,8 +69,9 @@ pub(super) async fn warnings(args: &ServerArgs, mirror: &str, selection: &Select
 }
 
 fn text(partitions: &[EpochForecastPartition]) -> String {
-    let steps = partitions.iter().map(|one| one.steps);
+    let steps = partitions.iter().map(|partition| partition.steps);
     let rising = steps.clone().filter(|steps| *steps > 0).count();
+
     let mut lines = inexact_lines(partitions);
     if lines.is_empty() {
         lines.push(
@@ -79,6 +79,7 @@ fn text(partitions: &[EpochForecastPartition]) -> String {
                 .to_owned(),
         );
     }
+
     format!(
         "leader epochs: would rise in {rising} of {}, which adds about {:.0} s (estimate)\n{}\n",
         counted(partitions.len(), "partition"),
@@ -90,8 +91,8 @@ fn text(partitions: &[EpochForecastPartition]) -> String {
 /// One line for each topic and reason that keeps running consumers from going on exactly.
 fn inexact_lines(partitions: &[EpochForecastPartition]) -> Vec<String> {
     let mut inexact: BTreeMap<(&str, String), Vec<&EpochForecastPartition>> = BTreeMap::new();
-    for one in partitions {
-        let reason = match (&one.obstacle, one.repeated_offsets) {
+    for partition in partitions {
+        let reason = match (&partition.obstacle, partition.repeated_offsets) {
             (Some(obstacle), _) => format!(
                 "running consumers may skip or repeat records, because the epoch cannot rise: \
                  {obstacle}"
@@ -105,17 +106,21 @@ fn inexact_lines(partitions: &[EpochForecastPartition]) -> Vec<String> {
                 .to_owned(),
         };
         inexact
-            .entry((&*one.topic_name, reason))
+            .entry((&*partition.topic_name, reason))
             .or_default()
-            .push(one);
+            .push(partition);
     }
+
     let mut lines = Vec::new();
-    for ((topic, reason), all) in inexact {
-        let name = |one: &&EpochForecastPartition| match (&one.obstacle, one.repeated_offsets) {
-            (None, offsets @ 1..) => format!("{} ({offsets} offsets)", one.partition_index),
-            _ => one.partition_index.to_string(),
+    for ((topic, reason), partitions) in inexact {
+        let name = |partition: &&EpochForecastPartition| match (
+            &partition.obstacle,
+            partition.repeated_offsets,
+        ) {
+            (None, offsets @ 1..) => format!("{} ({offsets} offsets)", partition.partition_index),
+            _ => partition.partition_index.to_string(),
         };
-        let names: Vec<String> = all.iter().map(name).collect();
+        let names: Vec<String> = partitions.iter().map(name).collect();
         let plural = if names.len() == 1 { "" } else { "s" };
         lines.push(format!(
             "{topic}, partition{plural} {}: {reason}",

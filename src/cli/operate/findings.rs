@@ -12,67 +12,69 @@ use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{DescribeReadinessRequest, MirrorResponse};
 
-use super::server::{OperateError, Server, ServerArgs, accepted};
+use super::server::{OperateError, Server, ServerArgs, ensure_accepted};
 
 /// A switch takes a cluster for dead after this time.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// A stop goes on without the verdict after this time.
-const STOP_PATIENCE: Duration = VERDICT_WAIT.saturating_mul(2);
+const STOP_VERDICT_TIMEOUT: Duration = VERDICT_WAIT.saturating_mul(2);
 
 /// The report of a process; empty if it has an older version.
-pub(super) async fn report(
+pub(super) async fn request_report(
     args: &ServerArgs,
     request: &DescribeReadinessRequest,
     timeout: Duration,
 ) -> Result<Report, OperateError> {
-    let response = match Server::connect(&ServerArgs {
+    let listener = ServerArgs {
         timeout,
         ..args.clone()
-    })
-    .await?
-    .call(request)
-    .await
-    {
+    };
+    let server = Server::connect(&listener).await?;
+    let response = match server.call(request).await {
         Err(OperateError::NotOurs { .. }) => return Ok(Report::default()),
         response => response?,
     };
+
     if response.error_code != ErrorCode::UNSUPPORTED_VERSION {
-        accepted("readiness", response.error_code, response.error_message())?;
+        ensure_accepted("readiness", response.error_code, response.error_message())?;
     }
     Ok(serde_json::from_slice(&response.report).unwrap_or_default())
 }
 
 fn switch_runs(report: &Report, mirror: &str) -> bool {
     let mut verdicts = report.mirrors.iter();
-    verdicts.any(|one| one.mirror == mirror && one.has(Code::SwitchRuns))
+    verdicts.any(|verdict| verdict.mirror == mirror && verdict.has(Code::SwitchRuns))
 }
 
 /// The findings about the selected topics of a mirror. Those of its pair are at most tasks, unless
-/// their topics have no direction.
-fn selected(report: Report, mirror: &str, selection: &Selection) -> Vec<Finding> {
-    let mut all = Vec::new();
-    let runs = switch_runs(&report, mirror);
+/// their topics have no direction. While a switch runs, all are at most tasks.
+fn selected_findings(report: Report, mirror: &str, selection: &Selection) -> Vec<Finding> {
+    let mut selected = Vec::new();
+    let is_switch_running = switch_runs(&report, mirror);
+
     for verdict in report.mirrors {
-        for mut finding in verdict
-            .findings
-            .into_iter()
-            .filter(|finding| !finding.is(Code::SwitchRuns))
-        {
+        for mut finding in verdict.findings {
+            if finding.is(Code::SwitchRuns) {
+                continue;
+            }
+
             let is_own = verdict.mirror == mirror
                 || finding.is(Code::Undecided)
                 || finding.is(Code::Conflict)
                 || finding.is(Code::TopicEnded);
-            if runs || !is_own {
+            if is_switch_running || !is_own {
                 finding.severity = finding.severity.max(Severity::Task);
             }
+
             if finding.topics.is_empty()
                 || finding.topics.iter().any(|topic| selection.means(topic))
             {
-                all.push(finding);
+                selected.push(finding);
             }
         }
     }
-    all
+    selected
 }
 
 /// The verdict on one switch.
@@ -91,32 +93,34 @@ pub(super) async fn of_switch(
     mirror: &str,
     selection: &Selection,
 ) -> Result<SwitchVerdict, OperateError> {
-    let report = report(
-        args,
-        &Depth::Lag.request(Some(mirror), PATIENCE),
-        3 * PATIENCE,
-    )
-    .await?;
+    let request = Depth::Lag.request(Some(mirror), CLUSTER_TIMEOUT);
+    let report = request_report(args, &request, 3 * CLUSTER_TIMEOUT).await?;
+
     let own = report
         .mirrors
         .iter()
-        .find(|one| one.mirror == mirror)
-        .filter(|one| one.destination.answers == Some(true));
-    let topics = own.iter().flat_map(|one| &one.topics);
+        .find(|verdict| verdict.mirror == mirror)
+        .filter(|verdict| verdict.destination.answers == Some(true));
+    let topics = own.iter().flat_map(|verdict| &verdict.topics);
     let due: BTreeSet<_> = topics
         .filter(|topic| selection.means(topic))
         .map(|topic| topic.as_str().into())
         .collect();
-    let is_source_active = !due.is_empty() && own.is_some_and(|one| one.source.active_topics > 0);
+    let is_source_active =
+        !due.is_empty() && own.is_some_and(|verdict| verdict.source.active_topics > 0);
+
     let switch_runs = switch_runs(&report, mirror);
-    let mut findings = selected(report, mirror, selection);
+    let mut findings = selected_findings(report, mirror, selection);
+
     // A repeated command must learn that its switch is done.
-    for finding in findings
-        .iter_mut()
-        .filter(|one| due.is_empty() && one.is(Code::PathBroken))
-    {
-        finding.severity = Severity::Task;
+    if due.is_empty() {
+        for finding in &mut findings {
+            if finding.is(Code::PathBroken) {
+                finding.severity = Severity::Task;
+            }
+        }
     }
+
     Ok(SwitchVerdict {
         findings,
         due,
@@ -135,14 +139,16 @@ pub(super) async fn of_stop(
         is_urgent: true,
         ..Depth::Findings.request(Some(mirror), VERDICT_WAIT)
     };
-    match report(args, &request, STOP_PATIENCE.min(args.timeout)).await {
+
+    let response = request_report(args, &request, STOP_VERDICT_TIMEOUT.min(args.timeout)).await;
+    match response {
         Ok(report) => {
             let is_loss = |finding: &Finding| {
                 finding.is(Code::IncompleteCopy)
                     || finding.is(Code::LateStart)
                     || (finding.severity <= Severity::Wait && !finding.is(Code::ClusterSilent))
             };
-            selected(report, mirror, selection)
+            selected_findings(report, mirror, selection)
                 .into_iter()
                 .filter(is_loss)
                 .collect()
@@ -161,6 +167,6 @@ pub(super) async fn of_stop(
 pub(super) fn warnings(findings: &[Finding]) -> String {
     findings
         .iter()
-        .flat_map(|one| ["WARNING: ", &one.text, "; ", &one.remedy, "\n"])
+        .flat_map(|finding| ["WARNING: ", &finding.text, "; ", &finding.remedy, "\n"])
         .collect()
 }

@@ -16,9 +16,9 @@ use truemirror_wire::mirror_rpc::{
     ForecastPartition, MirrorForecast,
 };
 
-use super::members::{find, gather, merge};
+use super::members::{find_mirror, gather, merge};
 use super::server::{OperateError, Server, ServerArgs, duration};
-use super::show::{restored, state_of, time};
+use super::show::{known_duration, restored_configs, state_of};
 
 /// Limits on the loss of a failover, for schedulers.
 #[derive(Clone, Copy, Debug, Default, Args)]
@@ -76,12 +76,15 @@ pub(super) async fn fetch(
     };
     let call = async { Server::connect(args).await?.describe(&request).await };
     let (response, mut gathered) = tokio::try_join!(call, gather(args, Some(name)))?;
+
     let mut forecasts = response.forecasts.into_iter();
-    let forecast = forecasts.find(|one| *one.mirror_name == *name);
+    let forecast = forecasts.find(|forecast| *forecast.mirror_name == *name);
     if let Some(forecast) = &forecast {
-        gathered.mirrors = merge(vec![gathered.mirrors, vec![listed(forecast)]]);
+        // The processes do not describe the newest partitions of the source yet.
+        gathered.mirrors = merge(vec![gathered.mirrors, vec![as_description(forecast)]]);
     }
-    let mirror = find(&gathered, name)?.clone();
+
+    let mirror = find_mirror(&gathered, name)?.clone();
     let mut topics = mirror.topics.iter();
     if !topics.any(|topic| selection.means(&topic.topic_name)) {
         return Err(OperateError::NoTopic {
@@ -92,18 +95,20 @@ pub(super) async fn fetch(
     Ok(Forecast { mirror, forecast })
 }
 
-/// The partitions of a forecast, without states. The processes do not describe the newest
-/// partitions of the source yet.
-fn listed(forecast: &MirrorForecast) -> DescribedMirror {
-    let topics = forecast.partitions.iter().map(|one| DescribedMirrorTopic {
-        topic_name: Arc::clone(&one.topic_name),
-        partitions: vec![DescribedMirrorPartition {
-            partition_index: one.partition_index,
-            state_value: PartitionState::Unknown.name().into(),
-            ..DescribedMirrorPartition::default()
-        }],
-        ..DescribedMirrorTopic::default()
-    });
+/// The partitions of a forecast, without states.
+fn as_description(forecast: &MirrorForecast) -> DescribedMirror {
+    let topics = forecast
+        .partitions
+        .iter()
+        .map(|partition| DescribedMirrorTopic {
+            topic_name: Arc::clone(&partition.topic_name),
+            partitions: vec![DescribedMirrorPartition {
+                partition_index: partition.partition_index,
+                state_value: PartitionState::Unknown.name().into(),
+                ..DescribedMirrorPartition::default()
+            }],
+            ..DescribedMirrorTopic::default()
+        });
     DescribedMirror {
         mirror_name: Arc::clone(&forecast.mirror_name),
         topics: topics.collect(),
@@ -111,26 +116,33 @@ fn listed(forecast: &MirrorForecast) -> DescribedMirror {
     }
 }
 
-/// A line for each FAILED partition of a topic, and one if the topic is paused. `missing` gives the
-/// forecast of a partition.
-pub(super) fn halted(topic: &DescribedMirrorTopic, missing: impl Fn(i32) -> Count) -> Vec<String> {
+/// The lines for partitions that a stop does not copy to their end: one for each FAILED partition,
+/// and one if the topic is paused. `missing_in` gives the forecast for the index of a partition.
+pub(super) fn halted(
+    topic: &DescribedMirrorTopic,
+    missing_in: impl Fn(i32) -> Count,
+) -> Vec<String> {
     let name = &topic.topic_name;
-    let missing = |one: &DescribedMirrorPartition| missing(one.partition_index);
-    let failed = topic.partitions.iter();
-    let failed = failed.filter(|one| state_of(one) == PartitionState::Failed);
-    let mut lines: Vec<String> = failed
-        .map(|one| {
-            format!(
-                "{name}, partition {} is FAILED: a stop loses its missing records ({}), also \
-                 while the source answers; reason: {}",
-                one.partition_index,
-                missing(one),
-                one.error_message.as_deref().unwrap_or("unknown")
-            )
-        })
-        .collect();
+    let mut lines = Vec::new();
+
+    for partition in &topic.partitions {
+        if state_of(partition) == PartitionState::Failed {
+            let index = partition.partition_index;
+            let missing = missing_in(index);
+            let reason = partition.error_message.as_deref().unwrap_or("unknown");
+            lines.push(format!(
+                "{name}, partition {index} is FAILED: a stop loses its missing records \
+                 ({missing}), also while the source answers; reason: {reason}"
+            ));
+        }
+    }
+
     if topic.desired_state == PartitionState::Paused.number() {
-        let missing: Count = topic.partitions.iter().map(missing).sum();
+        let indexes = topic
+            .partitions
+            .iter()
+            .map(|partition| partition.partition_index);
+        let missing: Count = indexes.map(missing_in).sum();
         lines.push(format!(
             "{name} is PAUSED: a stop loses its missing records ({missing}), also while the \
              source answers; truemirror resume copies them"
@@ -151,48 +163,64 @@ impl Forecast {
 fn rows<'f>(
     mirror: &'f DescribedMirror,
     forecast: Option<&'f MirrorForecast>,
-    wanted: impl Fn(&str) -> bool,
+    is_selected: impl Fn(&str) -> bool,
 ) -> Vec<Row<'f>> {
-    let known = forecast
+    let losses: BTreeMap<(&str, i32), &ForecastPartition> = forecast
         .into_iter()
-        .flat_map(|forecast| &forecast.partitions);
-    let known: BTreeMap<(&str, i32), &ForecastPartition> = known
-        .map(|one| ((&*one.topic_name, one.partition_index), one))
+        .flat_map(|forecast| &forecast.partitions)
+        .map(|loss| ((&*loss.topic_name, loss.partition_index), loss))
         .collect();
-    let topics = mirror.topics.iter();
-    let topics = topics.filter(|topic| wanted(&topic.topic_name));
-    topics
-        .filter_map(|topic| {
-            let mirrored = topic.partitions.iter();
-            let mirrored: Vec<_> = mirrored
-                .map(|one| {
-                    let name = (&*topic.topic_name, one.partition_index);
-                    (one, known.get(&name).copied())
-                })
-                // A partition stays STOPPED for a moment after a start.
-                .filter(|(one, _)| {
-                    state_of(one) != PartitionState::Stopped
-                        || topic.desired_state == PartitionState::Mirroring.number()
-                })
-                .collect();
-            let lags = mirrored.iter().map(|(one, loss)| lag(one, *loss));
-            let opens = mirrored.iter().map(|(_, loss)| open(topic, (*loss)?));
-            (!mirrored.is_empty()).then(|| Row {
-                topic,
-                partitions: mirrored.len(),
-                records: mirrored.iter().map(|(_, loss)| count(*loss)).sum(),
-                lag: lags.collect::<Option<Vec<_>>>().map(longest),
-                open: opens.collect::<Option<Vec<_>>>().map(|all| all.concat()),
-                halted: halted(topic, |index| {
-                    let loss = known.get(&(&*topic.topic_name, index));
-                    count(loss.copied())
-                }),
-            })
-        })
-        .collect()
+
+    let mut rows = Vec::new();
+    for topic in &mirror.topics {
+        if is_selected(&topic.topic_name) {
+            let loss_of = |index| losses.get(&(&*topic.topic_name, index)).copied();
+            rows.extend(row(topic, loss_of));
+        }
+    }
+    rows
 }
 
-fn count(loss: Option<&ForecastPartition>) -> Count {
+/// `None` if all partitions of the topic are stopped.
+fn row<'f>(
+    topic: &'f DescribedMirrorTopic,
+    loss_of: impl Fn(i32) -> Option<&'f ForecastPartition>,
+) -> Option<Row<'f>> {
+    // A partition stays STOPPED for a moment after a start.
+    let is_started = topic.desired_state == PartitionState::Mirroring.number();
+    let mirrored: Vec<_> = topic
+        .partitions
+        .iter()
+        .filter(|partition| is_started || state_of(partition) != PartitionState::Stopped)
+        .map(|partition| (partition, loss_of(partition.partition_index)))
+        .collect();
+    if mirrored.is_empty() {
+        return None;
+    }
+
+    let lags: Option<Vec<_>> = mirrored
+        .iter()
+        .map(|(partition, loss)| lag(partition, *loss))
+        .collect();
+    let transactions: Option<Vec<_>> = mirrored
+        .iter()
+        .map(|(_, loss)| transaction_lines(topic, (*loss)?))
+        .collect();
+
+    Some(Row {
+        topic,
+        partitions: mirrored.len(),
+        records: mirrored
+            .iter()
+            .map(|(_, loss)| missing_records(*loss))
+            .sum(),
+        lag: lags.map(longest),
+        open: transactions.map(|lines| lines.concat()),
+        halted: halted(topic, |index| missing_records(loss_of(index))),
+    })
+}
+
+fn missing_records(loss: Option<&ForecastPartition>) -> Count {
     loss.map_or(Count::UNKNOWN, |loss| Count {
         least: loss.least_records,
         most: Some(loss.most_records),
@@ -205,27 +233,34 @@ fn lag(partition: &DescribedMirrorPartition, loss: Option<&ForecastPartition>) -
     match loss {
         Some(loss) if loss.most_records == 0 => Some(Duration::ZERO),
         Some(loss) => {
-            let waiting = time(loss.waiting_ms).unwrap_or_default();
-            time(partition.lag_ms).map(|lag| lag.max(waiting))
+            let waiting = known_duration(loss.waiting_ms).unwrap_or_default();
+            known_duration(partition.lag_ms).map(|lag| lag.max(waiting))
         }
-        None => time(partition.lag_ms),
+        None => known_duration(partition.lag_ms),
     }
 }
 
-fn longest(all: Vec<Duration>) -> Duration {
-    all.into_iter().max().unwrap_or_default()
+fn longest(lags: Vec<Duration>) -> Duration {
+    lags.into_iter().max().unwrap_or_default()
 }
 
-fn open(topic: &DescribedMirrorTopic, loss: &ForecastPartition) -> Option<Vec<String>> {
-    let lines = loss.transactions.as_ref()?.iter().map(|open| {
-        let records = match open.records {
+/// A line for each open transaction; `None` if they are unknown.
+fn transaction_lines(
+    topic: &DescribedMirrorTopic,
+    loss: &ForecastPartition,
+) -> Option<Vec<String>> {
+    let lines = loss.transactions.as_ref()?.iter().map(|transaction| {
+        let records = match transaction.records {
             ..0 => String::new(),
             records => format!(", {records} records"),
         };
         format!(
             "{}, partition {}: producer id {} has a transaction open from offset {}{records}; a \
              failover drops it",
-            topic.topic_name, loss.partition_index, open.producer_id, open.start_offset
+            topic.topic_name,
+            loss.partition_index,
+            transaction.producer_id,
+            transaction.start_offset
         )
     });
     Some(lines.collect())
@@ -245,8 +280,8 @@ impl Losses<'_> {
     }
 
     fn lag(&self) -> Option<Duration> {
-        let all: Option<Vec<_>> = self.rows.iter().map(|row| row.lag).collect();
-        all.map(longest)
+        let lags: Option<Vec<_>> = self.rows.iter().map(|row| row.lag).collect();
+        lags.map(longest)
     }
 
     /// The topics that are not stopped.
@@ -280,6 +315,7 @@ impl Losses<'_> {
         if self.rows.is_empty() {
             return String::new();
         }
+
         let header = ["TOPIC", "MISSING-RECORDS", "SECONDS", "OPEN-TRANSACTIONS"];
         let mut table = plain_table(&header, &[1, 2, 3]);
         let transactions = |open: Option<usize>| or_unknown(open.map(|open| open.to_string()));
@@ -291,6 +327,7 @@ impl Losses<'_> {
                 transactions(row.open.as_ref().map(Vec::len)),
             ]);
         }
+
         let open = self.rows.iter().map(|row| row.open.as_ref().map(Vec::len));
         table.add_row([
             "total".to_owned(),
@@ -298,6 +335,7 @@ impl Losses<'_> {
             seconds(self.lag()),
             transactions(open.sum()),
         ]);
+
         let mut lines = vec![
             String::new(),
             "If the source died now, a failover would lose:".to_owned(),
@@ -321,12 +359,15 @@ impl Losses<'_> {
     fn gaps(&self) -> impl Iterator<Item = String> {
         self.rows.iter().flat_map(|row| {
             let mirroring = row.topic.partitions.iter();
-            let mirroring = mirroring.filter(|one| state_of(one) == PartitionState::Mirroring);
-            mirroring.filter_map(|one| {
-                let reason = one.error_message.as_deref().map(Reason::read);
-                let message = reason.filter(|one| one.is(Code::RecordsMissing))?.text;
+            let mirroring =
+                mirroring.filter(|partition| state_of(partition) == PartitionState::Mirroring);
+            mirroring.filter_map(|partition| {
+                let reason = partition.error_message.as_deref().map(Reason::read);
+                let message = reason
+                    .filter(|reason| reason.is(Code::RecordsMissing))?
+                    .text;
                 let topic = &row.topic.topic_name;
-                let index = one.partition_index;
+                let index = partition.partition_index;
                 Some(format!("{topic}, partition {index}: {message}"))
             })
         })
@@ -334,7 +375,7 @@ impl Losses<'_> {
 
     fn stop_time(&self) -> Option<String> {
         let partitions = self.rows.iter().map(|row| row.partitions).sum();
-        let estimate = StopTime::of(partitions, time(self.forecast?.long_poll_ms)?);
+        let estimate = StopTime::of(partitions, known_duration(self.forecast?.long_poll_ms)?);
         Some(format!(
             "about {:.0} s if the source refuses connections, about {:.0} s if it is silent \
              (estimate)",
@@ -347,13 +388,14 @@ impl Losses<'_> {
     fn changes(&self) -> Vec<String> {
         let mut topics: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         for topic in self.rows.iter().map(|row| row.topic) {
-            let configs = restored(topic);
+            let configs = restored_configs(topic);
             let configs = (!configs.is_empty()).then(|| format!("configs that change: {configs}"));
             let acl = "ACL that is removed: deny Write to User:*".to_owned();
             for change in configs.into_iter().chain(topic.write_denied.then_some(acl)) {
                 topics.entry(change).or_default().push(&topic.topic_name);
             }
         }
+
         let lines = topics.into_iter();
         lines
             .map(|(change, topics)| format!("{}: {change}", topics.join(", ")))
@@ -372,6 +414,7 @@ impl Losses<'_> {
         if forecast.groups.is_empty() {
             return vec!["no group reads records again".to_owned()];
         }
+
         let lines = forecast.groups.iter().map(|group| {
             let mut line = format!(
                 "group {} reads {} records again",
@@ -396,6 +439,7 @@ impl Losses<'_> {
         if let Some(limit) = limits.max_loss.filter(|limit| !records.is_within(*limit)) {
             errors.push(format!("missing records: {records}, --max-loss is {limit}"));
         }
+
         // A producer's commit is acknowledged before the partitions show it.
         let is_open = |row: &&Row<'_>| row.open.as_ref().is_some_and(|open| !open.is_empty());
         if let (Some(0), Some(row)) = (limits.max_loss, self.rows.iter().find(is_open)) {
@@ -404,12 +448,14 @@ impl Losses<'_> {
                 "{topic} has an open transaction that may yet commit, --max-loss is 0"
             ));
         }
+
         let lag = self.lag();
         let is_within = |limit: &Duration| lag.is_some_and(|lag| lag <= *limit);
         if let Some(limit) = limits.max_lag.filter(|limit| !is_within(limit)) {
             let limit = humantime::format_duration(limit);
             errors.push(format!("seconds: {}, --max-lag is {limit}", seconds(lag)));
         }
+
         if errors.is_empty() {
             Ok(())
         } else {

@@ -14,7 +14,7 @@ use truemirror_wire::mirror_rpc::{
 use super::list::Summary;
 use super::messages::refusal;
 use super::removals::is_known;
-use super::show::{Row, time, wanted};
+use super::show::{Row, desired_state_name, known_duration};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -123,8 +123,13 @@ struct CutJson {
     records: i64,
 }
 
+/// The wire has a negative number for an unknown value, and JSON has null.
 fn known<T: PartialOrd + From<i8>>(number: T) -> Option<T> {
     (number >= T::from(0)).then_some(number)
+}
+
+fn seconds(ms: i64) -> Option<f64> {
+    known_duration(ms).map(|time| time.as_secs_f64())
 }
 
 fn job(job: &DescribedMirrorJob) -> JobJson<'_> {
@@ -139,9 +144,9 @@ fn late_writes(topic: &DescribedMirrorTopic) -> Option<LateWritesJson<'_>> {
     let producers = topic
         .producers_after_stop
         .iter()
-        .map(|one| LateProducerJson {
-            producer_id: one.producer_id.0,
-            transactional_id: one.transactional_id.as_deref(),
+        .map(|producer| LateProducerJson {
+            producer_id: producer.producer_id.0,
+            transactional_id: producer.transactional_id.as_deref(),
         });
     (topic.records_after_stop > 0).then(|| LateWritesJson {
         records: topic.records_after_stop,
@@ -165,16 +170,16 @@ pub(super) fn partitions(rows: &[Row<'_>]) -> String {
             retry_attempt: partition.retry_attempt,
             error_message: reason.map(|reason| reason.text),
             reason_code: reason.and_then(Reason::name),
-            lag_seconds: time(partition.lag_ms).map(|time| time.as_secs_f64()),
+            lag_seconds: seconds(partition.lag_ms),
             undecided_records: known(partition.undecided_records),
             source_log_start_offset: known(partition.source_log_start_offset),
-            next_retry_seconds: time(partition.next_retry_ms).map(|time| time.as_secs_f64()),
+            next_retry_seconds: seconds(partition.next_retry_ms),
             sidecar: partition.sidecar.as_deref(),
             state_epoch: known(partition.state_epoch),
             verified_share: fraction(partition.verified_share),
             verified_offset: known(partition.verified_offset),
-            last_verified_seconds: time(partition.last_verified_ms).map(|time| time.as_secs_f64()),
-            desired_state: wanted(row.topic.desired_state),
+            last_verified_seconds: seconds(partition.last_verified_ms),
+            desired_state: desired_state_name(row.topic.desired_state),
             source_reachable: row.mirror.source_reachable,
             held_configs: row
                 .topic
@@ -200,7 +205,7 @@ pub(super) fn mirrors(mirrors: &[Summary]) -> String {
         topic_names: mirror.topic_names.iter().map(|name| &**name).collect(),
         source_cluster_id: &mirror.source_cluster_id,
         source_bootstrap: &mirror.source_bootstrap,
-        desired_state: wanted(mirror.desired_state),
+        desired_state: desired_state_name(mirror.desired_state),
         topic_states: states
             .iter()
             .map(|(state, count)| (state.name(), *count))
@@ -217,21 +222,21 @@ pub(super) fn changes(
     removals: &MirrorRemovals,
 ) -> String {
     let topics = topics.iter().map(|topic| {
-        let is_refused = !topic.error_code.is_none();
-        let found = removals
-            .topics
-            .iter()
-            .find(|one| one.topic_name == topic.name);
-        ChangeJson {
+        let mut change = ChangeJson {
             mirror,
             topic: &topic.name,
             dry_run,
-            error_message: is_refused
-                .then(|| refusal(topic.error_code, topic.error_message.as_deref())),
-            removal: found
-                .filter(|_| !is_refused)
-                .map(|found| removal(found, removals.rescue)),
+            error_message: None,
+            removal: None,
+        };
+        if topic.error_code.is_none() {
+            let mut previews = removals.topics.iter();
+            let preview = previews.find(|preview| preview.topic_name == topic.name);
+            change.removal = preview.map(|preview| removal(preview, removals.rescue));
+        } else {
+            change.error_message = Some(refusal(topic.error_code, topic.error_message.as_deref()));
         }
+        change
     });
     to_json(&topics.collect::<Vec<_>>()) + "\n"
 }
@@ -243,12 +248,16 @@ fn removal(topic: &TopicRemoval, rescue: bool) -> RemovalJson<'_> {
         end_offset: cut.end_offset,
         records: cut.records,
     });
+    let action = if !is_known(topic) {
+        "unknown"
+    } else if topic.cuts.is_empty() {
+        "recreate"
+    } else {
+        "truncate"
+    };
+
     RemovalJson {
-        action: match (is_known(topic), topic.cuts.is_empty()) {
-            (false, _) => "unknown",
-            (true, true) => "recreate",
-            (true, false) => "truncate",
-        },
+        action,
         reason: &topic.reason,
         records: known(topic.records),
         records_exact: topic.is_exact,

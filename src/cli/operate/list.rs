@@ -1,6 +1,8 @@
 //! The output of `list`: the mirrors, with the number of their topics in each state. Must not send
 //! requests.
 
+use std::sync::Arc;
+
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_terminal::output::plain_table;
 use truemirror_wire::mirror_rpc::{DescribedMirror, DescribedMirrorTopic, ListedMirror};
@@ -30,28 +32,39 @@ pub(super) struct Summary {
 /// Summaries of the `listed` mirrors, sorted by name. The states come from the mirrors in
 /// `described`.
 pub(super) fn summaries(listed: Vec<ListedMirror>, described: &[DescribedMirror]) -> Vec<Summary> {
-    let summary = |mirror: ListedMirror| {
-        let found = described.iter();
-        let topics = found
-            .filter(|one| one.mirror_name == mirror.mirror_name)
-            .flat_map(|one| &one.topics);
-        let topics: Vec<PartitionState> = topics.map(state_of_topic).collect();
-        let counts = MOST_URGENT_FIRST.iter().rev().map(|state| {
-            let with_it = topics.iter().filter(|found| *found == state);
-            (*state, with_it.count())
-        });
-        Summary {
-            states: counts.filter(|(_, count)| *count > 0).collect(),
-            mirror,
+    let mut summaries: Vec<Summary> = listed
+        .into_iter()
+        .map(|mirror| summary(mirror, described))
+        .collect();
+    summaries.sort_by_key(|summary| Arc::clone(&summary.mirror.mirror_name));
+    summaries
+}
+
+fn summary(mirror: ListedMirror, described: &[DescribedMirror]) -> Summary {
+    let topic_states: Vec<PartitionState> = described
+        .iter()
+        .filter(|description| description.mirror_name == mirror.mirror_name)
+        .flat_map(|description| &description.topics)
+        .map(state_of_topic)
+        .collect();
+
+    let mut states = Vec::new();
+    for state in MOST_URGENT_FIRST.into_iter().rev() {
+        let count = topic_states.iter().filter(|other| **other == state).count();
+        if count > 0 {
+            states.push((state, count));
         }
-    };
-    let mut all: Vec<Summary> = listed.into_iter().map(summary).collect();
-    all.sort_by(|one, other| one.mirror.mirror_name.cmp(&other.mirror.mirror_name));
-    all
+    }
+    Summary { mirror, states }
 }
 
 fn state_of_topic(topic: &DescribedMirrorTopic) -> PartitionState {
-    let has = |state: &PartitionState| topic.partitions.iter().any(|one| state_of(one) == *state);
+    let has = |state: &PartitionState| {
+        topic
+            .partitions
+            .iter()
+            .any(|partition| state_of(partition) == *state)
+    };
     let mut states = MOST_URGENT_FIRST.into_iter();
     states.find(has).unwrap_or_default()
 }
@@ -61,6 +74,7 @@ pub(super) fn in_rows(mirrors: &[Summary]) -> String {
     if mirrors.is_empty() {
         return "No mirrors found\n".to_owned();
     }
+
     let or_dash = |text: &str| if text.is_empty() { "-" } else { text }.to_owned();
     let header = [
         "MIRROR",
@@ -70,6 +84,7 @@ pub(super) fn in_rows(mirrors: &[Summary]) -> String {
         "SOURCE-BOOTSTRAP-SERVER",
     ];
     let mut table = plain_table(&header, &[1]);
+
     for Summary { mirror, states } in mirrors {
         let counts = states.iter().map(|(state, n)| format!("{n} {state}"));
         let counts: Vec<String> = counts.collect();

@@ -14,7 +14,7 @@ use truemirror_wire::mirror_rpc::{
     DescribedMirrorPartition, DescribedMirrorTopic, MirrorMember,
 };
 
-use super::server::{OperateError, Server, ServerArgs, accepted, secured};
+use super::server::{OperateError, Server, ServerArgs, ensure_accepted, secured};
 
 /// The merged responses.
 #[derive(Debug, Default)]
@@ -51,6 +51,7 @@ pub(super) async fn gather(
     let secured = secured(args)?;
     let server = Server::connect_to(&args.server, &secured, args.timeout).await?;
     let first = server.describe(&request).await?;
+
     let timeout = args.timeout.min(MEMBER_TIMEOUT);
     let others = first.members.iter();
     let others = others.filter(|member| !is_first(member, &first, &args.server));
@@ -61,13 +62,10 @@ pub(super) async fn gather(
     let mut pending: FuturesUnordered<_> = others
         .map(async |member| (member, describe(member).await))
         .collect();
-    let mut responses = vec![(
-        first
-            .members
-            .iter()
-            .find(|member| is_first(member, &first, &args.server)),
-        first.mirrors.clone(),
-    )];
+
+    let mut members = first.members.iter();
+    let first_member = members.find(|member| is_first(member, &first, &args.server));
+    let mut responses = vec![(first_member, first.mirrors.clone())];
     let mut unresponsive = Vec::new();
     while let Some((member, response)) = pending.next().await {
         match response {
@@ -78,28 +76,32 @@ pub(super) async fn gather(
             }),
         }
     }
-    unresponsive.sort_by(|one, other| one.member.sidecar.cmp(&other.member.sidecar));
+    unresponsive.sort_by(|left, right| left.member.sidecar.cmp(&right.member.sidecar));
+
     Ok(Gathered {
         mirrors: merge(name_hosts(responses)),
         unresponsive,
     })
 }
 
-/// If another process reaches a source, the error of a process is about its own host.
+/// If some process reaches a source, the source counts as reachable, and the error of each other
+/// process names that process and its host.
 fn name_hosts(
     mut responses: Vec<(Option<&MirrorMember>, Vec<DescribedMirror>)>,
 ) -> Vec<Vec<DescribedMirror>> {
-    let all = responses.iter().flat_map(|(_, mirrors)| mirrors);
+    let descriptions = responses.iter().flat_map(|(_, mirrors)| mirrors);
     // Only a process with the mirror names its source.
-    let alive: Vec<_> = all
-        .filter(|one| one.source_reachable && !one.source_bootstrap.is_empty())
-        .map(|one| Arc::clone(&one.mirror_name))
+    let reached: Vec<_> = descriptions
+        .filter(|mirror| mirror.source_reachable && !mirror.source_bootstrap.is_empty())
+        .map(|mirror| Arc::clone(&mirror.mirror_name))
         .collect();
+
     for (member, mirrors) in &mut responses {
-        for mirror in mirrors
-            .iter_mut()
-            .filter(|one| !one.source_reachable && alive.contains(&one.mirror_name))
-        {
+        for mirror in mirrors {
+            if mirror.source_reachable || !reached.contains(&mirror.mirror_name) {
+                continue;
+            }
+
             mirror.source_reachable = true;
             if let Some((member, error)) = member.zip(mirror.error_message.as_mut()) {
                 *error = format!(
@@ -110,6 +112,7 @@ fn name_hosts(
             }
         }
     }
+
     responses.into_iter().map(|(_, mirrors)| mirrors).collect()
 }
 
@@ -137,51 +140,72 @@ pub(super) fn address_of(member: &MirrorMember) -> Address {
     }
 }
 
-/// A mirror, its topics by name, and their partitions by index.
-type Known = (DescribedMirror, BTreeMap<Arc<str>, KnownTopic>);
-type KnownTopic = (
-    DescribedMirrorTopic,
-    BTreeMap<i32, DescribedMirrorPartition>,
-);
+/// A mirror while it is merged. Its topics are kept by name, apart from its description.
+struct MergedMirror {
+    description: DescribedMirror,
+    topics: BTreeMap<Arc<str>, MergedTopic>,
+}
+
+/// A topic while it is merged. Its partitions are kept by index, apart from its description.
+struct MergedTopic {
+    description: DescribedMirrorTopic,
+    partitions: BTreeMap<i32, DescribedMirrorPartition>,
+}
 
 /// Merges responses: keeps the most complete partition, the latest topic, and the errors of every
 /// response.
 pub(super) fn merge(responses: Vec<Vec<DescribedMirror>>) -> Vec<DescribedMirror> {
-    let mut mirrors: BTreeMap<Arc<str>, Known> = BTreeMap::new();
+    let mut mirrors: BTreeMap<Arc<str>, MergedMirror> = BTreeMap::new();
     for mut mirror in responses.into_iter().flatten() {
-        let described = std::mem::take(&mut mirror.topics);
-        let (known, topics) = mirrors
+        let topics = std::mem::take(&mut mirror.topics);
+        let merged = mirrors
             .entry(Arc::clone(&mirror.mirror_name))
-            .or_insert_with(|| (mirror.clone(), BTreeMap::new()));
-        merge_mirror(known, mirror);
-        for mut topic in described {
-            let described = std::mem::take(&mut topic.partitions);
-            let (known, partitions) = topics
-                .entry(Arc::clone(&topic.topic_name))
-                .or_insert_with(|| (topic.clone(), BTreeMap::new()));
-            if topic.state_epoch > known.state_epoch {
-                *known = topic;
-            }
-            for partition in described {
-                let index = partition.partition_index;
-                let better = partitions
-                    .get(&index)
-                    .is_none_or(|known| is_more_complete(&partition, known));
-                if better {
-                    partitions.insert(index, partition);
-                }
+            .or_insert_with(|| MergedMirror {
+                description: mirror.clone(),
+                topics: BTreeMap::new(),
+            });
+        merge_mirror(&mut merged.description, mirror);
+        for topic in topics {
+            merged.add_topic(topic);
+        }
+    }
+
+    mirrors.into_values().map(MergedMirror::finish).collect()
+}
+
+impl MergedMirror {
+    fn add_topic(&mut self, mut topic: DescribedMirrorTopic) {
+        let partitions = std::mem::take(&mut topic.partitions);
+        let merged = self
+            .topics
+            .entry(Arc::clone(&topic.topic_name))
+            .or_insert_with(|| MergedTopic {
+                description: topic.clone(),
+                partitions: BTreeMap::new(),
+            });
+        if topic.state_epoch > merged.description.state_epoch {
+            merged.description = topic;
+        }
+
+        for partition in partitions {
+            let index = partition.partition_index;
+            let known = merged.partitions.get(&index);
+            if known.is_none_or(|known| is_more_complete(&partition, known)) {
+                merged.partitions.insert(index, partition);
             }
         }
     }
-    let mirrors = mirrors.into_values().map(|(mut mirror, topics)| {
-        let topics = topics.into_values().map(|(mut topic, partitions)| {
-            topic.partitions = partitions.into_values().collect();
-            topic
+
+    fn finish(self) -> DescribedMirror {
+        let topics = self.topics.into_values().map(|topic| DescribedMirrorTopic {
+            partitions: topic.partitions.into_values().collect(),
+            ..topic.description
         });
-        mirror.topics = topics.collect();
-        mirror
-    });
-    mirrors.collect()
+        DescribedMirror {
+            topics: topics.collect(),
+            ..self.description
+        }
+    }
 }
 
 fn merge_mirror(known: &mut DescribedMirror, other: DescribedMirror) {
@@ -193,9 +217,11 @@ fn merge_mirror(known: &mut DescribedMirror, other: DescribedMirror) {
     if known.error_code.is_none() && !other.error_code.is_none() {
         return;
     }
+
     known.source_reachable &= other.source_reachable;
     known.error_message = known.error_message.take().or(other.error_message);
     known.write_fence = known.write_fence.take().or(other.write_fence);
+
     // While the coordinator moves, two processes may report the same job.
     for job in other.jobs {
         match known.jobs.iter_mut().find(|known| known.name == job.name) {
@@ -204,6 +230,7 @@ fn merge_mirror(known: &mut DescribedMirror, other: DescribedMirror) {
             None => known.jobs.push(job),
         }
     }
+
     if known.desired_state == -1 {
         known.desired_state = other.desired_state;
     }
@@ -215,9 +242,12 @@ fn merge_mirror(known: &mut DescribedMirror, other: DescribedMirror) {
     }
 }
 
-/// True if `one` is more complete than `other`: with offsets (from the owner), or with a later
+/// True if `candidate` is more complete than `known`: with offsets (from the owner), or with a later
 /// state.
-fn is_more_complete(one: &DescribedMirrorPartition, other: &DescribedMirrorPartition) -> bool {
+fn is_more_complete(
+    candidate: &DescribedMirrorPartition,
+    known: &DescribedMirrorPartition,
+) -> bool {
     let weight = |partition: &DescribedMirrorPartition| {
         (
             partition.source_offset >= 0 || partition.destination_offset >= 0,
@@ -225,24 +255,30 @@ fn is_more_complete(one: &DescribedMirrorPartition, other: &DescribedMirrorParti
             partition.sidecar.is_some(),
         )
     };
-    weight(one) > weight(other)
+    weight(candidate) > weight(known)
 }
 
 /// The mirror of this name, or its error.
-pub(super) fn find<'g>(
+pub(super) fn find_mirror<'g>(
     gathered: &'g Gathered,
     mirror: &str,
 ) -> Result<&'g DescribedMirror, OperateError> {
     let what = format!("mirror {mirror}");
     let mut mirrors = gathered.mirrors.iter();
-    let Some(found) = mirrors.find(|found| *found.mirror_name == *mirror) else {
+    let Some(description) = mirrors.find(|description| *description.mirror_name == *mirror) else {
         return Err(OperateError::Refused {
             what,
             code: ErrorCode::UNKNOWN_CLUSTER_MIRROR,
             message: None,
         });
     };
-    accepted(&what, found.error_code, found.error_message.as_ref()).map(|()| found)
+
+    ensure_accepted(
+        &what,
+        description.error_code,
+        description.error_message.as_ref(),
+    )?;
+    Ok(description)
 }
 
 #[cfg(test)]

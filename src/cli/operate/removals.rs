@@ -13,10 +13,10 @@ use super::members::address_of;
 use super::server::{OperateError, Server, ServerArgs};
 
 /// Topics of one request.
-const AT_ONCE: usize = 50;
+const TOPICS_PER_REQUEST: usize = 50;
 
 /// The longest comparison for one request. A listener gives up a call after 30 s.
-const LONGEST: Duration = Duration::from_secs(25);
+const LONGEST_COMPARISON: Duration = Duration::from_secs(25);
 
 /// A process that has the mirror, and whose policy removes records.
 pub(super) struct Previewer {
@@ -45,20 +45,22 @@ impl Previewer {
         mirror: &str,
         starts: bool,
     ) -> Result<Option<Self>, OperateError> {
-        let limit = args.timeout.mul_f64(0.75).min(LONGEST);
+        let limit = args.timeout.mul_f64(0.75).min(LONGEST_COMPARISON);
         let query = RemovalQuery {
             mirror_name: mirror.into(),
             topic_names: Vec::new(),
             starts,
             timeout_ms: i32::try_from(limit.as_millis()).unwrap_or(i32::MAX),
         };
+
         let mut server = Server::connect(args).await?;
         let mut first = send_query(&server, query.clone()).await?;
-        let mut found = first.removals.pop();
+        let mut policy = first.removals.pop();
+
+        // A process previews only the mirrors of its own configuration.
         let others = first.members.iter();
         let mut others = others.filter(|member| first.answering.as_ref() != Some(&member.sidecar));
-        // A process previews only the mirrors of its own configuration.
-        while found.is_none()
+        while policy.is_none()
             && let Some(member) = others.next()
         {
             let args = ServerArgs {
@@ -69,56 +71,60 @@ impl Previewer {
                 && let Ok(mut response) = send_query(&other, query.clone()).await
             {
                 server = other;
-                found = response.removals.pop();
+                policy = response.removals.pop();
             }
         }
-        Ok(found.filter(|found| found.may_remove).map(|found| Self {
+
+        let policy = policy.filter(|policy| policy.may_remove);
+        Ok(policy.map(|policy| Self {
             server,
             query,
-            rescue: found.rescue,
+            rescue: policy.rescue,
         }))
     }
 
     /// The removals of these topics. If no topic of a request can be compared, no further request
     /// is sent.
     pub(super) async fn removals(&self, topics: &[Arc<str>]) -> MirrorRemovals {
-        let mut all = Vec::new();
+        let mut removals = Vec::new();
         let mut failure: Option<Arc<str>> = None;
-        for some in topics.chunks(AT_ONCE) {
-            let found = match &failure {
+        for chunk in topics.chunks(TOPICS_PER_REQUEST) {
+            let previews = match &failure {
                 Some(reason) => Err(Arc::clone(reason)),
-                None => self.of(some).await,
+                None => self.preview(chunk).await,
             };
-            let found = found.unwrap_or_else(|reason| {
+            let previews = previews.unwrap_or_else(|reason| {
                 let unknown = |name: &Arc<str>| TopicRemoval {
                     topic_name: Arc::clone(name),
                     reason: Arc::clone(&reason),
                     ..TopicRemoval::default()
                 };
-                some.iter().map(unknown).collect()
+                chunk.iter().map(unknown).collect()
             });
-            if found.len() == some.len() && !found.iter().any(is_known) {
-                failure = found.first().map(|topic| Arc::clone(&topic.reason));
+
+            if previews.len() == chunk.len() && !previews.iter().any(is_known) {
+                failure = previews.first().map(|topic| Arc::clone(&topic.reason));
             }
-            all.extend(found);
+            removals.extend(previews);
         }
+
         MirrorRemovals {
             mirror_name: Arc::clone(&self.query.mirror_name),
             may_remove: true,
             rescue: self.rescue,
-            topics: all,
+            topics: removals,
         }
     }
 
-    async fn of(&self, topics: &[Arc<str>]) -> Result<Vec<TopicRemoval>, Arc<str>> {
+    async fn preview(&self, topics: &[Arc<str>]) -> Result<Vec<TopicRemoval>, Arc<str>> {
         let query = RemovalQuery {
             topic_names: topics.to_vec(),
             ..self.query.clone()
         };
         let response = send_query(&self.server, query).await;
         let mut response = response.map_err(|error| Arc::<str>::from(error.first_line()))?;
-        let found = response.removals.pop().map(|found| found.topics);
-        found.ok_or_else(|| "the process does not have the mirror any more".into())
+        let previews = response.removals.pop().map(|mirror| mirror.topics);
+        previews.ok_or_else(|| "the process does not have the mirror any more".into())
     }
 }
 
@@ -130,56 +136,70 @@ pub(super) fn is_known(topic: &TopicRemoval) -> bool {
 /// A paragraph for each topic; empty if nothing is removed.
 pub(super) fn removal_text(removals: &MirrorRemovals, dry_run: bool) -> String {
     let will = if dry_run { "would" } else { "will" };
-    let records = |count: i64| format!("{count} record{}", if count == 1 { "" } else { "s" });
     let mut lines = Vec::new();
     for topic in &removals.topics {
-        let name = &topic.topic_name;
-        if !is_known(topic) {
-            lines.push(format!(
-                "{name}: truemirror {will} DELETE an unknown number of records if the destination \
-                 topic differs from its source"
-            ));
-            lines.push(format!("  the comparison has failed: {}", topic.reason));
-            lines.push("  truemirror plan compares without a time limit".to_owned());
-            continue;
+        if is_known(topic) {
+            lines.extend(known_removal_lines(topic, will, removals.rescue));
+        } else {
+            lines.extend(unknown_removal_lines(topic, will));
         }
-        let at_most = if topic.is_exact { "" } else { "at most " };
-        let amount = format!("{at_most}{}", records(topic.records));
-        lines.push(match topic.cuts.is_empty() {
-            true => format!(
-                "{name}: truemirror {will} DELETE the destination topic with {amount}, and copy \
-                 it again"
-            ),
-            false => format!(
-                "{name}: truemirror {will} REMOVE {amount} from the end of the destination topic"
-            ),
-        });
-        lines.push(format!("  {}", topic.reason));
-        lines.extend(topic.cuts.iter().map(|cut| {
-            let from = cut.from_offset;
-            let last = cut.end_offset.saturating_sub(1);
-            format!(
-                "  partition {}: {} from offset {from} to {last}",
-                cut.partition_index,
-                records(cut.records)
-            )
-        }));
-        let only_here = records(topic.only_at_destination);
-        lines.push(match (topic.only_at_destination, removals.rescue) {
-            (0, _) => "  no record exists only at the destination".to_owned(),
-            (_, true) => {
-                format!("  only at the destination: {only_here}, saved in a rescue topic first")
-            }
-            (_, false) => format!("  only at the destination: {only_here}, LOST (rescue = false)"),
-        });
-        let obstacles = topic.obstacles.iter();
-        lines.extend(
-            obstacles.map(|message| {
-                format!("  nothing is removed until this obstacle is gone: {message}")
-            }),
-        );
     }
     lines.iter().flat_map(|line| [line, "\n"]).collect()
+}
+
+fn unknown_removal_lines(topic: &TopicRemoval, will: &str) -> Vec<String> {
+    vec![
+        format!(
+            "{}: truemirror {will} DELETE an unknown number of records if the destination topic \
+             differs from its source",
+            topic.topic_name
+        ),
+        format!("  the comparison has failed: {}", topic.reason),
+        "  truemirror plan compares without a time limit".to_owned(),
+    ]
+}
+
+fn known_removal_lines(topic: &TopicRemoval, will: &str, rescue: bool) -> Vec<String> {
+    let records = |count: i64| format!("{count} record{}", if count == 1 { "" } else { "s" });
+    let name = &topic.topic_name;
+
+    let at_most = if topic.is_exact { "" } else { "at most " };
+    let amount = format!("{at_most}{}", records(topic.records));
+    let effect = if topic.cuts.is_empty() {
+        format!("DELETE the destination topic with {amount}, and copy it again")
+    } else {
+        format!("REMOVE {amount} from the end of the destination topic")
+    };
+    let mut lines = vec![
+        format!("{name}: truemirror {will} {effect}"),
+        format!("  {}", topic.reason),
+    ];
+
+    for cut in &topic.cuts {
+        let from = cut.from_offset;
+        let last = cut.end_offset.saturating_sub(1);
+        lines.push(format!(
+            "  partition {}: {} from offset {from} to {last}",
+            cut.partition_index,
+            records(cut.records)
+        ));
+    }
+
+    let only_here = records(topic.only_at_destination);
+    lines.push(if topic.only_at_destination == 0 {
+        "  no record exists only at the destination".to_owned()
+    } else if rescue {
+        format!("  only at the destination: {only_here}, saved in a rescue topic first")
+    } else {
+        format!("  only at the destination: {only_here}, LOST (rescue = false)")
+    });
+
+    for obstacle in &topic.obstacles {
+        lines.push(format!(
+            "  nothing is removed until this obstacle is gone: {obstacle}"
+        ));
+    }
+    lines
 }
 
 #[cfg(test)]

@@ -63,12 +63,19 @@ const fn advice(error: &ConnectError) -> &'static str {
 }
 
 fn retry_advice(code: ErrorCode) -> &'static str {
-    match code.is_of_coordinator() {
-        true => {
-            "\nRepeat the command. If the destination has other processes, name another one with \
-             --server."
-        }
-        false => "",
+    if code.is_of_coordinator() {
+        "\nRepeat the command. If the destination has other processes, name another one with \
+         --server."
+    } else {
+        ""
+    }
+}
+
+fn outcome_advice(error: &RequestError) -> &'static str {
+    if error.outcome_unknown() {
+        "\nThe command may have taken effect. Check with truemirror describe."
+    } else {
+        ""
     }
 }
 
@@ -79,8 +86,8 @@ pub enum OperateError {
     /// No connection.
     #[error(
         "no truemirror answers at {server}: {}\n\
-         {} Its listener has the address listener.bind of the configuration. To name another address, use \
-         --server HOST:PORT or TRUEMIRROR_SERVER.",
+         {} Its listener has the address listener.bind of the configuration. To name another \
+         address, use --server HOST:PORT or TRUEMIRROR_SERVER.",
         chain(.source),
         advice(.source)
     )]
@@ -103,7 +110,7 @@ pub enum OperateError {
         source: RequestError,
     },
     /// No response.
-    #[error("{server}: {}{}", chain(.source), if .source.outcome_unknown() { "\nThe command may have taken effect. Check with truemirror describe." } else { "" })]
+    #[error("{server}: {}{}", chain(.source), outcome_advice(.source))]
     Request {
         /// The listener.
         server: Address,
@@ -185,7 +192,7 @@ impl OperateError {
 }
 
 /// Fails if `code` is an error. `what` names the command or the mirror.
-pub(super) fn accepted(
+pub(super) fn ensure_accepted(
     what: &str,
     code: ErrorCode,
     message: Option<&Arc<str>>,
@@ -249,7 +256,7 @@ impl Server {
         request: &DescribeClusterMirrorsRequest,
     ) -> Result<DescribeClusterMirrorsResponse, OperateError> {
         let response = self.call(request).await?;
-        accepted("describe", response.error_code, response.error_message())?;
+        ensure_accepted("describe", response.error_code, response.error_message())?;
         Ok(response)
     }
 

@@ -15,6 +15,9 @@ use truemirror_wire::mirror_rpc::{
 use super::members::{Gathered, Unresponsive};
 use super::messages::{of_state, refusal};
 
+/// The value of `retry_attempt` for a FAILED partition that only `recover` retries.
+const NOT_RETRYABLE: i16 = -1;
+
 /// A partition with its topic and mirror.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row<'g> {
@@ -23,21 +26,20 @@ pub(super) struct Row<'g> {
     pub(super) partition: &'g DescribedMirrorPartition,
 }
 
-/// The partitions of the `wanted` topics, in the order of their names.
+/// The partitions of the selected topics, in the order of their names.
 pub(super) fn rows(
     gathered: &Gathered,
-    failed: bool,
-    wanted: impl Fn(&str) -> bool,
+    only_failed: bool,
+    is_selected: impl Fn(&str) -> bool,
 ) -> Vec<Row<'_>> {
     let mut rows = Vec::new();
     for mirror in &gathered.mirrors {
-        for topic in mirror
-            .topics
-            .iter()
-            .filter(|topic| wanted(&topic.topic_name))
-        {
+        for topic in &mirror.topics {
+            if !is_selected(&topic.topic_name) {
+                continue;
+            }
             for partition in &topic.partitions {
-                if !failed || state_of(partition) == PartitionState::Failed {
+                if !only_failed || state_of(partition) == PartitionState::Failed {
                     rows.push(Row {
                         mirror,
                         topic,
@@ -55,7 +57,7 @@ pub(super) fn state_of(partition: &DescribedMirrorPartition) -> PartitionState {
     PartitionState::from_name(&partition.state_value).unwrap_or_default()
 }
 
-/// Kafka's own tool writes -1 for an unknown value.
+/// A number with separators; `None` for -1, which Kafka's own tool writes for an unknown value.
 fn count(number: i64) -> Option<String> {
     let number = u64::try_from(number).ok()?;
     Some(HumanCount(number).to_string())
@@ -66,16 +68,16 @@ fn offset(number: i64) -> Option<String> {
 }
 
 /// Milliseconds as a time, if they are known.
-pub(super) fn time(ms: i64) -> Option<Duration> {
+pub(super) fn known_duration(ms: i64) -> Option<Duration> {
     u64::try_from(ms).ok().map(Duration::from_millis)
 }
 
 fn seconds(ms: i64) -> Option<String> {
-    time(ms).map(|time| format!("{:.1}", time.as_secs_f64()))
+    known_duration(ms).map(|time| format!("{:.1}", time.as_secs_f64()))
 }
 
 /// The name of a desired state by its number.
-pub(super) fn wanted(desired_state: i8) -> Option<&'static str> {
+pub(super) fn desired_state_name(desired_state: i8) -> Option<&'static str> {
     let state = PartitionState::from_number(desired_state).ok()?;
     (state != PartitionState::Unknown).then_some(state.name())
 }
@@ -85,13 +87,13 @@ pub(super) fn described(gathered: &Gathered, rows: &[Row<'_>], verbose: bool) ->
     let mut out = if rows.is_empty() {
         "No mirror partitions found\n".to_owned()
     } else {
-        partitions(rows) + &held(rows, verbose)
+        partition_table(rows) + &topic_notes(rows, verbose)
     };
     append_errors(&mut out, gathered);
     out
 }
 
-fn partitions(rows: &[Row<'_>]) -> String {
+fn partition_table(rows: &[Row<'_>]) -> String {
     let header = [
         "MIRROR",
         "TOPIC",
@@ -105,51 +107,55 @@ fn partitions(rows: &[Row<'_>]) -> String {
         "REASON",
     ];
     let mut table = plain_table(&header, &[2, 3, 4, 5, 6]);
+
     for row in rows {
         let partition = row.partition;
         // A stopped topic is independent of the source.
-        let none = match state_of(partition) {
+        let placeholder = match state_of(partition) {
             PartitionState::Stopped => "-",
             _ => "unknown",
         };
-        let or_none = |figure: Option<String>| figure.unwrap_or_else(|| none.to_owned());
+        let or_placeholder =
+            |figure: Option<String>| figure.unwrap_or_else(|| placeholder.to_owned());
         table.add_row([
             row.mirror.mirror_name.to_string(),
             row.topic.topic_name.to_string(),
             partition.partition_index.to_string(),
-            or_none(offset(partition.source_offset)),
-            or_none(offset(partition.destination_offset)),
-            or_none(count(partition.lag)),
-            or_none(seconds(partition.lag_ms)),
+            or_placeholder(offset(partition.source_offset)),
+            or_placeholder(offset(partition.destination_offset)),
+            or_placeholder(count(partition.lag)),
+            or_placeholder(seconds(partition.lag_ms)),
             partition.state_value.to_string(),
             verified(partition),
             reason(row),
         ]);
     }
+
     format!("{}\n\n{}\n", table.trim_fmt(), summary(rows))
 }
 
 /// The share of the offsets that were found equal, and the age of the newest sample.
 fn verified(partition: &DescribedMirrorPartition) -> String {
-    let ago = time(partition.last_verified_ms).map(|time| Duration::from_secs(time.as_secs()));
-    match (offset(partition.verified_offset), ago) {
-        (Some(offset), Some(ago)) => {
-            let ago = humantime::format_duration(ago).to_string();
-            // "1h 12m 7s" becomes "1h 12m".
-            let coarse: Vec<&str> = ago.split(' ').take(2).collect();
-            let share = match partition.verified_share {
-                ..0 => format!("offset {offset}"),
-                0 => "<0.01%".to_owned(),
-                share => format!("{}%", f64::from(share) / 100.0),
-            };
-            format!("{share} checked, equal ({} ago)", coarse.join(" "))
-        }
-        _ => "-".to_owned(),
-    }
+    let offset = offset(partition.verified_offset);
+    let age = known_duration(partition.last_verified_ms);
+    let Some((offset, age)) = offset.zip(age) else {
+        return "-".to_owned();
+    };
+
+    let age = humantime::format_duration(Duration::from_secs(age.as_secs())).to_string();
+    // "1h 12m 7s" becomes "1h 12m".
+    let coarse_age: Vec<&str> = age.split(' ').take(2).collect();
+
+    let share = match partition.verified_share {
+        ..0 => format!("offset {offset}"),
+        0 => "<0.01%".to_owned(),
+        share => format!("{}%", f64::from(share) / 100.0),
+    };
+    format!("{share} checked, equal ({} ago)", coarse_age.join(" "))
 }
 
 /// The held configs of a topic, with the values that they get when the topic is stopped.
-pub(super) fn restored(topic: &DescribedMirrorTopic) -> String {
+pub(super) fn restored_configs(topic: &DescribedMirrorTopic) -> String {
     let configs = topic.held_configs.iter().map(|config| {
         let name = &config.name;
         match &config.restored_value {
@@ -162,18 +168,19 @@ pub(super) fn restored(topic: &DescribedMirrorTopic) -> String {
 
 /// Lines for each topic with held configs, an ACL that denies Write, writes after its stop, or a
 /// rescue topic.
-fn held(rows: &[Row<'_>], verbose: bool) -> String {
+fn topic_notes(rows: &[Row<'_>], verbose: bool) -> String {
     let mut out = String::new();
-    let mut last = None;
+    let mut previous_topic = None;
     for row in rows {
         let topic = row.topic;
         let name = &row.topic.topic_name;
         let key = (&row.mirror.mirror_name, name);
-        if last.replace(key) == Some(key) {
+        if previous_topic.replace(key) == Some(key) {
             continue;
         }
+
         let mut line = |text: &str| out.push_str(&format!("{name}: {text}\n"));
-        let configs = restored(topic);
+        let configs = restored_configs(topic);
         if verbose && !configs.is_empty() {
             line(&format!(
                 "configs set back when you stop mirroring: {configs}"
@@ -207,37 +214,45 @@ fn reason(row: &Row<'_>) -> String {
     let state = state_of(partition);
     let message = partition.error_message.as_deref();
     let mut parts = vec![message.unwrap_or_else(|| of_state(state)).to_owned()];
+
     if state == PartitionState::Failed {
-        parts.push(
-            match (partition.retry_attempt, time(partition.next_retry_ms)) {
-                (-1, _) => with_command(
-                    "waits for truemirror recover",
-                    &row.mirror.mirror_name,
-                    &row.topic.topic_name,
-                ),
-                (attempt, Some(next)) => format!(
-                    "attempt {} in {:.0} s",
-                    i32::from(attempt).saturating_add(1),
-                    next.as_secs_f64()
-                ),
-                (attempt, None) => format!("{attempt} retries"),
-            },
-        );
+        parts.push(retry_text(row));
     } else if partition.undecided_records > 0 {
         parts.push(format!(
             "{} records wait for open transactions of the source",
             count(partition.undecided_records).unwrap_or_default()
         ));
     }
+
     parts.retain(|part| !part.is_empty());
     parts.join("; ")
 }
 
+/// When a FAILED partition is retried.
+fn retry_text(row: &Row<'_>) -> String {
+    let attempt = row.partition.retry_attempt;
+    if attempt == NOT_RETRYABLE {
+        return waits_for_recover(&row.mirror.mirror_name, &row.topic.topic_name);
+    }
+
+    match known_duration(row.partition.next_retry_ms) {
+        Some(delay) => {
+            let next_attempt = i32::from(attempt).saturating_add(1);
+            format!("attempt {next_attempt} in {:.0} s", delay.as_secs_f64())
+        }
+        None => format!("{attempt} retries"),
+    }
+}
+
+fn waits_for_recover(mirror: &str, topic: &str) -> String {
+    with_command("waits for truemirror recover", mirror, topic)
+}
+
 fn summary(rows: &[Row<'_>]) -> String {
-    let every = [PartitionState::Unknown]
+    let states = [PartitionState::Unknown]
         .into_iter()
         .chain(PartitionState::ALL);
-    let counts: Vec<String> = every
+    let counts: Vec<String> = states
         .filter_map(|state| {
             let number = rows
                 .iter()
@@ -246,26 +261,31 @@ fn summary(rows: &[Row<'_>]) -> String {
             (number > 0).then(|| format!("{number} {state}"))
         })
         .collect();
+
     let partitions = counted(rows.len(), "partition");
-    format!("{partitions}: {}{}", counts.join(", "), lag(rows))
+    format!("{partitions}: {}{}", counts.join(", "), total_lag(rows))
 }
 
 /// Total lag of all partitions that are not STOPPED. Operators move clients at lag 0, so an unknown
 /// lag must not read 0.
-fn lag(rows: &[Row<'_>]) -> String {
+fn total_lag(rows: &[Row<'_>]) -> String {
     let is_mirrored = |row: &&Row<'_>| state_of(row.partition) != PartitionState::Stopped;
     let mirrored: Vec<_> = rows.iter().filter(is_mirrored).collect();
     if mirrored.is_empty() {
         return String::new();
     }
+
     let lags = mirrored.iter().map(|row| row.partition.lag.max(0));
     let behind = lags.fold(0, i64::saturating_add);
     let records = count(behind).unwrap_or_default();
+
     let is_known = |row: &&Row<'_>| row.partition.lag >= 0 && row.mirror.source_reachable;
-    match (mirrored.into_iter().all(|row| is_known(&row)), behind) {
-        (true, _) => format!("; lag {records} records"),
-        (false, 0) => "; lag unknown".to_owned(),
-        (false, _) => format!("; lag at least {records} records"),
+    if mirrored.iter().all(is_known) {
+        format!("; lag {records} records")
+    } else if behind == 0 {
+        "; lag unknown".to_owned()
+    } else {
+        format!("; lag at least {records} records")
     }
 }
 
@@ -274,39 +294,47 @@ pub(super) fn failed(gathered: &Gathered, rows: &[Row<'_>]) -> String {
     let mut out = if rows.is_empty() {
         "No failed partitions found\n".to_owned()
     } else {
-        let mut table = plain_table(
-            &["MIRROR", "TOPIC", "PARTITION", "RETRY", "NEXT", "ERROR"],
-            &[2],
-        );
-        for row in rows {
-            let partition = row.partition;
-            let retry = match partition.retry_attempt {
-                -1 => "NonRetryable".to_owned(),
-                attempt => attempt.to_string(),
-            };
-            let next = time(partition.next_retry_ms);
-            table.add_row([
-                row.mirror.mirror_name.to_string(),
-                row.topic.topic_name.to_string(),
-                partition.partition_index.to_string(),
-                retry,
-                next.map_or_else(
-                    || "-".to_owned(),
-                    |next| format!("{:.0} s", next.as_secs_f64()),
-                ),
-                partition.error_message.as_deref().unwrap_or("-").to_owned(),
-            ]);
-        }
-        table.trim_fmt() + "\n"
+        failure_table(rows)
     };
-    let waiting = rows.iter().filter(|row| row.partition.retry_attempt == -1);
+
+    let waiting = rows
+        .iter()
+        .filter(|row| row.partition.retry_attempt == NOT_RETRYABLE);
     let waiting = waiting.map(|row| (&row.mirror.mirror_name, &row.topic.topic_name));
     for (mirror, topic) in waiting.collect::<BTreeSet<_>>() {
-        let message = with_command("waits for truemirror recover", mirror, topic);
+        let message = waits_for_recover(mirror, topic);
         out.push_str(&format!("{topic}: {message}\n"));
     }
+
     append_errors(&mut out, gathered);
     out
+}
+
+fn failure_table(rows: &[Row<'_>]) -> String {
+    let header = ["MIRROR", "TOPIC", "PARTITION", "RETRY", "NEXT", "ERROR"];
+    let mut table = plain_table(&header, &[2]);
+
+    for row in rows {
+        let partition = row.partition;
+        let retry = match partition.retry_attempt {
+            NOT_RETRYABLE => "NonRetryable".to_owned(),
+            attempt => attempt.to_string(),
+        };
+        let next = match known_duration(partition.next_retry_ms) {
+            Some(delay) => format!("{:.0} s", delay.as_secs_f64()),
+            None => "-".to_owned(),
+        };
+        table.add_row([
+            row.mirror.mirror_name.to_string(),
+            row.topic.topic_name.to_string(),
+            partition.partition_index.to_string(),
+            retry,
+            next,
+            partition.error_message.as_deref().unwrap_or("-").to_owned(),
+        ]);
+    }
+
+    table.trim_fmt() + "\n"
 }
 
 /// Errors of whole mirrors and processes.
@@ -324,6 +352,7 @@ fn append_errors(out: &mut String, gathered: &Gathered) {
         } else if let Some(message) = message {
             out.push_str(&format!("mirror {name}: {message}\n"));
         }
+
         let switch = mirror.switch.clone().into_value();
         if let Some(words) = switch.and_then(|switch| switch.words()) {
             out.push_str(&format!("mirror {name}: {words}\n"));
@@ -340,6 +369,7 @@ fn append_errors(out: &mut String, gathered: &Gathered) {
             }
         }
     }
+
     for unresponsive in &gathered.unresponsive {
         out.push_str(&unresponsive_line(unresponsive));
     }
@@ -355,8 +385,12 @@ pub(super) fn unresponsive_line(unresponsive: &Unresponsive) -> String {
 
 /// The line of a mirror whose source no process reaches.
 pub(super) fn silent_source(mirror: &DescribedMirror) -> Option<String> {
+    if mirror.source_reachable || !mirror.error_code.is_none() {
+        return None;
+    }
+
     let name = &mirror.mirror_name;
-    (!mirror.source_reachable && mirror.error_code.is_none()).then(|| match &mirror.error_message {
+    Some(match &mirror.error_message {
         Some(message) => format!("mirror {name}: the source does not answer: {message}\n"),
         None => format!("mirror {name}: still connecting to the source\n"),
     })
@@ -473,9 +507,9 @@ mod tests {
                 topic: &topic,
                 partition,
             });
-            assert_eq!(lag(&rows.collect::<Vec<_>>()), message);
+            assert_eq!(total_lag(&rows.collect::<Vec<_>>()), message);
         }
-        assert_eq!(wanted(-1), None);
-        assert_eq!(wanted(2), Some("MIRRORING"));
+        assert_eq!(desired_state_name(-1), None);
+        assert_eq!(desired_state_name(2), Some("MIRRORING"));
     }
 }

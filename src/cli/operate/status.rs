@@ -3,55 +3,27 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use clap::Args;
 use serde::Serialize;
 use truemirror_domain::reasons::{Code, Reason};
-use truemirror_host as host;
 use truemirror_preflight::survey;
 use truemirror_readiness::{Depth, Finding, Severity, Verdict};
 use truemirror_terminal::output::{counted, to_json};
 use truemirror_wire::mirror_rpc::DescribedMirror;
 
-use super::change::write;
-use super::findings::report;
+use super::arguments::StatusArgs;
+use super::console::print;
+use super::findings::request_report;
 use super::members::gather;
-use super::route::{Route, STEP};
-use super::route_flags::RouteFlags;
-use super::server::{OperateError, ServerArgs};
+use super::route::{Route, SEARCH_TIMEOUT};
+use super::server::OperateError;
 use super::watch::watch;
 use crate::exit;
 
 /// The most findings on the screen.
-const SHOWN: usize = 10;
+const SHOWN_FINDINGS: usize = 10;
+
 /// A cluster that takes longer counts as silent.
-const PATIENCE: Duration = Duration::from_secs(3);
-
-const HELP: &str = "\
-Examples:
-  truemirror status
-  truemirror status --json | jq .ready
-
-Exit codes: 0 a switch would work, 4 it would work but there are tasks, 1 it would not work";
-
-/// Show the active cluster, whether a switch would work, and all tasks
-///
-/// Asks a running process of either site. If no process answers, reads both clusters and their
-/// state topics with the logins of the configuration.
-#[derive(Debug, Args)]
-#[command(after_help = HELP)]
-pub struct StatusArgs {
-    #[command(flatten)]
-    server: ServerArgs,
-    /// Only this mirror and its pair
-    #[arg(long, short, value_name = "NAME")]
-    mirror: Option<String>,
-    /// Refresh every two seconds until interrupted
-    #[arg(long, conflicts_with = "json")]
-    watch: bool,
-    /// Print JSON, with all findings
-    #[arg(long)]
-    json: bool,
-}
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Serialize)]
 struct Status {
@@ -65,91 +37,100 @@ struct Status {
 }
 
 /// Returns the exit code.
-pub(crate) async fn status(args: &StatusArgs, flags: &RouteFlags) -> Result<u8, OperateError> {
-    let route = Route::new(flags, &args.server)?;
+pub(crate) async fn status(args: &StatusArgs) -> Result<u8, OperateError> {
+    let route = Route::new(&args.server, &args.route)?;
     if args.watch {
-        return watch(async || Ok(read(args, &route).await?.text()))
-            .await
-            .map(|_| exit::DONE);
+        watch(async || Ok(read(args, &route).await?.text())).await?;
+        return Ok(exit::DONE);
     }
+
     let status = read(args, &route).await?;
-    write(
-        host::stdout(),
-        &if args.json {
-            to_json(&status) + "\n"
-        } else {
-            status.text()
-        },
-    )?;
+    let text = if args.json {
+        to_json(&status) + "\n"
+    } else {
+        status.text()
+    };
+    print(&text)?;
     Ok(status.exit_code())
 }
 
-async fn read(args: &StatusArgs, route: &Route<'_>) -> Result<Status, OperateError> {
-    let asked = async {
-        let (server, names) = route.nearest().await?;
-        if names.mirrors.is_empty() {
-            return Err(OperateError::Elsewhere(format!(
-                "{} is no truemirror of version 0.3.0 or later",
-                server.server
-            )));
+async fn read(args: &StatusArgs, route: &Route) -> Result<Status, OperateError> {
+    let from_process = Box::pin(verdicts_of_process(args, route)).await;
+    let (mut verdicts, process_error) = match (from_process, &route.config) {
+        (Ok(verdicts), _) => (verdicts, None),
+        (Err(error), Some(config)) => {
+            let verdicts = survey::verdicts::of_file(config, Depth::Lag, SEARCH_TIMEOUT).await;
+            (verdicts, Some(error.first_line()))
         }
-        let request = Depth::Lag.request(args.mirror.as_deref(), PATIENCE);
-        let (report, described) = tokio::join!(
-            report(&server, &request, server.timeout),
-            tokio::time::timeout(PATIENCE, gather(&server, None))
-        );
-        let mut report = report?;
-        for mirror in described.into_iter().flatten().flat_map(|all| all.mirrors) {
-            if let Some(verdict) = report
-                .mirrors
-                .iter_mut()
-                .find(|one| *one.mirror == *mirror.mirror_name)
-            {
-                verdict.findings.extend(falling_behind(&mirror));
-            }
-        }
-        Ok(report)
-    };
-    let (mut mirrors, process_error) = match (Box::pin(asked).await, &route.config) {
-        (Ok(report), _) => (report.mirrors, None),
-        (Err(error), Some(config)) => (
-            survey::verdicts::of_file(config, Depth::Lag, STEP).await,
-            Some(error.first_line()),
-        ),
         (Err(error), None) => return Err(error),
     };
-    mirrors.retain(|one| {
-        args.mirror
-            .as_ref()
-            .is_none_or(|name| one.mirror == *name || one.pair == args.mirror)
-    });
-    if mirrors.is_empty() {
+
+    if let Some(name) = &args.mirror {
+        verdicts.retain(|verdict| is_in_pair_of(verdict, name));
+    }
+    if verdicts.is_empty() {
         return Err(OperateError::Choice(
             "there is no such mirror; truemirror list shows all mirrors".to_owned(),
         ));
     }
-    Ok(Status::new(mirrors, process_error))
+    Ok(Status::new(verdicts, process_error))
 }
 
-/// Only the owner of a partition measures its speed.
-fn falling_behind(mirror: &DescribedMirror) -> Option<Finding> {
-    let all = mirror
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|one| (&topic.topic_name, one)));
-    let reasons = all.filter_map(|(topic, one)| {
-        Some((
-            topic,
-            one.partition_index,
-            Reason::read(one.error_message.as_deref()?),
-        ))
-    });
-    let mut slow = reasons.filter(|(.., reason)| reason.is(Code::SlowTransactions));
-    let (topic, index, reason) = slow.next()?;
-    let text = format!(
-        "the lag grows in {}, such as {topic}-{index}",
-        counted(slow.count() + 1, "partition")
+/// True for this mirror itself, and for its way back.
+fn is_in_pair_of(verdict: &Verdict, mirror: &str) -> bool {
+    verdict.mirror == mirror || verdict.pair.as_deref() == Some(mirror)
+}
+
+async fn verdicts_of_process(
+    args: &StatusArgs,
+    route: &Route,
+) -> Result<Vec<Verdict>, OperateError> {
+    let nearest = route.nearest().await?;
+    let listener = &nearest.listener;
+    if nearest.report.mirrors.is_empty() {
+        return Err(OperateError::Elsewhere(format!(
+            "{} is no truemirror of version 0.3.0 or later",
+            listener.server
+        )));
+    }
+
+    let request = Depth::Lag.request(args.mirror.as_deref(), STATUS_TIMEOUT);
+    let (report, gathered) = tokio::join!(
+        request_report(listener, &request, listener.timeout),
+        tokio::time::timeout(STATUS_TIMEOUT, gather(listener, None))
     );
+    let mut verdicts = report?.mirrors;
+
+    // Only the owner of a partition measures its speed, so this finding needs all processes.
+    if let Ok(Ok(gathered)) = gathered {
+        for mirror in &gathered.mirrors {
+            let is_same = |verdict: &&mut Verdict| *verdict.mirror == *mirror.mirror_name;
+            if let Some(verdict) = verdicts.iter_mut().find(is_same) {
+                verdict.findings.extend(falling_behind(mirror));
+            }
+        }
+    }
+    Ok(verdicts)
+}
+
+/// The task for partitions whose lag grows, with the first one as an example.
+fn falling_behind(mirror: &DescribedMirror) -> Option<Finding> {
+    let mut slow = Vec::new();
+    for topic in &mirror.topics {
+        for partition in &topic.partitions {
+            let reason = partition.error_message.as_deref().map(Reason::read);
+            if let Some(reason) = reason
+                && reason.is(Code::SlowTransactions)
+            {
+                let name = format!("{}-{}", topic.topic_name, partition.partition_index);
+                slow.push((name, reason));
+            }
+        }
+    }
+
+    let (example, reason) = slow.first()?;
+    let partitions = counted(slow.len(), "partition");
+    let text = format!("the lag grows in {partitions}, such as {example}");
     Some(Finding::new(
         Severity::Task,
         Code::SlowTransactions,
@@ -160,84 +141,84 @@ fn falling_behind(mirror: &DescribedMirror) -> Option<Finding> {
 
 impl Status {
     fn new(mut mirrors: Vec<Verdict>, process_error: Option<String>) -> Self {
-        mirrors.sort_by(|one, other| one.mirror.cmp(&other.mirror));
-        let clusters = mirrors
+        mirrors.sort_by(|left, right| left.mirror.cmp(&right.mirror));
+
+        let ready = mirrors
             .iter()
-            .flat_map(|one| [&one.source, &one.destination]);
+            .filter(|verdict| verdict.leads() || verdict.has(Code::OtherSourceCluster))
+            .all(Verdict::is_ready);
+        let active = mirrors
+            .iter()
+            .flat_map(|verdict| [&verdict.source, &verdict.destination])
+            .filter(|cluster| cluster.active_topics > 0)
+            .map(|cluster| cluster.name.clone())
+            .collect();
+
         Self {
-            ready: mirrors
-                .iter()
-                .all(|one| one.is_ready() || !(one.leads() || one.has(Code::OtherSourceCluster))),
-            active: clusters
-                .filter(|one| one.active_topics > 0)
-                .map(|one| one.name.clone())
-                .collect(),
+            ready,
+            active,
             process_error,
             mirrors,
         }
     }
 
+    /// The gravest come first.
     fn findings(&self) -> Vec<&Finding> {
-        let mut all: Vec<_> = self.mirrors.iter().flat_map(|one| &one.findings).collect();
-        all.sort_by_key(|one| one.severity);
-        all
+        let mut findings: Vec<_> = self
+            .mirrors
+            .iter()
+            .flat_map(|verdict| &verdict.findings)
+            .collect();
+        findings.sort_by_key(|finding| finding.severity);
+        findings
     }
 
     fn exit_code(&self) -> u8 {
-        match (
-            self.ready,
-            self.findings()
-                .iter()
-                .any(|one| one.severity <= Severity::Task),
-        ) {
-            (false, _) => exit::FAILED,
-            (true, true) => exit::HAS_TASKS,
-            (true, false) => exit::DONE,
+        let is_task = |finding: &&Finding| finding.severity <= Severity::Task;
+        if !self.ready {
+            exit::FAILED
+        } else if self.findings().iter().any(is_task) {
+            exit::HAS_TASKS
+        } else {
+            exit::DONE
         }
     }
 
     fn text(&self) -> String {
-        let mut parts = Vec::from_iter(
-            self.process_error
-                .as_ref()
-                .map(|error| format!("{error}\nThis status comes from the state topics.")),
-        );
-        let conflict = self.mirrors.iter().find(|one| one.has(Code::Conflict));
+        let mut parts = Vec::new();
+        if let Some(error) = &self.process_error {
+            parts.push(format!("{error}\nThis status comes from the state topics."));
+        }
+
+        let conflict = self
+            .mirrors
+            .iter()
+            .find(|verdict| verdict.has(Code::Conflict));
         parts.extend(conflict.map(both_active));
-        let is_in_conflict = |one: &Verdict| {
-            conflict.is_some_and(|other| {
-                one.mirror == other.mirror || one.pair.as_ref() == Some(&other.mirror)
-            })
-        };
-        parts.extend(
-            self.mirrors
-                .iter()
-                .filter(|one| (one.leads() || one.pair.is_none()) && !is_in_conflict(one))
-                .map(direction),
-        );
+        for verdict in &self.mirrors {
+            let is_in_conflict =
+                conflict.is_some_and(|other| is_in_pair_of(verdict, &other.mirror));
+            if (verdict.leads() || verdict.pair.is_none()) && !is_in_conflict {
+                parts.push(direction(verdict));
+            }
+        }
 
         let findings = self.findings();
-        for Finding {
-            severity,
-            code,
-            text,
-            remedy,
-            ..
-        } in findings.iter().take(SHOWN)
-        {
+        for finding in findings.iter().take(SHOWN_FINDINGS) {
+            let severity = finding.severity.name().to_uppercase();
             parts.push(format!(
-                "{:<10}{text} [{code}]\n{:<10}{remedy}",
-                severity.name().to_uppercase(),
-                "  to do"
+                "{severity:<10}{} [{}]\n  to do   {}",
+                finding.text, finding.code, finding.remedy
             ));
         }
         match findings.len() {
             0 => parts.push("Nothing to do.".to_owned()),
-            1..=SHOWN => {}
-            all => parts.push(format!(
-                "truemirror status --json shows all {all} findings."
+            1..=SHOWN_FINDINGS => {}
+            count => parts.push(format!(
+                "truemirror status --json shows all {count} findings."
             )),
         }
+
         parts.join("\n\n") + "\n"
     }
 }
@@ -245,9 +226,9 @@ impl Status {
 fn both_active(verdict: &Verdict) -> String {
     let mut names = [&verdict.source.name, &verdict.destination.name];
     names.sort();
-    let [one, other] = names;
+    let [first, second] = names;
     format!(
-        "Active    {one} and {other}: CONFLICT\nStandby   none\nSwitch    would be refused \
+        "Active    {first} and {second}: CONFLICT\nStandby   none\nSwitch    would be refused \
          now\nFailover  would not end the conflict"
     )
 }
@@ -255,17 +236,11 @@ fn both_active(verdict: &Verdict) -> String {
 fn direction(verdict: &Verdict) -> String {
     let mirror = &verdict.mirror;
     let flags = verdict.flags_for_all();
-    let [from, to] = [&verdict.source, &verdict.destination].map(|one| {
-        format!(
-            "{}{}",
-            one.name,
-            if one.answers == Some(false) {
-                " (DOES NOT ANSWER)"
-            } else {
-                ""
-            }
-        )
+    let [from, to] = [&verdict.source, &verdict.destination].map(|cluster| match cluster.answers {
+        Some(false) => format!("{} (DOES NOT ANSWER)", cluster.name),
+        Some(true) | None => cluster.name.clone(),
     });
+
     if verdict.stands_by() {
         return format!(
             "Active    {to}, {}\nStandby   none: mirror {mirror} is stopped; truemirror reverse \
@@ -273,7 +248,13 @@ fn direction(verdict: &Verdict) -> String {
             counted(verdict.destination.active_topics, "topic")
         );
     }
-    let switch = match verdict.findings.iter().map(|one| one.severity).min() {
+
+    let gravest = verdict
+        .findings
+        .iter()
+        .map(|finding| finding.severity)
+        .min();
+    let switch = match gravest {
         Some(Severity::Obstacle) => "would be refused now".to_owned(),
         Some(Severity::Wait) => "would have to wait".to_owned(),
         _ => format!("would work now: truemirror switch {flags}"),
@@ -288,6 +269,7 @@ fn direction(verdict: &Verdict) -> String {
         ),
         None => format!("can lose the newest records: truemirror failover {flags}"),
     };
+
     format!(
         "Active    {from}, {}\nStandby   {to}, by mirror {mirror}\nSwitch    {switch}\nFailover  \
          {failover}",

@@ -21,6 +21,16 @@ pub struct TopicArgs {
     pub all: bool,
 }
 
+impl TopicArgs {
+    pub(super) fn selection(&self) -> Selection {
+        Selection::new(&self.topics, self.all)
+    }
+
+    pub(crate) const fn select_all_unless_named(&mut self) {
+        self.all |= self.topics.is_empty();
+    }
+}
+
 /// The topics of a selection.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Resolved {
@@ -30,7 +40,15 @@ pub(super) struct Resolved {
     pub(super) left_out: Vec<Arc<str>>,
 }
 
-/// The topics of `mirror` in `selection`. Topics that only a pattern matches must also be `useful`.
+impl Resolved {
+    pub(super) fn is_left_out(&self, topic: &Arc<str>) -> bool {
+        // The order is that of a merged description, which is sorted.
+        self.left_out.binary_search(topic).is_ok()
+    }
+}
+
+/// The topics of `mirror` in `selection`. A topic that only a pattern matches is left out unless
+/// the command `applies` to it.
 pub(super) fn resolve(
     selection: &Selection,
     mirror: Option<&DescribedMirror>,
@@ -40,6 +58,7 @@ pub(super) fn resolve(
         topics: selection.names.clone(),
         left_out: Vec::new(),
     };
+
     let known = mirror.map(|mirror| mirror.topics.as_slice());
     for topic in known.unwrap_or_default() {
         let name = &topic.topic_name;
@@ -52,6 +71,7 @@ pub(super) fn resolve(
             resolved.left_out.push(Arc::clone(name));
         }
     }
+
     resolved.topics.sort();
     resolved.topics.dedup();
     resolved

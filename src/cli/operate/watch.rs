@@ -4,9 +4,8 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use tokio::time::sleep;
-use truemirror_host as host;
 
-use super::change::write;
+use super::console::print;
 use super::server::OperateError;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -14,7 +13,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Ends at an interrupt.
 pub(super) async fn watch(
     output: impl AsyncFn() -> Result<String, OperateError>,
-) -> Result<bool, OperateError> {
+) -> Result<(), OperateError> {
     // ECMA-48: move the cursor home and erase the screen.
     let clear = io::stdout().is_terminal().then_some("\x1b[H\x1b[2J");
     let clear = clear.unwrap_or_default();
@@ -24,12 +23,12 @@ pub(super) async fn watch(
         let text = tokio::select! {
             // After an error the server may respond again at the next refresh.
             text = output() => text.unwrap_or_else(|error| format!("{error}\n")),
-            _ = &mut interrupted => return Ok(true),
+            _ = &mut interrupted => return Ok(()),
         };
-        write(host::stdout(), &format!("{clear}{text}\n"))?;
+        print(&format!("{clear}{text}\n"))?;
         tokio::select! {
             () = sleep(INTERVAL) => {}
-            _ = &mut interrupted => return Ok(true),
+            _ = &mut interrupted => return Ok(()),
         }
     }
 }

@@ -34,7 +34,7 @@ use truemirror_host::boxed;
 use truemirror_kafka::admin::{describe_broker_configs, permissions};
 
 use self::clusters::connect;
-pub use self::grants::{GrantFlags, Grants, grants};
+pub use self::grants::{GrantFlags, GrantOptions, Grants, UnknownSide, grants};
 pub use self::report::{CheckReport, Findings, Row, Verdict};
 use super::mirrors::Endpoint;
 use super::plan::{self, Action};
@@ -73,7 +73,7 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
     let has_findings = report.rows.iter().any(|row| row.result != Verdict::Ok);
     let scripts = grants::lacking(
         config,
-        &flags.with_way_back(sites.other.as_ref()),
+        &GrantOptions::new(flags, sites.other.as_ref()),
         &reached,
         has_findings,
     )

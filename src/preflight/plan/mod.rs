@@ -18,31 +18,15 @@ mod users;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use clap::Args;
 use truemirror_config::FullConfig;
 use truemirror_coordinator::{Pairing, ReadModel};
 use truemirror_domain::topics::desired::another_source;
 use truemirror_host::boxed;
-use truemirror_terminal::arguments::ConfigArgs;
 
 pub use self::rows::{Action, Plan, Row};
 use super::mirrors::{Endpoint, UnknownMirror, selected};
 use super::survey::topics::plan_topics;
 use super::survey::{self, Pair, connect};
-
-/// Arguments of `plan`.
-#[derive(Debug, Args)]
-pub struct PlanArgs {
-    /// The configuration.
-    #[command(flatten)]
-    pub config: ConfigArgs,
-    /// Only this mirror of the configuration
-    #[arg(long, short, value_name = "NAME")]
-    pub mirror: Option<String>,
-    /// Print JSON instead of a table
-    #[arg(long)]
-    pub json: bool,
-}
 
 impl Pair<'_> {
     fn row(&self, what: &'static str, name: impl Into<String>, action: Action) -> Row {
@@ -59,7 +43,7 @@ impl Pair<'_> {
 ///
 /// # Errors
 /// [`UnknownMirror`]. An unreachable cluster gets a row instead.
-#[boxed(?Send)]
+#[boxed]
 pub async fn plan(config: &FullConfig, mirror: Option<&str>) -> Result<Plan, UnknownMirror> {
     let mut mirrors = selected(config, mirror)?;
     // If two mirrors begin with the same topic, the first name gets it.

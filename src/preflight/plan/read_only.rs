@@ -46,22 +46,26 @@ pub(super) async fn rows(pair: &Pair<'_>, topics: &MirrorTopics) -> Vec<Row> {
             row_of_ours(mirror, name, acl_action(denies, topic, true), &there, tools)
         })
         .collect();
-    let mirrored = topics
+    let mirrored: Vec<_> = topics
         .iter()
-        .filter(|(name, topic)| denies && topic.is_mirrored() && !ours.contains_key(*name));
-    let mut mirrored = mirrored.peekable();
-    if mirrored.peek().is_none() {
+        .filter(|(name, topic)| denies && topic.is_mirrored() && !ours.contains_key(*name))
+        .collect();
+    if mirrored.is_empty() {
         return rows;
     }
     match proof_of_no_super_user(pair).await {
         Ok(None) => {
-            rows.extend(mirrored.map(|(name, topic)| match topic.has_write_fence {
+            rows.extend(
+                mirrored.into_iter().map(|(name, topic)| {
+                    match topic.has_write_fence {
                 true => Row::new(mirror, WHAT, rule(name).to_string(), Action::Leave).remark(
                     "the write fence of a switch; truemirror takes it over, and removes it when \
                      you stop the topic",
                 ),
                 false => new_row(mirror, name, &there, tools),
-            }));
+            }
+                }),
+            );
         }
         Ok(Some(message)) => {
             let message = format!(

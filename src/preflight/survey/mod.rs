@@ -14,7 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use truemirror_config::{FullConfig, Mirror};
 use truemirror_coordinator::{ReadModel, TopicSelector, Upstream};
 use truemirror_domain::access::acls::AclRule;
@@ -22,7 +22,6 @@ use truemirror_domain::access::quotas::Quotas;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
-use truemirror_host::boxed;
 use truemirror_kafka::admin::acls::describe_acls;
 use truemirror_kafka::admin::quotas::describe_quotas;
 use truemirror_kafka::admin::{AdminError, describe_cluster};
@@ -81,42 +80,44 @@ pub struct Connected {
 }
 
 /// Reads the metadata of all topics and connects to every broker.
-#[boxed]
-pub async fn connect<'c>(endpoint: Endpoint<'c>) -> Result<Connected, SurveyError> {
-    let cluster = Cluster::new(ClusterOptions {
-        request_timeout: endpoint.connection.connect_timeout,
-        ..endpoint.options()
-    });
-    let cluster = cluster.map_err(|error| {
-        let remedy = "correct bootstrap_servers: each entry is host:port";
-        SurveyError::new(error.to_string(), remedy)
-    })?;
-    let metadata = match cluster.refresh(Topics::All).await {
-        Ok(metadata) => metadata,
-        Err(error) => {
-            cluster.close().await;
-            let found = chain(&error).to_string();
-            return Err(SurveyError::new(found, "look at the broker's log"));
+// The attribute `boxed` knows only the lifetimes of references.
+pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, SurveyError>> {
+    Box::pin(async move {
+        let cluster = Cluster::new(ClusterOptions {
+            request_timeout: endpoint.connection.connect_timeout,
+            ..endpoint.options()
+        });
+        let cluster = cluster.map_err(|error| {
+            let remedy = "correct bootstrap_servers: each entry is host:port";
+            SurveyError::new(error.to_string(), remedy)
+        })?;
+        let metadata = match cluster.refresh(Topics::All).await {
+            Ok(metadata) => metadata,
+            Err(error) => {
+                cluster.close().await;
+                let found = chain(&error).to_string();
+                return Err(SurveyError::new(found, "look at the broker's log"));
+            }
+        };
+        let ids = metadata.brokers.keys();
+        let responses = join_all(ids.clone().map(|id| cluster.broker(*id, Lane::Control))).await;
+        let mut brokers = Vec::new();
+        let mut silent = Vec::new();
+        for (id, response) in ids.zip(responses) {
+            match response {
+                Ok(connection) => brokers.push((*id, connection)),
+                Err(error) => silent.push((*id, error)),
+            }
         }
-    };
-    let ids = metadata.brokers.keys();
-    let responses = join_all(ids.clone().map(|id| cluster.broker(*id, Lane::Control))).await;
-    let mut brokers = Vec::new();
-    let mut silent = Vec::new();
-    for (id, response) in ids.zip(responses) {
-        match response {
-            Ok(connection) => brokers.push((*id, connection)),
-            Err(error) => silent.push((*id, error)),
-        }
-    }
-    brokers.sort_by_key(|(id, _)| metadata.controller != Some(*id));
-    Ok(Connected {
-        tools: cluster.tools(),
-        cluster,
-        metadata,
-        brokers,
-        silent,
-        timeout: endpoint.connection.request_timeout,
+        brokers.sort_by_key(|(id, _)| metadata.controller != Some(*id));
+        Ok(Connected {
+            tools: cluster.tools(),
+            cluster,
+            metadata,
+            brokers,
+            silent,
+            timeout: endpoint.connection.request_timeout,
+        })
     })
 }
 

@@ -28,8 +28,7 @@ use truemirror_terminal::output::counted;
 use truemirror_terminal::selection::{Selection, literal, topic_list};
 use truemirror_terminal::stdin::StdinError;
 
-use self::arguments::Servers;
-pub use self::arguments::{InitArgs, InitFlags};
+pub use self::arguments::{InitArgs, Servers};
 use self::cluster_input::{Given, detect};
 use self::files::Files;
 use self::prompt::Prompt;
@@ -118,9 +117,9 @@ impl InitError {
 /// # Errors
 /// See [`InitError`].
 #[boxed(?Send)]
-pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, InitError> {
-    let mut request = request(args, flags)?;
-    if flags.pair.is_some() && request.mirrors.len() > 1 {
+pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
+    let mut request = request(args)?;
+    if args.pair.is_some() && request.mirrors.len() > 1 {
         return Err(InitError::Usage(
             "--pair is for two clusters, but the file has several sources".to_owned(),
         ));
@@ -144,16 +143,16 @@ pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, 
         }
         files.write_password(place, text).map_err(refused)?;
     }
-    choose_names(&mut request, flags, prompt)?;
+    choose_names(&mut request, args, prompt)?;
     // Before the first connection, because a key that is not taken can be the reason why it fails.
-    if let Some(from) = flags.from.as_ref().filter(|_| !request.notes.is_empty()) {
+    if let Some(from) = args.from.as_ref().filter(|_| !request.notes.is_empty()) {
         let from = from.display();
         let notes = request.notes.join("\n  ");
         print(&format!(
             "not taken from {from}, or different:\n  {notes}\n"
         ))?;
     }
-    let (destination, drafts) = Box::pin(complete(&request, flags, prompt, &mut files)).await?;
+    let (destination, drafts) = Box::pin(complete(&request, args, prompt, &mut files)).await?;
     let text = configuration(&destination, &drafts);
     let config = Config::parse(&path.display().to_string(), &text)?;
     files.write_config(&text, exists).map_err(refused)?;
@@ -170,7 +169,7 @@ pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, 
         fill::report(&config, mirror).await?;
         Box::pin(distance::report(&config, mirror)).await?;
     }
-    if let Some(from) = &flags.from {
+    if let Some(from) = &args.from {
         let from = request
             .logins
             .as_ref()
@@ -200,7 +199,7 @@ pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, 
         |sites| {
             sites
                 .iter()
-                .map(|site| format!(" --site {site}   # beside {site}"))
+                .map(|(_, site)| format!(" --site {site}   # beside {site}"))
                 .collect()
         },
     ) {
@@ -216,7 +215,7 @@ pub async fn init(args: &InitArgs, flags: &InitFlags) -> Result<Option<Config>, 
 /// Decides whether copies get the prefix that MirrorMaker 2 gives them.
 fn choose_names(
     request: &mut Request,
-    flags: &InitFlags,
+    args: &InitArgs,
     prompt: Option<&Prompt>,
 ) -> Result<(), InitError> {
     let Some(prefix) = request
@@ -226,12 +225,12 @@ fn choose_names(
     else {
         return Ok(());
     };
-    let keeps = match prompt.filter(|_| !flags.keep_prefix && flags.pair.is_none()) {
+    let keeps = match prompt.filter(|_| !args.keep_prefix && args.pair.is_none()) {
         Some(prompt) => prompt.confirm(
             &format!("MirrorMaker 2 calls the copy of orders {prefix}orders. Keep such names?"),
             "yes",
         )?,
-        None => flags.keep_prefix,
+        None => args.keep_prefix,
     };
     for mirror in request.mirrors.iter_mut().filter(|_| keeps) {
         mirror.settings.prefix = mirror.prefix.take();
@@ -248,7 +247,7 @@ fn choose_names(
 /// Looks at the clusters, and prompts for all that the request lacks.
 async fn complete(
     request: &Request,
-    flags: &InitFlags,
+    args: &InitArgs,
     prompt: Option<&Prompt>,
     files: &mut Files,
 ) -> Result<(Detected, Vec<Draft>), InitError> {
@@ -290,8 +289,8 @@ async fn complete(
     for (mirror, source) in request.mirrors.iter().zip(sources) {
         let topics = topics(&mirror.topics, &source.metadata, prompt)?;
         let mut settings = Settings {
-            pair: flags.pair.clone(),
-            copies_acls: flags.copy_acls,
+            pair: args.pair.clone(),
+            copies_acls: args.copy_acls,
             ..mirror.settings.clone()
         };
         if let Some(prompt) = prompt.filter(|_| settings.pair.is_none() && mirror.name.is_none())
@@ -311,10 +310,12 @@ async fn complete(
                 "yes",
             )?;
         }
-        let given = mirror
-            .name
-            .clone()
-            .or_else(|| settings.pair.as_ref().map(|names| names.join("-to-")));
+        let given = mirror.name.clone().or_else(|| {
+            settings
+                .pair
+                .as_ref()
+                .map(|names| format!("{}-to-{}", names.source, names.destination))
+        });
         if settings.pair.is_some()
             && let Some(prefix) = &mirror.prefix
         {

@@ -8,7 +8,7 @@ use truemirror_domain::side::Side;
 use truemirror_terminal::selection::Selection;
 
 use super::InitError;
-use super::arguments::{InitArgs, InitFlags, Servers};
+use super::arguments::{InitArgs, Servers};
 use super::cluster_input::{Given, flag};
 use super::mm2::converted::Converted;
 use super::mm2::documents::convert;
@@ -42,18 +42,18 @@ pub(super) struct Requested {
     pub(super) prefix: Option<String>,
 }
 
-pub(super) fn request(args: &InitArgs, flags: &InitFlags) -> Result<Request, InitError> {
+pub(super) fn request(args: &InitArgs) -> Result<Request, InitError> {
     let topics = Selection::new(&args.topics, false).included();
-    let Some(path) = &flags.from else {
+    let Some(path) = &args.from else {
         let mirror = Requested {
             name: args.mirror.clone(),
-            source: given(Side::Source, args, flags),
+            source: given(Side::Source, args),
             topics,
             settings: Settings::default(),
             prefix: None,
         };
         return Ok(Request {
-            destination: given(Side::Destination, args, flags),
+            destination: given(Side::Destination, args),
             mirrors: vec![mirror],
             notes: Vec::new(),
             logins: None,
@@ -95,7 +95,7 @@ pub(super) fn request(args: &InitArgs, flags: &InitFlags) -> Result<Request, Ini
         .iter()
         .map(|(key, value)| (*key, value.as_str()))
         .collect();
-    let import = mm2::import(&file, flags.target.as_deref(), &|key| {
+    let import = mm2::import(&file, args.target.as_deref(), &|key| {
         properties.line_of(key)
     })
     .map_err(refused)?;
@@ -119,7 +119,7 @@ pub(super) fn request(args: &InitArgs, flags: &InitFlags) -> Result<Request, Ini
     let mut unread = Vec::new();
     let mut end =
         |side, cluster: Cluster| {
-            let mut given = given(side, args, flags);
+            let mut given = given(side, args);
             unread.extend(converted.iter().flat_map(|converted| {
                 add_login(side, &mut given, &cluster.alias, converted, path)
             }));
@@ -163,20 +163,17 @@ pub(super) fn request(args: &InitArgs, flags: &InitFlags) -> Result<Request, Ini
 }
 
 /// The arguments for one cluster.
-fn given(side: Side, args: &InitArgs, flags: &InitFlags) -> Given {
-    let (addresses, schemes, keys) = match side {
-        Side::Source => (&args.source, &flags.source_schemes, &args.source_security),
-        Side::Destination => (
-            &args.destination,
-            &flags.destination_schemes,
-            &args.destination_security,
-        ),
+fn given(side: Side, args: &InitArgs) -> Given {
+    let (servers, keys) = match side {
+        Side::Source => (&args.source, &args.source_security),
+        Side::Destination => (&args.destination, &args.destination_security),
     };
+    let servers = Servers::join(servers);
     let keys = Keys::new(keys);
     let of_file = || {
         let all = Properties::read(Path::new(
             keys.properties_file()
-                .filter(|_| addresses.is_empty() && flags.from.is_none())?,
+                .filter(|_| servers.addresses.is_empty() && args.from.is_none())?,
         ))
         .ok()?;
         let alias = keys
@@ -190,10 +187,7 @@ fn given(side: Side, args: &InitArgs, flags: &InitFlags) -> Given {
         .ok()
     };
     Given {
-        servers: of_file().unwrap_or_else(|| Servers {
-            addresses: addresses.clone(),
-            schemes: schemes.clone(),
-        }),
+        servers: of_file().unwrap_or(servers),
         keys,
     }
 }

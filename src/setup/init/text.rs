@@ -6,6 +6,7 @@ use std::sync::Arc;
 use truemirror_config::{NameFilter, NamePatterns};
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::address::Address;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
@@ -83,7 +84,7 @@ pub(super) struct Settings {
     pub(super) groups_exclude: Vec<String>,
     pub(super) groups_seconds: Option<u32>,
     /// The names of the source and the destination of a pair.
-    pub(super) pair: Option<[String; 2]>,
+    pub(super) pair: Option<BySide<String>>,
     pub(super) copies_acls: bool,
     pub(super) prefix: Option<String>,
     /// The topics that MirrorMaker 2 copies.
@@ -107,7 +108,7 @@ pub(super) fn configuration(destination: &Detected, mirrors: &[Draft]) -> String
         .collect();
     let name = mirrors
         .first()
-        .map(|draft| name_line(draft, 1))
+        .map(|draft| name_line(draft, Side::Destination))
         .unwrap_or_default();
     let mirrors: Vec<String> = mirrors
         .iter()
@@ -183,7 +184,7 @@ include = [
             settings.refresh_seconds.map(seconds)
         )]),
         from = comment(&source.summary()),
-        from_name = name_line(draft, 0),
+        from_name = name_line(draft, Side::Source),
         from_servers = list(&source.servers),
         cluster_id = cluster_id.unwrap_or_default(),
         from_keys = source.keys.lines(),
@@ -192,17 +193,9 @@ include = [
     )
 }
 
-fn name_line(draft: &Draft, place: usize) -> String {
-    lines([(
-        "name",
-        draft
-            .settings
-            .pair
-            .iter()
-            .flatten()
-            .nth(place)
-            .map(|name| value(name)),
-    )])
+fn name_line(draft: &Draft, side: Side) -> String {
+    let names = draft.settings.pair.as_ref();
+    lines([("name", names.map(|names| value(&names[side])))])
 }
 
 fn acls(draft: &Draft, destination: &Detected) -> String {
@@ -223,7 +216,7 @@ fn sites(draft: &Draft, destination: &Detected) -> String {
         .settings
         .pair
         .as_ref()
-        .map(|names| names.each_ref().map(|name| key(name)))
+        .map(|names| [key(&names.source), key(&names.destination)])
     else {
         return String::new();
     };

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use tracing::{Instrument, debug, info, info_span};
 use truemirror_app::Daemon;
 use truemirror_cli::CommandLine;
+use truemirror_cli::call::call;
 use truemirror_cli::operate::OperateError;
-use truemirror_cli::program::call;
 use truemirror_config::FullConfig;
 use truemirror_host::simulated::Output;
 use truemirror_metrics::Metrics;
@@ -264,8 +264,8 @@ impl Deployment {
             // A killed command has left its output.
             Output::Stdout.take();
             Output::Stderr.take();
-            let (command, flags) = CommandLine::read(line.split(' ')).unwrap();
-            let result = call(command, &flags).await.map(|code| code == 0);
+            let command = CommandLine::read(line.split(' ')).unwrap().command;
+            let result = call(command).await.map(|code| code == 0);
             let output = Output::Stdout.take();
             let errors = Output::Stderr.take();
             let error = result

@@ -17,7 +17,7 @@ use truemirror_host::boxed;
 use truemirror_kafka::admin::permissions::CLUSTER_ACTION;
 use truemirror_kafka::cluster::tools::{Tools, quoted};
 
-pub use self::flags::GrantFlags;
+pub use self::flags::{GrantFlags, GrantOptions, UnknownSide};
 pub(super) use self::needed::ORIGINAL;
 use self::needed::{Account, Extras, Version, needed};
 pub(super) use self::rights::{Kind, Rights};
@@ -51,14 +51,14 @@ impl Script {
             .is_some_and(|(start, _)| remedy.contains(start))
     }
 
-    fn new(config: &Config, account: &Account<'_>, flags: &GrantFlags) -> Self {
+    fn new(config: &Config, account: &Account<'_>, options: &GrantOptions) -> Self {
         let tools = account.tools();
         let named = |principal| {
             tools
                 .clone()
-                .with_names(principal, flags.admin_file.clone())
+                .with_names(principal, options.admin_file.clone())
         };
-        let mut commands = account.rights.commands(&named(flags.principal.clone()));
+        let mut commands = account.rights.commands(&named(options.principal.clone()));
         let takeover = config.destination.takeover.as_ref();
         // If the controllers' listener has no login, the brokers are anonymous there too, and have
         // the right.
@@ -77,7 +77,7 @@ impl Script {
         }
         Self {
             side: tools.side().to_string(),
-            is_complete: flags.extras.drill && flags.extras.failback && flags.extras.switch,
+            is_complete: options.extras.drill && options.extras.failback && options.extras.switch,
             bootstrap_server: tools.server().to_owned(),
             command_config: tools.admin_file().map(str::to_owned),
             commands,
@@ -121,22 +121,22 @@ fn connection<'r>(reached: &'r Reached<'_>, account: &Account<'_>) -> Option<&'r
 /// `allow.everyone.if.no.acl.found=true`, new ACLs would lock out its other clients.
 pub(super) async fn lacking(
     config: &Config,
-    flags: &GrantFlags,
+    options: &GrantOptions,
     reached: &Reached<'_>,
     has_findings: bool,
 ) -> Vec<Script> {
     let mut scripts = Vec::new();
     // An administrator may have granted less than the script, such as single topics of a pattern.
-    if !has_findings && flags.extras == Extras::default() {
+    if !has_findings && options.extras == Extras::default() {
         return scripts;
     }
-    for account in accounts(config, flags.extras, reached) {
+    for account in accounts(config, options.extras, reached) {
         // With IAM there are no commands, and the rows name the missing rights.
         if !account.tools().has_iam()
             && let Some(connected) = connection(reached, &account)
             && observed::lacks_any(connected, &account.rights).await
         {
-            scripts.push(Script::new(config, &account, flags));
+            scripts.push(Script::new(config, &account, options));
         }
     }
     scripts
@@ -165,7 +165,7 @@ fn policy_note(cluster: &str, rights: &[String]) -> String {
 /// The complete scripts. Needs no response of a cluster, so it also works before truemirror can log
 /// in.
 #[boxed]
-pub async fn grants(config: &Config, flags: &GrantFlags) -> Grants {
+pub async fn grants(config: &Config, options: &GrantOptions) -> Grants {
     let mut reached = Vec::new();
     let mut notes = Vec::new();
     let all = accounts(config, Extras::default(), &[]);
@@ -180,22 +180,25 @@ pub async fn grants(config: &Config, flags: &GrantFlags) -> Grants {
             )),
         }
     }
-    let mut grants = printed(config, flags, &reached).await;
+    let mut grants = printed(config, options, &reached).await;
     join_all(reached.iter().map(|(_, one)| one.cluster.close())).await;
     notes.append(&mut grants.notes);
     Grants { notes, ..grants }
 }
 
 /// The script or a note for each cluster.
-async fn printed(config: &Config, flags: &GrantFlags, reached: &Reached<'_>) -> Grants {
+async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>) -> Grants {
     let mut scripts = Vec::new();
     let mut notes = Vec::new();
-    for account in accounts(config, flags.extras, reached) {
-        if flags.side.is_some_and(|side| side != account.endpoint.side) {
+    for account in accounts(config, options.extras, reached) {
+        if options
+            .side
+            .is_some_and(|side| side != account.endpoint.side)
+        {
             continue;
         }
         let cluster = account.cluster();
-        let commands = Script::new(config, &account, flags).commands;
+        let commands = Script::new(config, &account, options).commands;
         if account.tools().has_iam() {
             notes.push(policy_note(&cluster, &commands));
             continue;
@@ -233,7 +236,7 @@ mod tests {
                     \"aws\"\n[[mirror]]\nname = \"m\"\n[mirror.source]\nbootstrap_servers = \
                     [\"127.0.0.1:2\"]\n[mirror.topics]\ninclude = [\"t\"]\n";
         let config = Config::parse("f", text).unwrap();
-        let printed = printed(&config, &GrantFlags::default(), &[]).await;
+        let printed = printed(&config, &GrantOptions::default(), &[]).await;
         let start = "kafka-acls.sh --bootstrap-server 127.0.0.1:2 ";
         let mut lines = printed.script.split('\n');
         assert!(lines.all(|line| line.starts_with(start)), "{printed:?}");

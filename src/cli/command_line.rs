@@ -1,0 +1,378 @@
+//! All commands, with their help. Must not run a command: `program` does.
+
+use std::ffi::OsString;
+
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use truemirror_preflight::check::GrantFlags;
+use truemirror_setup::init::InitArgs;
+use truemirror_setup::reverse::ReverseArgs;
+use truemirror_setup::strimzi::StrimziArgs;
+use truemirror_terminal::arguments::ConfigArgs;
+
+use crate::drill::DrillArgs;
+use crate::help;
+use crate::operate::{
+    DeleteArgs, DescribeArgs, ListArgs, PauseArgs, ResumeArgs, StartArgs, StatusArgs, StopArgs,
+    SwitchArgs,
+};
+use crate::user::UserArgs;
+use crate::verify::VerifyArgs;
+
+/// The command line.
+#[derive(Debug, Parser)]
+#[command(
+    name = "truemirror",
+    version,
+    about = "Mirrors topics from one Kafka cluster to another with identical offsets",
+    after_help = help::AFTER_HELP,
+    max_term_width = 100
+)]
+pub struct CommandLine {
+    /// With the file of a pair: the name of the cluster beside this host
+    #[arg(
+        long,
+        global = true,
+        value_name = "CLUSTER",
+        env = "TRUEMIRROR_SITE",
+        display_order = 900
+    )]
+    site: Option<String>,
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+impl CommandLine {
+    /// Fails if the line is wrong, or requests the help or the version.
+    pub fn read<T: Into<OsString> + Clone>(
+        line: impl IntoIterator<Item = T>,
+    ) -> Result<Self, clap::Error> {
+        let matches = with_groups(Self::command()).try_get_matches_from(line)?;
+        Self::from_arg_matches(&matches)
+    }
+
+    /// The value of `--site`. An empty value counts as none.
+    pub fn site(&self) -> Option<&str> {
+        self.site.as_deref().filter(|site| !site.is_empty())
+    }
+}
+
+/// The commands.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Look at two clusters and write a configuration
+    ///
+    /// Finds out how both clusters speak (TLS, login) and which topics the source has. Writes a
+    /// commented configuration with them to the file at --config. In a terminal the command asks
+    /// for all that is missing, and offers to run `check` at the end. Stores typed passwords in
+    /// private files beside the configuration. Changes no cluster. Replaces no file without --force
+    /// or your consent.
+    #[command(after_help = help::INIT_HELP)]
+    Init(InitArgs),
+    /// Run the daemon until SIGTERM or SIGINT
+    ///
+    /// Mirrors all topics that the configuration includes. SIGTERM and SIGINT stop it within 5
+    /// seconds, or 13 while it leads partitions as a broker; a second signal ends it at once. You
+    /// can kill it at any time: it resumes at the end of the destination logs. It reloads the
+    /// mirror tables when the file changes and on SIGHUP.
+    Run(ConfigArgs),
+    /// Check the configuration and print the remedy for each obstacle
+    ///
+    /// Tests the configuration, connections, cluster ids, API versions, rights and topics. Changes
+    /// nothing. Exits with 1 if a check fails. If a cluster lacks a right, a script at the end
+    /// grants all rights there.
+    #[command(after_help = help::CHECK_HELP)]
+    Check(CheckArgs),
+    /// List the changes that `run` would make at the destination
+    ///
+    /// Compares both clusters and lists changes of topics, partitions, configs, group offsets, ACLs
+    /// and client quotas. The plan reads the state topic: it leaves paused and stopped topics
+    /// alone, as `run` does. It also lists the SCRAM users that only the source has, because you
+    /// must create them yourself. Changes nothing. Exits with 1 if a cluster does not answer or
+    /// `run` would refuse a change.
+    #[command(after_help = help::PLAN_HELP)]
+    Plan(PlanArgs),
+    /// Compare both clusters record by record
+    ///
+    /// Reads every mirrored topic on both clusters as a consumer sees it, up to the ends of the
+    /// logs when the command starts. Prints the first difference of each partition. Lag is not a
+    /// difference. Exits with 0 only if all records are equal.
+    Verify(VerifyArgs),
+    /// Prove a failover with a topic of its own, and measure it
+    ///
+    /// Creates a canary topic at the source, mirrors it to the destination, stops it, and uses the
+    /// copy with a consumer group that was copied. Then deletes the topic on both sides. Touches no
+    /// other topic. Needs no running truemirror. Run one drill of a mirror at a time: the next one
+    /// deletes what an interrupted one has left.
+    #[command(after_help = help::DRILL_HELP)]
+    Drill(DrillArgs),
+    /// Print the configuration for the way back after a failover
+    ///
+    /// Source and destination change places. Comments say what you must fill in or check. Asks no
+    /// cluster; truemirror check does this with the new file.
+    #[command(after_help = help::REVERSE_HELP)]
+    Reverse(ReverseArgs),
+    /// Print a KafkaTopic for each copy, with the configs that it has after `stop`
+    ///
+    /// Strimzi's Topic Operator deletes every topic config that spec.config does not name. Apply
+    /// these resources before you hand a stopped topic over to it. Asks only the destination, and
+    /// changes nothing.
+    #[command(after_help = help::STRIMZI_HELP)]
+    Strimzi(StrimziArgs),
+    /// List the mirrors, with the number of topics in each state
+    #[command(after_help = help::LIST_HELP)]
+    List(ListArgs),
+    /// Show state, lag and errors of every mirrored partition
+    ///
+    /// Asks the process at --server, and then all other processes of the destination for the
+    /// offsets of their partitions. If a process does not answer, the output names the process and
+    /// shows its partitions without offsets.
+    #[command(after_help = help::DESCRIBE_HELP)]
+    Describe(DescribeArgs),
+    /// Mirror topics that are stopped or were never started
+    ///
+    /// The topics must match mirror.topics.include in the configuration, and no other mirror may
+    /// have them. To leave out topics, use mirror.topics.exclude.
+    ///
+    /// A stopped topic continues if the source has all of its records at the same offsets.
+    /// Otherwise mirror.policy.on_divergence decides. With "fail" it becomes FAILED. With
+    /// "recreate" or "truncate" truemirror removes records at the destination: the command shows
+    /// them, and asks for confirmation at a terminal.
+    #[command(after_help = help::START_HELP)]
+    Start(StartArgs),
+    /// Stop copying topics until you resume them
+    ///
+    /// The copies stay read-only. To make copies writable, use stop.
+    #[command(after_help = help::PAUSE_HELP)]
+    Pause(PauseArgs),
+    /// Continue paused topics from their last copied offset
+    ///
+    /// If on_divergence will remove records, the command shows them, and asks for confirmation at a
+    /// terminal.
+    #[command(after_help = help::RESUME_HELP)]
+    Resume(ResumeArgs),
+    /// Fail over: make the copies ordinary, writable topics. One-way
+    ///
+    /// Copies the last records from the source, sets the topic configs back and makes the copies
+    /// writable. It also works while the source is down. To continue a stopped topic later, you
+    /// need a failback first; pause is reversible. The command asks for confirmation. Without a
+    /// terminal it needs --yes.
+    ///
+    /// With --dry-run the command changes nothing. It shows what a failover would lose if the
+    /// source died now.
+    #[command(visible_aliases = ["promote", "failover"], after_help = help::STOP_HELP)]
+    Stop(StopArgs),
+    /// Fail over as planned, without the loss of a record
+    ///
+    /// Checks the mirror, waits until the source is quiet or denies writes there (--fence), copies
+    /// the last records and commits, compares the ends of both logs, and only then stops the
+    /// topics. Ends with 0 when the destination is writable. If the source goes silent or --timeout
+    /// passes before the stop, the switch is given up and mirroring goes on.
+    ///
+    /// The switch runs in the daemon. If you interrupt the command, repeat it to follow the switch
+    /// again.
+    #[command(after_help = help::SWITCH_HELP)]
+    Switch(SwitchArgs),
+    /// Retry FAILED partitions now
+    ///
+    /// Also retries partitions that wait for an operator, and acknowledges gaps and missed
+    /// deletions. Remove the cause first: truemirror describe --failed shows it. For a stopped
+    /// topic it acknowledges writes to the source, and ends the watch for them.
+    ///
+    /// If on_divergence will remove records, the command shows them, and asks for confirmation at a
+    /// terminal.
+    #[command(after_help = help::RECOVER_HELP)]
+    Recover(ResumeArgs),
+    /// Forget a mirror whose topics are all stopped
+    ///
+    /// Removes the states of the mirror and deletes no topic. If the mirror is still in the
+    /// configuration, it begins again after a restart of its processes.
+    #[command(after_help = help::DELETE_HELP)]
+    Delete(DeleteArgs),
+    /// Create an entry for the users file of the listener
+    ///
+    /// Asks for the password twice and does not show it. If standard input is not a terminal, its
+    /// first line is the password. Prints a table for listener.sasl.users_file. The table has a
+    /// hash instead of the password. Keep the file private, because a reader can test passwords
+    /// against the hash. A running truemirror uses the changed file from the next login on.
+    #[command(after_help = help::USER_HELP)]
+    User(UserArgs),
+    /// Copy the state topic to another name
+    ///
+    /// Use it if the brokers reserve the name of the state topic. End all truemirror processes of the
+    /// destination first. Afterwards set state.topic to the new name, and start the processes. The old
+    /// topic stays as it is.
+    #[command(after_help = help::MOVE_STATES_HELP)]
+    MoveStates(MoveStatesArgs),
+    /// Show the active cluster, whether a switch would work, and all tasks
+    ///
+    /// Asks a running process of either site. If no process answers, reads both clusters and their
+    /// state topics with the logins of the configuration.
+    #[command(after_help = help::STATUS_HELP)]
+    Status(StatusArgs),
+}
+
+/// Arguments of `check`.
+#[derive(Debug, Args)]
+pub struct CheckArgs {
+    #[command(flatten)]
+    pub config: ConfigArgs,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    pub json: bool,
+    #[command(flatten)]
+    pub grants: GrantFlags,
+    /// Show all rows
+    #[arg(long, short)]
+    pub verbose: bool,
+}
+
+/// Arguments of `plan`.
+#[derive(Debug, Args)]
+pub struct PlanArgs {
+    #[command(flatten)]
+    pub config: ConfigArgs,
+    /// Only this mirror of the configuration
+    #[arg(long, short, value_name = "NAME")]
+    pub mirror: Option<String>,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    pub json: bool,
+    /// Show all rows
+    #[arg(long, short)]
+    pub verbose: bool,
+}
+
+/// Arguments of `move-states`.
+#[derive(Debug, Args)]
+pub struct MoveStatesArgs {
+    #[command(flatten)]
+    pub config: ConfigArgs,
+    /// The name of the new state topic
+    #[arg(long, value_name = "TOPIC")]
+    pub to: String,
+}
+
+/// The headings of the program's help, each with the names of its commands.
+const GROUPS: [(&str, &str); 4] = [
+    ("Set up", "init check plan run user reverse"),
+    ("Watch", "status list describe verify"),
+    ("Fail over", "switch stop drill strimzi"),
+    ("Repair", "recover start pause resume delete move-states"),
+];
+
+/// Lists the commands by groups, for which clap has no headings.
+fn with_groups(program: clap::Command) -> clap::Command {
+    let mut list = String::new();
+    for (heading, names) in GROUPS {
+        list.push_str(&format!("{heading}:\n"));
+
+        let commands = names
+            .split(' ')
+            .filter_map(|name| program.find_subcommand(name));
+        for command in commands {
+            let name = command.get_name();
+            let about = command.get_about().cloned().unwrap_or_default();
+            list.push_str(&format!("  {name:<13}{about}\n"));
+            for alias in command.get_visible_aliases() {
+                list.push_str(&format!("  {alias:<13}The same as {command}\n"));
+            }
+        }
+        list.push('\n');
+    }
+
+    program.help_template(format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{list}Options:\n{{options}}{{after-help}}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use truemirror_terminal::arguments::DEFAULT_CONFIG;
+
+    use super::*;
+    use crate::operate::RemovalFlags;
+
+    #[test]
+    fn clap_accepts_the_definition() {
+        CommandLine::command().debug_assert();
+    }
+
+    #[test]
+    fn a_change_needs_topics_or_all_of_them_and_not_both() {
+        for (line, fine) in [
+            ("truemirror pause --mirror m --topics a,b", true),
+            ("truemirror pause -m m --all", true),
+            ("truemirror promote -m m -t a --yes", true),
+            (
+                "truemirror failover -m m --all --dry-run --max-loss 0 --max-lag 30s",
+                true,
+            ),
+            ("truemirror stop -m m --all --max-loss 5", false),
+            ("truemirror pause -m m", false),
+            ("truemirror pause -m m --all --topics a", false),
+            ("truemirror pause --topics a", true),
+            ("truemirror pause -m m --topics (", false),
+            ("truemirror pause -m m --topics a,", false),
+            ("truemirror describe --watch --json", false),
+            ("truemirror list --server nowhere", false),
+            ("truemirror list --timeout 0s", false),
+        ] {
+            let parsed = CommandLine::try_parse_from(line.split(' '));
+            assert_eq!(parsed.is_ok(), fine, "{line}: {parsed:?}");
+        }
+    }
+
+    #[test]
+    fn only_commands_that_can_remove_records_have_the_removal_flags() {
+        let flags = |command: &str, flags: &str| {
+            let line = format!("truemirror {command} -m m --all {flags}");
+            let removal = match CommandLine::read(line.split_whitespace()).ok()?.command {
+                Command::Start(args) => args.removal,
+                Command::Resume(args) | Command::Recover(args) => args.removal,
+                _ => RemovalFlags::default(),
+            };
+            Some((removal.yes, removal.json))
+        };
+        for command in ["start", "resume", "recover"] {
+            assert_eq!(flags(command, ""), Some((false, false)));
+            assert_eq!(flags(command, "-y"), Some((true, false)));
+            assert_eq!(flags(command, "--yes --json"), Some((true, true)));
+        }
+        assert_eq!(flags("pause", ""), Some((false, false)));
+        assert_eq!(flags("pause", "--yes"), None);
+        assert_eq!(flags("pause", "--json"), None);
+    }
+
+    #[test]
+    fn help_does_not_offer_what_the_server_refuses() {
+        let mut program = CommandLine::command();
+        let start = program.find_subcommand_mut("start").unwrap();
+        let help = start.render_long_help().to_string();
+        assert!(!help.contains("--exclude"), "{help}");
+        assert!(help.contains("mirror.topics.exclude"), "{help}");
+        let line = "truemirror start -m m --all --exclude x";
+        assert!(CommandLine::try_parse_from(line.split(' ')).is_ok());
+    }
+
+    #[test]
+    fn the_config_has_a_default_path() {
+        // The environment variable is not set in tests.
+        let cli = CommandLine::try_parse_from(["truemirror", "run"]).unwrap();
+        let Command::Run(args) = cli.command else {
+            panic!("not run: {cli:?}");
+        };
+        assert_eq!(args.config, PathBuf::from(DEFAULT_CONFIG));
+    }
+
+    #[test]
+    fn the_help_lists_each_command() {
+        let help = with_groups(CommandLine::command())
+            .render_help()
+            .to_string();
+        for command in CommandLine::command().get_subcommands() {
+            assert!(help.contains(&format!("\n  {command} ")), "{command}");
+        }
+    }
+}

@@ -1,0 +1,359 @@
+//! The arguments of the operator's commands. Must not send requests.
+//!
+//! A struct `...Args` is all of one command line. Its `MirrorArgs` or `ServerArgs` and its
+//! `RouteArgs` find the process, and its `...Flags` say what the command does there. The order of
+//! the fields is the order in the help.
+
+use std::path::PathBuf;
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
+use truemirror_config::NamePatterns;
+use truemirror_terminal::arguments::DEFAULT_CONFIG;
+use truemirror_terminal::selection::topic_list;
+
+use super::forecast::LimitArgs;
+use super::server::ServerArgs;
+use super::topics::TopicArgs;
+
+/// Arguments of `status`.
+#[derive(Debug, Args)]
+pub struct StatusArgs {
+    #[command(flatten)]
+    pub route: RouteArgs,
+    #[command(flatten)]
+    pub server: ServerArgs,
+    /// Only this mirror and its pair
+    #[arg(long, short, value_name = "NAME")]
+    pub mirror: Option<String>,
+    /// Refresh every two seconds until interrupted
+    #[arg(long, conflicts_with = "json")]
+    pub watch: bool,
+    /// Print JSON, with all findings
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Arguments of `list`.
+#[derive(Debug, Args)]
+pub struct ListArgs {
+    #[command(flatten)]
+    pub route: RouteArgs,
+    #[command(flatten)]
+    pub server: ServerArgs,
+    /// Print a JSON array instead of a table
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Arguments of `describe`.
+#[derive(Debug, Args)]
+pub struct DescribeArgs {
+    #[command(flatten)]
+    pub route: RouteArgs,
+    #[command(flatten)]
+    pub server: ServerArgs,
+    #[command(flatten)]
+    pub flags: DescribeFlags,
+}
+
+/// What `describe` shows.
+#[derive(Debug, Args)]
+pub struct DescribeFlags {
+    /// Only this mirror
+    #[arg(long, short, value_name = "NAME")]
+    pub mirror: Option<String>,
+    /// Only these topics: names, or regular expressions for whole names, separated by commas;
+    /// repeatable
+    #[arg(long, short, value_name = "LIST", value_parser = topic_list)]
+    pub topics: Vec<String>,
+    /// Only FAILED partitions, with their errors and retries
+    #[arg(long)]
+    pub failed: bool,
+    /// Refresh every two seconds until interrupted
+    #[arg(long, conflicts_with = "json")]
+    pub watch: bool,
+    /// Print a JSON array instead of a table
+    #[arg(long)]
+    pub json: bool,
+    /// Also show the configs that a stop sets back
+    #[arg(long, short)]
+    pub verbose: bool,
+}
+
+/// Arguments of `start`.
+#[derive(Debug, Args)]
+pub struct StartArgs {
+    #[command(flatten)]
+    pub route: RouteArgs,
+    #[command(flatten)]
+    pub mirror: MirrorArgs,
+    #[command(flatten)]
+    pub change: ChangeFlags,
+    /// Always refused: exclude topics with mirror.topics.exclude in the configuration
+    #[arg(
+        long,
+        hide = true,
+        value_name = "LIST",
+        value_delimiter = ',',
+        value_parser = topic_pattern
+    )]
+    pub exclude: Vec<String>,
+    #[command(flatten)]
+    pub removal: RemovalFlags,
+}
+
+/// Checks one pattern of `--exclude`.
+pub fn topic_pattern(text: &str) -> Result<String, String> {
+    NamePatterns::default().push(text)?;
+    Ok(text.to_owned())
+}
+
+/// Arguments of `pause`.
+#[derive(Debug, Args)]
+pub struct PauseArgs {
+    #[command(flatten)]
+    pub route: RouteArgs,
+    #[command(flatten)]
+    pub mirror: MirrorArgs,
+    #[command(flatten)]
+    pub change: ChangeFlags,
+}
+
+/// Arguments of `resume` and `recover`.
+#[derive(Debug, Args)]
+pub struct ResumeArgs {
+    #[command(flatten)]
+    pub route: RouteArgs,
+    #[command(flatten)]
+    pub mirror: MirrorArgs,
+    #[command(flatten)]
+    pub change: ChangeFlags,
+    #[command(flatten)]
+    pub removal: RemovalFlags,
+}
+
+/// Arguments of `stop`.
+#[derive(Debug, Args)]
+pub struct StopArgs {
+    #[command(flatten)]
+    pub route: RouteArgs,
+    #[command(flatten)]
+    pub mirror: MirrorArgs,
+    #[command(flatten)]
+    pub flags: StopFlags,
+    #[command(flatten)]
+    pub direction: DirectionArgs,
+}
+
+/// Which topics `stop` stops, and how.
+#[derive(Debug, Args)]
+pub struct StopFlags {
+    #[command(flatten)]
+    pub change: ChangeFlags,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub yes: bool,
+    /// Raise the leader epochs above those of the source before the topics are writable, for
+    /// consumers that keep running
+    #[arg(long)]
+    pub raise_epochs: bool,
+    /// End when the topics are writable, or with 1 after --timeout
+    #[arg(long, conflicts_with = "dry_run")]
+    pub wait: bool,
+    #[command(flatten)]
+    pub limits: LimitArgs,
+}
+
+const SWITCH_TIMEOUT_HELP: &str =
+    "Give the switch up if the copy is not complete after this time; mirroring then goes on";
+
+/// Arguments of `switch`.
+#[derive(Debug, Args)]
+#[command(mut_arg("timeout", |arg| arg.default_value("90s").help(SWITCH_TIMEOUT_HELP)))]
+pub struct SwitchArgs {
+    #[command(flatten)]
+    pub route: RouteArgs,
+    #[command(flatten)]
+    pub mirror: MirrorArgs,
+    #[command(flatten)]
+    pub flags: SwitchFlags,
+    #[command(flatten)]
+    pub direction: DirectionArgs,
+}
+
+/// Which topics `switch` moves, and how.
+#[derive(Debug, Args)]
+pub struct SwitchFlags {
+    #[command(flatten)]
+    pub topics: TopicArgs,
+    /// Only check, and name the producers and groups that are active at the source
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub yes: bool,
+    /// Deny writes at the source by ACL, instead of waiting until its producers have ended
+    #[arg(long)]
+    pub fence: bool,
+    /// Raise the leader epochs of the copies above those of the source, for consumers that keep
+    /// running
+    #[arg(long)]
+    pub raise_epochs: bool,
+    /// Switch although applications lack their ACLs or SCRAM users at the destination
+    #[arg(long)]
+    pub ignore_rights: bool,
+}
+
+/// Arguments of `delete`.
+#[derive(Debug, Args)]
+pub struct DeleteArgs {
+    #[command(flatten)]
+    pub route: RouteArgs,
+    #[command(flatten)]
+    pub mirror: MirrorArgs,
+    /// Show the effect and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// The mirror to change, as the command line gives it.
+#[derive(Debug, Args)]
+pub struct MirrorArgs {
+    #[command(flatten)]
+    pub server: ServerArgs,
+    /// Name of the mirror, if there is a choice
+    #[arg(long, short, value_name = "NAME")]
+    mirror: Option<String>,
+}
+
+impl MirrorArgs {
+    /// An empty `--mirror` counts as none.
+    pub(super) fn name(&self) -> Option<&str> {
+        self.mirror.as_deref().filter(|name| !name.is_empty())
+    }
+}
+
+/// The topics that a command changes.
+#[derive(Debug, Args)]
+pub struct ChangeFlags {
+    /// Show the effect and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub topics: TopicArgs,
+}
+
+/// The flags of commands that can lead to a deletion or a truncation.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub struct RemovalFlags {
+    /// Do not ask for confirmation if records will be removed at the destination
+    #[arg(long, short)]
+    pub yes: bool,
+    /// Print a JSON array instead of text
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Where the clients move. With `--to`, the command needs neither `--topics` nor `--all`.
+#[derive(Debug, Args)]
+#[command(mut_group("TopicArgs", |group| group.required(false)))]
+pub struct DirectionArgs {
+    /// The cluster that the clients move to; without --topics, all topics move
+    #[arg(long, value_name = "CLUSTER", required_unless_present_any = ["topics", "all"])]
+    pub to: Option<String>,
+}
+
+/// The configuration file as a second way to a listener, beside `--server`. Both flags have
+/// defaults, and the flag that the operator has set wins. clap's derive cannot tell a default from
+/// a typed value, so the traits are written by hand.
+///
+/// It must be the first field of a command: the derived parser of `ServerArgs` removes `--server`
+/// from the matches.
+#[derive(Debug)]
+pub struct RouteArgs {
+    pub(super) config: PathBuf,
+    /// The command line names the file, so it must be valid.
+    pub(super) is_config_given: bool,
+    /// The command line or the environment sets `--server`.
+    pub(super) is_server_given: bool,
+}
+
+impl Args for RouteArgs {
+    fn augment_args(command: Command) -> Command {
+        let config = Arg::new("config")
+            .long("config")
+            .short('c')
+            .value_name("FILE")
+            .value_parser(value_parser!(PathBuf))
+            .env("TRUEMIRROR_CONFIG")
+            .default_value(DEFAULT_CONFIG)
+            // Behind the flags of the command, and in front of --site.
+            .display_order(800)
+            .help("The configuration, for the listener and the login of [peers.security]");
+        command.arg(config)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for RouteArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let config = matches.get_one::<PathBuf>("config");
+        Ok(Self {
+            config: config.cloned().unwrap_or_default(),
+            is_config_given: matches.value_source("config") == Some(ValueSource::CommandLine),
+            is_server_given: matches.value_source("server") != Some(ValueSource::DefaultValue),
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Command, CommandLine};
+
+    #[test]
+    fn the_route_knows_which_flags_are_given() {
+        for command in [
+            "status",
+            "list",
+            "describe",
+            "start --all",
+            "pause --all",
+            "resume --all",
+            "stop --all",
+            "switch --all",
+            "delete",
+        ] {
+            // The environment variables are not set in tests.
+            for (flags, is_server_given, is_config_given) in [
+                ("", false, false),
+                ("--server a:1", true, false),
+                ("--config f", false, true),
+            ] {
+                let line = format!("truemirror {command} {flags}");
+                let route = match CommandLine::read(line.split_whitespace()).unwrap().command {
+                    Command::Status(args) => args.route,
+                    Command::List(args) => args.route,
+                    Command::Describe(args) => args.route,
+                    Command::Start(args) => args.route,
+                    Command::Pause(args) => args.route,
+                    Command::Resume(args) => args.route,
+                    Command::Stop(args) => args.route,
+                    Command::Switch(args) => args.route,
+                    Command::Delete(args) => args.route,
+                    other => panic!("{other:?}"),
+                };
+                assert_eq!(route.is_server_given, is_server_given, "{line}");
+                assert_eq!(route.is_config_given, is_config_given, "{line}");
+            }
+        }
+    }
+}

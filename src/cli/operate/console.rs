@@ -1,0 +1,37 @@
+//! Writes to the standard streams, and asks for confirmation. Must not make a text.
+
+use std::io::{self, BufRead, Write};
+
+use truemirror_host as host;
+
+use super::server::OperateError;
+
+/// Writes and flushes `text` at standard output.
+pub(super) fn print(text: &str) -> Result<(), OperateError> {
+    write(host::stdout(), text)
+}
+
+/// Writes and flushes `text` at standard error.
+pub(super) fn eprint(text: &str) -> Result<(), OperateError> {
+    write(host::stderr(), text)
+}
+
+fn write(mut stream: impl Write, text: &str) -> Result<(), OperateError> {
+    let written = stream
+        .write_all(text.as_bytes())
+        .and_then(|()| stream.flush());
+    written.map_err(OperateError::Output)
+}
+
+/// Asks for the word "yes": a stray return key must not confirm.
+pub(super) fn confirm(question: &str) -> Result<(), OperateError> {
+    eprint(question)?;
+
+    let mut answer = String::new();
+    let read = io::stdin().lock().read_line(&mut answer);
+    if read.is_ok() && answer.trim().eq_ignore_ascii_case("yes") {
+        Ok(())
+    } else {
+        Err(OperateError::Declined)
+    }
+}

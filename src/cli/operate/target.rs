@@ -1,0 +1,303 @@
+//! Finds the mirror that a command changes, and a process that has it, at either site. Must not
+//! change anything.
+
+use truemirror_preflight::survey;
+use truemirror_readiness::{Depth, Report, Verdict};
+
+use super::arguments::{MirrorArgs, RouteArgs};
+use super::console::eprint;
+use super::findings::{CLUSTER_TIMEOUT, request_report};
+use super::route::{Responder, Route, SEARCH_TIMEOUT, first_responder, runs_mirror};
+use super::server::{OperateError, ServerArgs};
+
+/// The mirror that a command changes, and the listener that gets the calls.
+#[derive(Debug)]
+pub struct Target {
+    pub server: ServerArgs,
+    pub mirror: String,
+}
+
+/// How a command chooses between the mirrors of a pair.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Choice<'a> {
+    /// The mirror that copies now.
+    Active,
+    /// Only by name.
+    Named,
+    /// By name or by the cluster of `--to`, never by the present direction: a repeated command must
+    /// not move the clients back.
+    Move {
+        /// The name of the command, for advice.
+        verb: &'static str,
+        to: Option<&'a str>,
+    },
+}
+
+impl<'a> Choice<'a> {
+    const fn destination(self) -> Option<&'a str> {
+        match self {
+            Self::Move { to, .. } => to,
+            Self::Active | Self::Named => None,
+        }
+    }
+
+    const fn moves_clients(self) -> bool {
+        matches!(self, Self::Move { .. })
+    }
+}
+
+/// Fails if the command line fits several mirrors or none, or if no process of the mirror responds.
+pub(crate) async fn find_target(
+    args: &MirrorArgs,
+    route_args: &RouteArgs,
+    choice: Choice<'_>,
+) -> Result<Target, OperateError> {
+    let route = Route::new(&args.server, route_args)?;
+    // A name without --to needs no verdict, so it also works with a process of an older version.
+    let sufficient_name = match choice.destination() {
+        Some(_) => None,
+        None => args.name(),
+    };
+
+    let (mut responder, verdicts) = match route.nearest().await {
+        Ok(responder) => {
+            let verdicts = responder.report.mirrors.clone();
+            (Some(responder), verdicts)
+        }
+        Err(error) => match (&route.config, sufficient_name) {
+            (Some(config), _) if route_args.is_config_given || sufficient_name.is_none() => {
+                let verdicts =
+                    survey::verdicts::of_file(config, Depth::Contact, SEARCH_TIMEOUT / 2);
+                (None, verdicts.await)
+            }
+            // The command itself reports the listener that does not respond.
+            (_, Some(name)) => {
+                return Ok(Target {
+                    server: args.server.clone(),
+                    mirror: name.to_owned(),
+                });
+            }
+            (_, None) => return Err(error),
+        },
+    };
+    let listener = match &responder {
+        Some(responder) => responder.listener.clone(),
+        None => route.listeners.last().unwrap_or(&args.server).clone(),
+    };
+
+    let mirror = match sufficient_name {
+        Some(name) if !verdicts.iter().any(|verdict| verdict.mirror == name) => name.to_owned(),
+        _ => {
+            let verdict = choose_mirror(verdicts, args.name(), choice, responder.as_ref()).await?;
+            if responder.is_none() || !verdict.is_local {
+                responder = Some(find_process(&route, &verdict, &listener, choice).await?);
+            }
+            verdict.mirror
+        }
+    };
+
+    let server = match responder {
+        Some(responder) => healthy_listener(responder, &mirror).await,
+        None => listener,
+    };
+    Ok(Target { server, mirror })
+}
+
+/// The verdict on the mirror that the command means. If the first report leaves the direction of
+/// the mirror in doubt, the process is asked to contact the clusters.
+async fn choose_mirror(
+    mut verdicts: Vec<Verdict>,
+    name: Option<&str>,
+    choice: Choice<'_>,
+    responder: Option<&Responder>,
+) -> Result<Verdict, OperateError> {
+    let mut verdict = only_match(&verdicts, name, choice)?;
+    let mirror = verdict.mirror.clone();
+
+    if let Some(responder) = responder
+        && is_in_doubt(&verdict, &responder.report)
+    {
+        for timeout in [SEARCH_TIMEOUT, CLUSTER_TIMEOUT] {
+            let request = Depth::Contact.request(Some(&mirror), timeout);
+            if let Ok(report) = request_report(&responder.listener, &request, 2 * timeout).await {
+                verdicts = report.mirrors;
+                verdict = only_match(&verdicts, Some(&mirror), choice)?;
+            }
+
+            // A slow destination must not get the advice to fail over in the other direction, so it
+            // gets a second, longer time.
+            if !(choice.moves_clients() && is_only_destination_silent(&verdict)) {
+                break;
+            }
+        }
+    }
+
+    if let Choice::Move { verb, .. } = choice {
+        check_direction(&verdict, &verdicts, verb)?;
+    }
+    Ok(verdict)
+}
+
+fn is_in_doubt(verdict: &Verdict, report: &Report) -> bool {
+    !verdict.is_local || (verdict.pair.is_some() && (verdict.stands_by() || report.is_impaired))
+}
+
+fn is_only_destination_silent(verdict: &Verdict) -> bool {
+    verdict.source.answers == Some(true) && verdict.destination.answers == Some(false)
+}
+
+/// The one verdict that fits `--mirror` and `--to`. The error lists all mirrors.
+fn only_match(
+    verdicts: &[Verdict],
+    name: Option<&str>,
+    choice: Choice<'_>,
+) -> Result<Verdict, OperateError> {
+    let destination = choice.destination();
+    let mut candidates: Vec<_> = verdicts
+        .iter()
+        .filter(|verdict| name.is_none_or(|name| verdict.mirror == name))
+        .filter(|verdict| destination.is_none_or(|name| verdict.destination.name == name))
+        .collect();
+    if candidates.len() > 1 && choice == Choice::Active {
+        candidates.retain(|verdict| verdict.pair.is_none() || verdict.leads());
+    }
+    if let [only] = *candidates {
+        return Ok(only.clone());
+    }
+
+    if verdicts.is_empty() {
+        let text = "the process has an older version, which needs --mirror and does not know --to";
+        return Err(OperateError::Choice(text.to_owned()));
+    }
+
+    let mut text = "the command must mean exactly one of these mirrors:".to_owned();
+    for verdict in verdicts {
+        let flags = if choice.moves_clients() {
+            verdict.flags_for_all()
+        } else {
+            format!("--mirror {}", verdict.mirror)
+        };
+        let from = &verdict.source.name;
+        let to = &verdict.destination.name;
+        text.push_str(&format!("\n  {flags}   (from {from} to {to})"));
+    }
+    Err(OperateError::Choice(text))
+}
+
+/// For a pair: fails if the clients would move to a dead cluster, and warns if they are at the
+/// destination already.
+fn check_direction(
+    verdict: &Verdict,
+    verdicts: &[Verdict],
+    verb: &str,
+) -> Result<(), OperateError> {
+    let is_way_back = |other: &&Verdict| Some(&other.mirror) == verdict.pair.as_ref();
+    let Some(way_back) = verdicts.iter().find(is_way_back) else {
+        return Ok(());
+    };
+    let from = &verdict.source.name;
+    let to = &verdict.destination.name;
+    let flags = way_back.flags_for_all();
+
+    if is_only_destination_silent(verdict) {
+        let are_clients_at_source =
+            verdict.source.active_topics > 0 && verdict.destination.active_topics == 0;
+        let text = if are_clients_at_source {
+            format!("{to} does not answer, so the clients stay at {from}")
+        } else {
+            format!(
+                "{to} does not answer. To move the clients to {from}, run: truemirror failover \
+                 {flags}"
+            )
+        };
+        return Err(OperateError::Elsewhere(text));
+    }
+    if !verdict.stands_by() {
+        return Ok(());
+    }
+
+    let line = match verdict.source.answers {
+        Some(true) => format!(
+            "{to} is active already. To move the clients to {from}, run: truemirror {verb} \
+             {flags}\n"
+        ),
+        Some(false) | None => format!(
+            "{to} was active when it last heard of {from}, which does not answer. If {from} has \
+             taken over since, both clusters stay writable when it returns, and truemirror status \
+             shows a conflict\n"
+        ),
+    };
+    eprint(&line)
+}
+
+/// A process of the mirror, among the members of its group and the listeners of the route. The
+/// error says where to run the command.
+async fn find_process(
+    route: &Route,
+    verdict: &Verdict,
+    listener: &ServerArgs,
+    choice: Choice<'_>,
+) -> Result<Responder, OperateError> {
+    let mirror = &verdict.mirror;
+    let processes = verdict.processes.as_deref();
+
+    let members = processes.unwrap_or_default().iter();
+    let listeners = members
+        .filter_map(|process| with_address(listener, &process.listener))
+        .chain(route.listeners.clone())
+        .collect();
+    if let Some(responder) = first_responder(listeners, |report| runs_mirror(report, mirror)).await
+    {
+        return Ok(responder);
+    }
+
+    let site = &verdict.destination.name;
+    let command = match choice {
+        Choice::Move { verb, to: Some(to) } => {
+            format!("truemirror {verb} --to {to}, with the other flags of this command")
+        }
+        _ => format!("this command with --mirror {mirror}"),
+    };
+    let text = match processes {
+        Some([process, ..]) => format!(
+            "mirror {mirror} runs on host {}, and its listener {} does not answer from here. Run \
+             there: {command}",
+            process.host, process.listener
+        ),
+        Some([]) => format!(
+            "no process of mirror {mirror} runs. Start truemirror beside {site}, and run there: \
+             {command}"
+        ),
+        None => format!(
+            "no process of mirror {mirror} answers from here. Run on a host of truemirror at \
+             {site}: {command}"
+        ),
+    };
+    Err(OperateError::Elsewhere(text))
+}
+
+/// The listener of `responder`, or that of a peer if only the peer can serve the mirror well.
+async fn healthy_listener(responder: Responder, mirror: &str) -> ServerArgs {
+    let is_healthy = |report: &Report| {
+        let is_coordinator = report.coordinates.iter().any(|name| name == mirror);
+        is_coordinator || (!report.is_impaired && runs_mirror(report, mirror))
+    };
+    if is_healthy(&responder.report) {
+        return responder.listener;
+    }
+
+    let peers = responder.report.peers.iter();
+    let peers = peers
+        .filter_map(|peer| with_address(&responder.listener, peer))
+        .collect();
+    let peer = first_responder(peers, is_healthy).await;
+    peer.unwrap_or(responder).listener
+}
+
+/// The login and the time limit of `listener` for another address. `None` if it is no address.
+fn with_address(listener: &ServerArgs, address: &str) -> Option<ServerArgs> {
+    Some(ServerArgs {
+        server: address.parse().ok()?,
+        ..listener.clone()
+    })
+}

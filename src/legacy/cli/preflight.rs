@@ -1,0 +1,60 @@
+//! `check` and `plan` with their released arguments.
+
+use clap::Args;
+use truemirror_config::Config;
+use truemirror_preflight::check::{CheckReport, Findings, GrantFlags, GrantOptions, Grants, Sites};
+use truemirror_preflight::mirrors::UnknownMirror;
+use truemirror_preflight::plan::Plan;
+use truemirror_terminal::arguments::ConfigArgs;
+
+/// Arguments of `check`.
+#[derive(Debug, Args)]
+pub struct CheckArgs {
+    /// The configuration to check.
+    #[command(flatten)]
+    pub config: ConfigArgs,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Arguments of `plan`.
+#[derive(Debug, Args)]
+pub struct PlanArgs {
+    /// The configuration.
+    #[command(flatten)]
+    pub config: ConfigArgs,
+    /// Only this mirror of the configuration
+    #[arg(long, short, value_name = "NAME")]
+    pub mirror: Option<String>,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// `check_with` without flags and scripts.
+pub async fn check(config: &Config) -> CheckReport {
+    check_with(config, &GrantFlags::default()).await.report
+}
+
+/// Checks everything that the daemon needs, and makes a script for each cluster that lacks a right.
+pub async fn check_with(config: &Config, flags: &GrantFlags) -> Findings {
+    let sites = Sites {
+        own: config.clone().into(),
+        other: None,
+    };
+    truemirror_preflight::check::check(&sites, flags).await
+}
+
+/// The scripts that grant all rights of the configuration.
+pub async fn grants(config: &Config, flags: &GrantFlags) -> Grants {
+    truemirror_preflight::check::grants(config, &GrantOptions::new(flags, None)).await
+}
+
+/// Plans the mirror of this name, or all mirrors.
+///
+/// # Errors
+/// [`UnknownMirror`]. An unreachable cluster gets a row instead.
+pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, UnknownMirror> {
+    truemirror_preflight::plan::plan(&config.clone().into(), mirror).await
+}
