@@ -128,9 +128,10 @@ pub mod read_only {
 
 pub mod recreate {
     pub use truemirror_domain::failback::recreate::{
-        Inputs, Next, OnDivergence, Repair, begins_anew, divergence, next, present_reason,
+        Inputs, Next, OnDivergence, Repair, begins_anew, divergence, next,
     };
 
+    pub use crate::legacy::reasons::present_reason;
     pub use crate::legacy::renamed::RecreateScene as Scene;
 }
 

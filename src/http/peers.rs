@@ -56,7 +56,7 @@ struct PartitionJson<'a> {
     partition: i32,
     state: &'a str,
     #[serde(flatten)]
-    reason: ReasonJson<'a>,
+    reason: ReasonJson,
     retry_attempt: i16,
     next_retry_seconds: Option<f64>,
     permanent: bool,

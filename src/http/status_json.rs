@@ -1,7 +1,7 @@
 //! The JSON of `/api/v1/status`. Must not compute: every number comes from the snapshot.
 
 use serde::Serialize;
-use truemirror_domain::reasons::Reason;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::records::verification::fraction;
 use truemirror_domain::state_topic::source_watch::LateWrites;
 use truemirror_domain::state_topic::state::DesiredState;
@@ -10,6 +10,7 @@ use truemirror_domain::status::{
     PartitionStatus, RecordedMirror, RecordedPartition, Status, TopicError,
 };
 use truemirror_domain::topics::configs::differs_from_held;
+use truemirror_wire::reason_text;
 
 /// The snapshot as indented JSON: people read it with curl.
 pub(super) fn encode(
@@ -123,7 +124,7 @@ struct OtherPartitionJson<'s> {
     partition: i32,
     state: &'static str,
     #[serde(flatten)]
-    reason: ReasonJson<'s>,
+    reason: ReasonJson,
 }
 
 #[derive(Serialize)]
@@ -134,18 +135,19 @@ struct JobJson<'s> {
 }
 
 #[derive(Serialize)]
-pub(super) struct ReasonJson<'s> {
-    reason: Option<&'s str>,
+pub(super) struct ReasonJson {
+    reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    reason_code: Option<&'s str>,
+    reason_code: Option<String>,
 }
 
-impl<'s> ReasonJson<'s> {
-    pub(super) fn of(stored: Option<&'s str>) -> Self {
-        let reason = stored.map(Reason::read);
+impl ReasonJson {
+    pub(super) fn of(stored: Option<&str>) -> Self {
+        let reason = stored.map(reason_text::decode);
+        let reason = reason.as_ref();
         Self {
-            reason: reason.map(|reason| reason.text),
-            reason_code: reason.and_then(Reason::name),
+            reason: reason.map(Reason::message),
+            reason_code: reason.and_then(Reason::code_name).map(str::to_owned),
         }
     }
 }
@@ -154,7 +156,7 @@ impl<'s> ReasonJson<'s> {
 struct TopicErrorJson<'s> {
     topic: &'s str,
     #[serde(flatten)]
-    reason: ReasonJson<'s>,
+    reason: ReasonJson,
 }
 
 #[derive(Serialize)]
@@ -164,7 +166,7 @@ struct PartitionJson<'s> {
     state: &'static str,
     desired_state: Option<&'static str>,
     #[serde(flatten)]
-    reason: ReasonJson<'s>,
+    reason: ReasonJson,
     retry_attempt: u32,
     next_retry_seconds: Option<f64>,
     permanent: bool,

@@ -2,5 +2,6 @@
 
 pub(crate) mod cli;
 pub(crate) mod logs;
+pub(crate) mod reasons;
 pub(crate) mod renamed;
 pub(crate) mod tasks;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use truemirror_domain::failback::direction::Phase;
 use truemirror_domain::failback::planner::{Act, Reason as PlanReason};
 use truemirror_domain::failback::snapshot::Direction as Side;
-use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
@@ -15,6 +15,7 @@ use truemirror_domain::status::with_command;
 use truemirror_domain::topics::ending::{has_ended, is_gone};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::quoted;
+use truemirror_wire::reason_text;
 
 use crate::Finding;
 use crate::Severity::{Obstacle, Task, Wait};
@@ -207,7 +208,7 @@ impl Direction<'_> {
         let failed = partitions
             .range(key(0)..=key(i32::MAX))
             .find(|(_, value)| value.state == PartitionState::Failed);
-        let reason = Reason::read(
+        let reason = reason_text::decode(
             failed
                 .and_then(|(_, value)| value.error_message.as_deref())
                 .unwrap_or("no reason is known"),
@@ -241,9 +242,9 @@ impl Direction<'_> {
             (Some(record), _) if record.desired == DesiredState::Paused => Cause::Paused,
             _ if originals > Some(0) && originals < copies => Cause::TooManyPartitions,
             (_, Some((key, _))) => {
-                let text = with_command(reason.text, self.mirror, name);
+                let text = with_command(&reason.message(), self.mirror, name);
                 return Some((
-                    Cause::Failed(reason.name().map(str::to_owned)),
+                    Cause::Failed(reason.code_name().map(str::to_owned)),
                     format!("{} is FAILED: {text}", key.partition),
                 ));
             }

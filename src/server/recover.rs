@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_coordinator::messages::{refused, unavailable};
-use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::shard::{PartitionWrite, Refusal};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
@@ -17,6 +17,7 @@ use truemirror_wire::mirror_rpc::{
     ACKNOWLEDGES_TASK, ACKNOWLEDGES_WRITES, MirrorTopicName, MirrorTopicResult,
     RecoverMirrorTopicsRequest,
 };
+use truemirror_wire::reason_text;
 
 use super::changes::{Failure, topic_result};
 use super::mirror_service::MirrorService;
@@ -75,7 +76,7 @@ impl MirrorService {
                 value
                     .error_message
                     .as_deref()
-                    .is_some_and(|text| Reason::read(text).is(Code::RepairGivenUp))
+                    .is_some_and(|text| reason_text::decode(text).is(Code::RepairGivenUp))
             };
             let given_up = failed.iter().filter(|(_, value)| is_given_up(value));
             let given_up: BTreeSet<_> = given_up
@@ -207,7 +208,7 @@ fn recovery(value: &PartitionValue) -> PartitionWrite {
         // The copy differed: compare both logs anew, since the destination topic is another one
         // now, or will be.
         _ if value.divergence.is_some() => PartitionState::LogTruncation,
-        PartitionState::Mirroring if Reason::read(reason).may_need_new_copy() => {
+        PartitionState::Mirroring if reason_text::may_need_new_copy(reason) => {
             PartitionState::LogTruncation
         }
         state => state,

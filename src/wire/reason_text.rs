@@ -151,6 +151,14 @@ pub fn decode(text: &str) -> Reason {
     }
 }
 
+/// The name of the code that [`decode`] finds once this reason is stored. So the log shows the same
+/// code as `describe`.
+pub fn code_name(reason: &Reason) -> Option<&str> {
+    reason
+        .code_name()
+        .or_else(|| infer_code(&reason.message()).map(Code::name))
+}
+
 /// [`Code::may_need_new_copy`] for a stored reason. Without a code, it is true for each reason that
 /// asks for a recover.
 pub fn may_need_new_copy(text: &str) -> bool {
@@ -204,7 +212,104 @@ fn split_remedy(message: &str) -> (&str, Option<&str>) {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::failback::recreate::OnDivergence::{self, Fail, Recreate, Truncate};
+    use truemirror_domain::failback::recreate::{PresentRepair, Repair};
+    use truemirror_domain::state_topic::values::Divergence;
+    use truemirror_domain::types::TopicId;
+
     use super::*;
+
+    /// The reason that replaces a stored one.
+    fn present(text: &str, offset: i64, policy: OnDivergence, repair: Repair<'_>) -> Reason {
+        let present = PresentRepair {
+            mirror: "m",
+            topic: "t",
+            policy,
+            repair,
+        };
+        let divergence = Divergence {
+            destination_topic_id: TopicId([1; 16]),
+            offset,
+        };
+        present.reason(decode(text), Some(divergence))
+    }
+
+    #[test]
+    fn a_reason_has_the_present_remedy_and_only_the_present_obstacle() {
+        let reason =
+            |text: &str, offset, policy, repair| present(text, offset, policy, repair).message();
+        let plain = format!("differs; {}", Recreate.remedy());
+        let released = "differs; delete the destination topic, then run truemirror recover \
+                        --mirror m --topics t";
+        assert_eq!(reason(released, 5, Recreate, Repair::Unhindered), plain);
+
+        let waits = reason(&plain, 5, Recreate, Repair::Waits("a"));
+        assert_eq!(
+            waits,
+            format!("{plain}; truemirror waits at an obstacle: a")
+        );
+        assert_eq!(
+            reason(
+                &waits,
+                5,
+                Recreate,
+                Repair::GivenUp("run truemirror recover")
+            ),
+            format!("{plain}, which cannot be done: run truemirror recover --mirror m --topics t")
+        );
+
+        for policy in [Fail, Recreate, Truncate] {
+            let other = reason(&waits, 5, policy, Repair::Unhindered);
+            assert_eq!(reason(&other, 5, Recreate, Repair::Unhindered), plain);
+        }
+
+        let aside = reason("aside", -1, Recreate, Repair::Waits("a"));
+        assert_eq!(aside, "aside; truemirror waits at an obstacle: a");
+        assert_eq!(reason(&aside, -1, Recreate, Repair::Unhindered), "aside");
+    }
+
+    #[test]
+    fn the_code_of_a_repair_comes_and_goes_in_front_of_the_code_of_the_difference() {
+        let mut text = "[destination-ahead] x".to_owned();
+        for (policy, repair, start) in [
+            (
+                Recreate,
+                Repair::Unhindered,
+                "[recreating] [destination-ahead] x;",
+            ),
+            (
+                Truncate,
+                Repair::Waits("a"),
+                "[repair-waits] [destination-ahead] x;",
+            ),
+            (Fail, Repair::Unhindered, "[destination-ahead] x;"),
+        ] {
+            text = encode(&present(&text, 5, policy, repair));
+            assert!(text.starts_with(start), "{text}");
+        }
+    }
+
+    /// Otherwise the coordinator would write the reason again and again.
+    #[test]
+    fn a_present_reason_is_still_present_after_it_was_stored() {
+        for first in [
+            "[destination-ahead] x",
+            "[of-a-later-version] x",
+            "the destination is ahead",
+            "x",
+        ] {
+            for policy in [Fail, Recreate, Truncate] {
+                for repair in [Repair::Unhindered, Repair::Waits("run truemirror recover")] {
+                    for offset in [-1, 5] {
+                        let text = encode(&present(first, offset, policy, repair));
+                        let again = present(&text, offset, policy, repair);
+                        assert_eq!(again, decode(&text));
+                        assert_eq!(encode(&again), text);
+                    }
+                }
+            }
+        }
+    }
 
     #[test]
     fn the_code_decides_whatever_a_record_in_the_text_says() {

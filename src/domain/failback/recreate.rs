@@ -20,7 +20,8 @@
 //! A truncation uses the same mark. The topic keeps its id. When the records are removed, the
 //! coordinator removes the mark, and all owners compare both logs again.
 
-use crate::reasons::{Code, Reason};
+use crate::reasons::Code;
+use crate::reasons::value::{Reason, RepairObstacle};
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::{Divergence, PartitionValue};
 use crate::status::with_command;
@@ -51,6 +52,16 @@ impl OnDivergence {
         }
     }
 
+    /// Gives a `difference` the remedy of this policy, and the code of its repair.
+    pub(crate) fn explain(self, difference: Reason) -> Reason {
+        let reason = difference.with_remedy(self.remedy());
+        match self {
+            Self::Fail => reason,
+            Self::Recreate => reason.under_repair(Code::Recreating),
+            Self::Truncate => reason.under_repair(Code::Truncating),
+        }
+    }
+
     /// The remedy, for the end of a FAILED reason.
     pub const fn remedy(self) -> &'static str {
         match self {
@@ -71,20 +82,6 @@ impl OnDivergence {
     }
 }
 
-/// Text in front of an obstacle that truemirror tries again.
-const WAITS: &str = "; truemirror waits at an obstacle: ";
-
-/// Text in front of an obstacle that ends the repair.
-const GIVEN_UP: &str = ", which cannot be done: ";
-
-/// The beginnings of all remedies that a state topic can have. Earlier versions wrote the last one.
-const REMEDIES: [&str; 4] = [
-    "; do not delete the destination topic by hand",
-    "; the destination topic is to be deleted",
-    "; the records that only the destination has are to be removed",
-    "; delete the destination topic, then run",
-];
-
 /// The state of the repair of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repair<'a> {
@@ -96,37 +93,49 @@ pub enum Repair<'a> {
     GivenUp(&'a str),
 }
 
-/// The reason of a partition with a divergence, as it must read now: the recorded difference, the
-/// remedy of the present policy, and the present obstacle.
-pub fn present_reason(
-    value: &PartitionValue,
-    policy: OnDivergence,
-    repair: Repair<'_>,
-    (mirror, topic): (&str, &str),
-) -> String {
-    let stored = Reason::read(value.error_message.as_deref().unwrap_or_default());
-    let message = stored
-        .text
-        .split_once(WAITS)
-        .map_or(stored.text, |(message, _)| message);
-    let mut reason = stored.cause_with(message);
-    // A partition that only waits for another one has no remedy.
-    if value.divergence.is_some_and(|found| found.offset >= 0) {
-        let remedy_at = REMEDIES
-            .iter()
-            .filter_map(|start| message.rfind(start))
-            .max();
-        let difference = remedy_at.and_then(|at| message.get(..at));
-        reason = policy.reason(&stored.cause_with(difference.unwrap_or(message)));
-        reason = with_command(&reason, mirror, topic);
+/// The present policy and the present state of the repair of a topic.
+#[derive(Clone, Copy, Debug)]
+pub struct PresentRepair<'a> {
+    pub mirror: &'a str,
+    pub topic: &'a str,
+    pub policy: OnDivergence,
+    pub repair: Repair<'a>,
+}
+
+impl PresentRepair<'_> {
+    /// The reason of a partition with a divergence, as it must read now: the `recorded` difference,
+    /// the remedy of the present policy, and the present obstacle.
+    pub fn reason(&self, recorded: Reason, divergence: Option<Divergence>) -> Reason {
+        let mut reason = recorded.without_repair();
+
+        // A partition that only waits for another one has no remedy.
+        if divergence.is_some_and(|divergence| divergence.offset >= 0) {
+            let difference = Reason {
+                remedy: None,
+                ..reason
+            };
+            reason = self
+                .policy
+                .explain(difference)
+                .with_command(self.mirror, self.topic);
+        }
+
+        let complete = |obstacle| with_command(obstacle, self.mirror, self.topic);
+        let (code, obstacle) = match self.repair {
+            Repair::Unhindered => return reason,
+            Repair::Waits(obstacle) => {
+                (Code::RepairWaits, RepairObstacle::Waits(complete(obstacle)))
+            }
+            Repair::GivenUp(obstacle) => (
+                Code::RepairGivenUp,
+                RepairObstacle::GivenUp(complete(obstacle)),
+            ),
+        };
+        Reason {
+            obstacle: Some(obstacle),
+            ..reason.under_repair(code)
+        }
     }
-    let (code, words, obstacle) = match repair {
-        Repair::Unhindered => return reason,
-        Repair::Waits(obstacle) => (Code::RepairWaits, WAITS, obstacle),
-        Repair::GivenUp(obstacle) => (Code::RepairGivenUp, GIVEN_UP, obstacle),
-    };
-    let reason = stored.cause_with(Reason::read(&reason).text);
-    code.with(reason + words + &with_command(obstacle, mirror, topic))
 }
 
 /// The known facts about a topic.
@@ -502,78 +511,6 @@ mod tests {
             }
             assert_eq!((marked, there, deleted), (None, Some(Y), 1), "{seen:?}");
             assert!(partitions.iter().all(|(_, value)| begins_anew(value, Y, Y)));
-        }
-    }
-
-    #[test]
-    fn a_reason_has_the_present_remedy_and_only_the_present_obstacle() {
-        let reason = |message: &str, offset, policy, repair| {
-            let value = PartitionValue {
-                error_message: Some(message.into()),
-                divergence: Some(Divergence {
-                    destination_topic_id: TopicId([1; 16]),
-                    offset,
-                }),
-                ..PartitionValue::default()
-            };
-            let reason = present_reason(&value, policy, repair, ("m", "t"));
-            Reason::read(&reason).text.to_owned()
-        };
-        let recreate = Recreate;
-        let plain = format!("differs; {}", recreate.remedy());
-        let released = "differs; delete the destination topic, then run truemirror recover \
-                        --mirror m --topics t";
-        assert_eq!(reason(released, 5, recreate, Repair::Unhindered), plain);
-        let waits = reason(&plain, 5, recreate, Repair::Waits("a"));
-        assert_eq!(
-            waits,
-            format!("{plain}; truemirror waits at an obstacle: a")
-        );
-        assert_eq!(
-            reason(
-                &waits,
-                5,
-                recreate,
-                Repair::GivenUp("run truemirror recover")
-            ),
-            format!("{plain}, which cannot be done: run truemirror recover --mirror m --topics t")
-        );
-        for policy in [Fail, recreate, Truncate] {
-            let other = reason(&waits, 5, policy, Repair::Unhindered);
-            assert_eq!(reason(&other, 5, recreate, Repair::Unhindered), plain);
-        }
-        let aside = reason("aside", -1, recreate, Repair::Waits("a"));
-        assert_eq!(aside, "aside; truemirror waits at an obstacle: a");
-        assert_eq!(reason(&aside, -1, recreate, Repair::Unhindered), "aside");
-    }
-
-    #[test]
-    fn the_code_of_a_repair_comes_and_goes_in_front_of_the_code_of_the_difference() {
-        let mut value = PartitionValue {
-            error_message: Some(Code::DestinationAhead.with("x").into()),
-            divergence: Some(Divergence {
-                destination_topic_id: TopicId([1; 16]),
-                offset: 5,
-            }),
-            ..PartitionValue::default()
-        };
-        for (policy, repair, start) in [
-            (
-                Recreate,
-                Repair::Unhindered,
-                "[recreating] [destination-ahead] x;",
-            ),
-            (
-                Truncate,
-                Repair::Waits("a"),
-                "[repair-waits] [destination-ahead] x;",
-            ),
-            (Fail, Repair::Unhindered, "[destination-ahead] x;"),
-        ] {
-            let reason = present_reason(&value, policy, repair, ("m", "t"));
-            assert!(reason.starts_with(start), "{reason}");
-            value.error_message = Some(reason.as_str().into());
-            assert_eq!(present_reason(&value, policy, repair, ("m", "t")), reason);
         }
     }
 }

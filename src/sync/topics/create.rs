@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tracing::{info, warn};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::desired::{
     HeldRule, Policy, Step, Values, creation, held_configs, next_step, restored_configs,
@@ -39,7 +40,10 @@ pub(super) async fn prepare(
         Step::Grow { to } => grow(context, topic, to).await?,
         Step::Nothing => {}
         Step::Refuse { reason } => {
-            return Err(StepError::Refused(Code::TooManyPartitions.with(reason)));
+            return Err(StepError::Refused(Reason::new(
+                Code::TooManyPartitions,
+                reason,
+            )));
         }
     }
     let found = wait_for_leaders(context, topic, partitions).await?;
@@ -49,7 +53,10 @@ pub(super) async fn prepare(
             destination_topic_id: found.topic_id,
             partitions,
         }),
-        Step::Refuse { reason } => Err(StepError::Refused(Code::TooManyPartitions.with(reason))),
+        Step::Refuse { reason } => Err(StepError::Refused(Reason::new(
+            Code::TooManyPartitions,
+            reason,
+        ))),
         Step::Create | Step::Grow { .. } => Err(StepError::Waiting(
             "the destination has not added all partitions yet".into(),
         )),

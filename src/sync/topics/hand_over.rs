@@ -158,7 +158,7 @@ fn unknown_principal(context: &Context, topic: &str) -> StepError {
         &["Read", "Write", "DescribeConfigs"],
         &["--topic", &context.state_topic],
     );
-    StepError::Refused(format!(
+    StepError::refusal(format!(
         "the write fence of topic {topic} stays, because no ACL tells truemirror's principal from \
          the other writers. Grant this principal the state topic, with the name that the brokers \
          use for it: {grant}"

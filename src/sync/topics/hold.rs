@@ -10,6 +10,7 @@ use tracing::info;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::release::missing_signs;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::TopicValue;
@@ -187,15 +188,22 @@ async fn hold(
 
     let held = wait_until_held(context, topic, &there, &known).await?;
     let max_message_bytes = held.map_err(|reason| {
-        StepError::Refused(Code::ConfigsNotHeld.with(format!(
-                "the configs that a mirrored topic needs are not in force after {} s: {reason}; \
-                 something may change them back: look at the topic with {}",
-                HOLD_DEADLINE.as_secs(),
+        StepError::Refused(
+            Reason::new(
+                Code::ConfigsNotHeld,
+                format!(
+                    "the configs that a mirrored topic needs are not in force after {} s: {reason}",
+                    HOLD_DEADLINE.as_secs()
+                ),
+            )
+            .with_remedy(format!(
+                "something may change them back: look at the topic with {}",
                 context
                     .destination
                     .tools()
                     .topic_configs("--describe", topic)
-            )))
+            )),
+        )
     })?;
     if !missing.is_empty() {
         let set: Vec<_> = missing.iter().map(|(k, v)| format!("{k}={v}")).collect();
@@ -377,11 +385,11 @@ fn hold_refused(
         .iter()
         .map(|(key, value)| format!("{key}=[{value}]"));
     match refused(error, tools, topic, "AlterConfigs", -1) {
-        StepError::Refused(reason) => StepError::Refused(format!(
-            "{reason}; or set these configs by hand: {} --add-config {}",
+        StepError::Refused(reason) => StepError::Refused(reason.with_remedy(format!(
+            "or set these configs by hand: {} --add-config {}",
             tools.topic_configs("--alter", topic),
             quoted(&configs.collect::<Vec<_>>().join(","))
-        )),
+        ))),
         waiting => waiting,
     }
 }

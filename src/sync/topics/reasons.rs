@@ -4,11 +4,13 @@
 use std::sync::Arc;
 
 use tracing::error;
-use truemirror_domain::failback::recreate::{OnDivergence, Repair, divergence, present_reason};
+use truemirror_domain::failback::recreate::{OnDivergence, PresentRepair, Repair, divergence};
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};
 use truemirror_domain::types::TopicId;
+use truemirror_wire::reason_text;
 
 use super::context::Context;
 use super::step_error::StepError;
@@ -34,19 +36,36 @@ pub(super) async fn partition_states(
     Ok(found)
 }
 
+fn recorded_reason(value: &PartitionValue) -> Reason {
+    reason_text::decode(value.error_message.as_deref().unwrap_or_default())
+}
+
 /// The reason that a partition with a divergence must have now.
-pub(super) fn reason(
+pub(super) fn present_reason(
     context: &Context,
     topic: &str,
     value: &PartitionValue,
     repair: Repair<'_>,
-) -> String {
-    present_reason(
-        value,
-        context.settings.on_divergence,
+) -> Reason {
+    let present = PresentRepair {
+        mirror: &context.mirror,
+        topic,
+        policy: context.settings.on_divergence,
         repair,
-        (&context.mirror, topic),
-    )
+    };
+    present.reason(recorded_reason(value), value.divergence)
+}
+
+/// The present reason, if the record has another remedy, obstacle or code.
+pub(super) fn changed_reason(
+    context: &Context,
+    topic: &str,
+    value: &PartitionValue,
+    repair: Repair<'_>,
+) -> Option<Reason> {
+    let present = present_reason(context, topic, value, repair);
+    let is_recorded = value.error_message.is_some() && present == recorded_reason(value);
+    (!is_recorded).then_some(present)
 }
 
 /// Puts the present policy and the `obstacle` into the reasons of all partitions that wait for the
@@ -58,8 +77,8 @@ pub(super) async fn show_obstacle(
 ) -> Result<(), StepError> {
     let repair = obstacle.map_or(Repair::Unhindered, Repair::Waits);
     rewrite(context, topic, |value, found| {
-        let reason = reason(context, topic, value, repair);
-        (value.error_message.as_deref() != Some(&reason)).then_some((reason, Some(found)))
+        let reason = changed_reason(context, topic, value, repair)?;
+        Some((reason, Some(found)))
     })
     .await
 }
@@ -79,7 +98,7 @@ pub(super) async fn begin_anew(
         };
         found
             .differs_in(topic_id)
-            .then(|| (reason.to_owned(), Some(waits)))
+            .then(|| (Reason::without_code(reason), Some(waits)))
     })
     .await
 }
@@ -92,7 +111,7 @@ pub(super) async fn give_up(
     obstacle: &str,
 ) -> Result<(), StepError> {
     rewrite(context, topic, |value, found| {
-        let reason = reason(context, topic, value, Repair::GivenUp(obstacle));
+        let reason = present_reason(context, topic, value, Repair::GivenUp(obstacle));
         found.differs_in(topic_id).then_some((reason, None))
     })
     .await?;
@@ -108,7 +127,7 @@ pub(super) async fn give_up(
 async fn rewrite(
     context: &Context,
     topic: &Arc<str>,
-    change: impl Fn(&PartitionValue, Divergence) -> Option<(String, Option<Divergence>)> + Send,
+    change: impl Fn(&PartitionValue, Divergence) -> Option<(Reason, Option<Divergence>)> + Send,
 ) -> Result<(), StepError> {
     let mut writes = Vec::new();
     for (index, value) in partition_states(context, topic).await? {
@@ -119,7 +138,7 @@ async fn rewrite(
         let write = PartitionWrite {
             state: Some(PartitionState::Failed),
             expected_state_epoch: Some(value.state_epoch),
-            error_message: Some(reason.into()),
+            error_message: Some(reason_text::encode(&reason).into()),
             divergence,
             retry_attempt: Some(-1),
             ..PartitionWrite::default()

@@ -18,6 +18,7 @@ use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::delete_topic;
 use truemirror_removal::{Extent, Subject, Verdict};
 use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::reason_text;
 
 use super::context::Context;
 use super::create::{create, create_from_record};
@@ -69,7 +70,7 @@ pub(super) async fn recreate(
     if let Err(error) = &outcome
         && context.read_record(topic).await.is_ok()
     {
-        show_obstacle(context, topic, Some(error.message()))
+        show_obstacle(context, topic, Some(&error.text()))
             .await
             .ok();
     }
@@ -249,7 +250,8 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<Acted, Repair
     if let Some(restraint) = Box::pin(restraint(context, topic, subject.states)).await? {
         return Err(RepairError::Fatal(restraint.words()));
     }
-    let reason = reasons::reason(context, topic, value, Repair::Unhindered);
+    let reason = reasons::present_reason(context, topic, value, Repair::Unhindered);
+    let reason = reason_text::encode(&reason);
     if context.settings.on_divergence == OnDivergence::Truncate {
         foresee_truncation(context, subject, partition).await?;
         warn!(

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use tracing::info;
 use truemirror_domain::append::AppendFailure;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::rescue::{rescue_prefix, rescue_topic};
 use truemirror_kafka::cluster::tools::PREFIXED;
@@ -124,7 +125,7 @@ fn failed(context: &Context, topic: &str, rescue_topic: &str, error: RescueError
             &["Create", "Write", "Read"],
             &[["--topic", &prefix], PREFIXED].concat(),
         );
-        StepError::Refused(format!(
+        StepError::refusal(format!(
             "{UNSAVED}: a right on the rescue topic {rescue_topic} is missing; {rights}"
         ))
     };
@@ -137,7 +138,10 @@ fn failed(context: &Context, topic: &str, rescue_topic: &str, error: RescueError
         RescueError::Create(error) => {
             let factor = context.settings.replication_factor;
             match refused(error, &tools, rescue_topic, "Create", factor) {
-                StepError::Refused(message) => StepError::Refused(format!("{UNSAVED}: {message}")),
+                StepError::Refused(reason) => StepError::Refused(Reason {
+                    facts: format!("{UNSAVED}: {}", reason.facts),
+                    ..reason
+                }),
                 passing => passing,
             }
         }
@@ -146,7 +150,7 @@ fn failed(context: &Context, topic: &str, rescue_topic: &str, error: RescueError
             ..
         } => match ErrorCode(code) {
             ErrorCode::TOPIC_AUTHORIZATION_FAILED => denied(),
-            code => StepError::Refused(format!(
+            code => StepError::refusal(format!(
                 "{UNSAVED}: the destination refuses them in the rescue topic {rescue_topic}: \
                  {code}; look at its configs, such as max.message.bytes"
             )),

@@ -178,7 +178,7 @@ async fn restore_configs(
         if let Some(refused) = refusals.find(|refused| configs.contains(&refused.change)) {
             let refusal = refused.refusal;
             let (key, value) = refused.change;
-            return Err(StepError::Refused(format!(
+            return Err(StepError::refusal(format!(
                 "the destination refuses {}: {refusal}; have it allow that, or give the key \
                  another value with {} --add-config {}=VALUE, or name it in \
                  mirror.topics.config_exclude",

@@ -7,8 +7,10 @@ use tracing::{error, warn};
 use truemirror_config::are_known_to_differ;
 use truemirror_coordinator::copies::KEEP_PREFIX;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::topics::desired::another_source;
 use truemirror_kafka::cluster::Metadata;
+use truemirror_wire::reason_text;
 
 use super::context::Context;
 use super::events::{Effect, Event};
@@ -21,7 +23,7 @@ pub(super) struct SourceId {
     fingerprint: i64,
     /// Why the mirror is halted: the source is another cluster than before, or the prefix has
     /// changed.
-    halted: Option<String>,
+    halted: Option<Reason>,
     /// The log says already that the mirror's coordinator has other settings.
     logged_settings: bool,
 }
@@ -50,7 +52,7 @@ impl SourceId {
         context: &Context,
         found: &Arc<str>,
         source: &Metadata,
-    ) -> Result<Option<Effect>, String> {
+    ) -> Result<Option<Effect>, Reason> {
         let record = context
             .states
             .model()
@@ -58,15 +60,15 @@ impl SourceId {
             .unwrap_or_default();
         let pinned = Some(&*record.source_cluster_id).filter(|id| !id.is_empty());
         let other_source = another_source(found, self.configured.as_deref(), pinned)
-            .map(|text| Code::OtherSourceCluster.with(text));
+            .map(|text| Reason::new(Code::OtherSourceCluster, text));
         let other_prefix = context
             .states
             .model()
             .other_prefix(&context.mirror, context.source.view().prefix(), source)
-            .map(|text| Code::PrefixChanged.with(format!("{text}; {KEEP_PREFIX}")));
+            .map(|text| Reason::new(Code::PrefixChanged, text).with_remedy(KEEP_PREFIX));
         if let Some(reason) = other_source.or(other_prefix) {
             if self.halted.as_ref() != Some(&reason) {
-                error!(mirror = %context.mirror, %reason, "mirror halted");
+                error!(mirror = %context.mirror, reason = %reason_text::encode(&reason), "mirror halted");
                 self.halted = Some(reason.clone());
             }
             return Err(reason);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_kafka::admin::{AdminError, Refusal, passes};
 use truemirror_kafka::cluster::ClusterError;
 use truemirror_kafka::cluster::tools::Tools;
@@ -12,6 +13,7 @@ use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::RequestError;
 use truemirror_removal::Unknown;
 use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::reason_text;
 
 use crate::access::acl_error::AclError;
 use crate::jobs::RoundError;
@@ -25,13 +27,20 @@ pub(super) enum StepError {
     Waiting(String),
     /// A cluster refuses, and an operator should read why. The step is retried, because the cluster
     /// may allow it later.
-    Refused(String),
+    Refused(Reason),
 }
 
 impl StepError {
-    pub(super) fn message(&self) -> &str {
+    /// A refusal without a code of its own.
+    pub(super) fn refusal(facts: impl Into<String>) -> Self {
+        Self::Refused(Reason::without_code(facts))
+    }
+
+    /// The error as the obstacle of a repair shows it.
+    pub(super) fn text(&self) -> String {
         match self {
-            Self::Unreached(message) | Self::Waiting(message) | Self::Refused(message) => message,
+            Self::Unreached(message) | Self::Waiting(message) => message.clone(),
+            Self::Refused(reason) => reason_text::encode(reason),
         }
     }
 }
@@ -51,7 +60,7 @@ impl From<ConnectError> for StepError {
 impl From<RequestError> for StepError {
     fn from(error: RequestError) -> Self {
         match error {
-            RequestError::UnsupportedVersion(error) => Self::Refused(error.to_string()),
+            RequestError::UnsupportedVersion(error) => Self::refusal(error.to_string()),
             RequestError::NotSent { .. } | RequestError::Lost { .. } => {
                 Self::Unreached(chain(&error).to_string())
             }
@@ -72,9 +81,9 @@ impl From<AclError> for StepError {
             AclError::Round(RoundError::Unreached(message)) => Self::Unreached(message),
             AclError::Round(RoundError::Passing(message)) => Self::Waiting(message),
             AclError::Round(RoundError::Failed(message) | RoundError::Said(message)) => {
-                Self::Refused(message)
+                Self::refusal(message)
             }
-            AclError::NoAuthorizer(side) => Self::Refused(format!("the {side} has no authorizer")),
+            AclError::NoAuthorizer(side) => Self::refusal(format!("the {side} has no authorizer")),
         }
     }
 }
@@ -142,7 +151,7 @@ pub(super) fn refused(
         ),
         _ => "truemirror retries".to_owned(),
     };
-    StepError::Refused(format!("{}; {remedy}", chain(&error)))
+    StepError::Refused(Reason::without_code(chain(&error).to_string()).with_remedy(remedy))
 }
 
 #[cfg(test)]
@@ -175,7 +184,7 @@ mod tests {
             };
             let error = refused(error, &Tools::example(Side::Destination), "t", "Create", 3);
             let (found, text) = match error {
-                StepError::Refused(text) => (true, text),
+                StepError::Refused(reason) => (true, reason.message()),
                 StepError::Waiting(text) | StepError::Unreached(text) => (false, text),
             };
             assert_eq!(found, is_refusal, "{code}: {text}");

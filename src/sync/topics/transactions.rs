@@ -73,7 +73,7 @@ async fn ensure_visible(subject: &Subject<'_>) -> Result<Listing, StepError> {
     match found.map_err(|cause| unknown(subject, &cause))? {
         Listing::Denied => {
             let obstacle = Obstacle::hidden_transactions();
-            Err(StepError::Refused(
+            Err(StepError::refusal(
                 obstacle.message(subject.source, subject.destination),
             ))
         }
@@ -120,7 +120,7 @@ async fn obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError>
         Transactions::Open(marker) => Some(StepError::Waiting(awaited(cluster, &marker))),
         Transactions::Unlisted(all) => all
             .first()
-            .map(|first| StepError::Refused(unlisted(&cluster.tools(), listing, first, all.len()))),
+            .map(|first| StepError::refusal(unlisted(&cluster.tools(), listing, first, all.len()))),
     })
 }
 

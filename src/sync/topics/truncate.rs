@@ -102,7 +102,7 @@ pub(super) async fn check_later_steps(
     {
         Err(RepairError::Fatal(message.join("; ")))
     } else {
-        Err(StepError::Refused(message.join("; ")).into())
+        Err(StepError::refusal(message.join("; ")).into())
     }
 }
 
@@ -197,7 +197,7 @@ pub(super) async fn give_partitions_back(
     match takeover.heal(std::slice::from_ref(topic)).await {
         Ok(()) => Ok(()),
         Err(TakeoverError::Passing(message)) => Err(StepError::Waiting(message)),
-        Err(TakeoverError::Refused(message)) => Err(StepError::Refused(message)),
+        Err(TakeoverError::Refused(message)) => Err(StepError::refusal(message)),
     }
 }
 

@@ -7,6 +7,7 @@ use tracing::debug;
 use truemirror_domain::failback::pair_words::mirror_loop;
 use truemirror_domain::failover::additions::is_new;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::records::align::Shared;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
@@ -153,7 +154,11 @@ impl Topic {
                 let reason = "the destination topic was deleted while it was mirrored: truemirror \
                               recover mirrors it from the beginning, and then it can be stopped, \
                               too";
-                self.fail(context, &Code::DestinationTopicReplaced.with(reason), true);
+                self.fail(
+                    context,
+                    &Reason::new(Code::DestinationTopicReplaced, reason),
+                    true,
+                );
             }
             TopicIdentity::Recreated { known, found } => {
                 self.fail_if_wanted(context, &recreated(Side::Destination, known, found), true);
@@ -208,7 +213,7 @@ impl Topic {
         // The way back of a stopped topic is no loop. A start lists the topic again before it
         // compares the logs.
         if let Some(mirror) = reverse_mirror.filter(|_| !(self.outdated && self.ready)) {
-            let reason = Code::MirrorLoop.with(mirror_loop(&mirror));
+            let reason = Reason::new(Code::MirrorLoop, mirror_loop(&mirror));
             return self.put_off(context, &reason);
         }
         if let Some(mirror) = context.rival(name) {
@@ -221,7 +226,10 @@ impl Topic {
         {
             return self.put_off(
                 context,
-                &Code::StoppedElsewhere.with(belongs_to_its_owner(&context.mirror, name, &other)),
+                &Reason::new(
+                    Code::StoppedElsewhere,
+                    belongs_to_its_owner(&context.mirror, name, &other),
+                ),
             );
         }
         // A paused or stopped topic is not widened or held.
@@ -233,7 +241,7 @@ impl Topic {
             there.filter(|there| is_led(there)),
         ) {
             (Step::Refuse { reason }, _) => {
-                self.put_off(context, &Code::TooManyPartitions.with(reason))
+                self.put_off(context, &Reason::new(Code::TooManyPartitions, reason))
             }
             (Step::Nothing, led) if self.ready => {
                 // The mirror's coordinator or an operator may have added partitions.
@@ -301,7 +309,8 @@ impl Topic {
             self.deleted = true;
             self.fail_if_wanted(
                 context,
-                &Code::SourceTopicDeleted.with("the source topic was deleted; its copy is kept"),
+                &Reason::new(Code::SourceTopicDeleted, "the source topic was deleted")
+                    .with_remedy("its copy is kept"),
                 true,
             );
         } else {
@@ -382,14 +391,20 @@ fn is_recovered(value: &PartitionValue) -> bool {
         && value.retry_attempt == 0
 }
 
-fn recreated(side: Side, known: TopicId, found: TopicId) -> String {
+fn recreated(side: Side, known: TopicId, found: TopicId) -> Reason {
     let code = match side {
         Side::Source => Code::SourceTopicRecreated,
         Side::Destination => Code::DestinationTopicReplaced,
     };
-    code.with(format!(
-        "the topic was deleted and created again on the {side}: topic id changed from {known} to \
-         {found}; to copy the source's topic, first save the records of the destination topic, \
-         then delete it and run truemirror recover"
-    ))
+    Reason::new(
+        code,
+        format!(
+            "the topic was deleted and created again on the {side}: topic id changed from \
+             {known} to {found}"
+        ),
+    )
+    .with_remedy(
+        "to copy the source's topic, first save the records of the destination topic, then \
+             delete it and run truemirror recover",
+    )
 }

@@ -9,12 +9,13 @@ mod results;
 use std::sync::Arc;
 
 use tracing::{error, warn};
-use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
-use truemirror_domain::status::with_command;
 use truemirror_domain::topics::desired::{TopicEntry, TopicGate, refused_for};
 use truemirror_domain::types::TopicId;
+use truemirror_wire::reason_text;
 
 pub(super) use self::listing::Identity;
 use super::context::Context;
@@ -183,12 +184,15 @@ impl Topic {
                 Event::Written(context.remove_record(&name).await.is_ok())
             }));
         }
-        self.put_off(context, &Code::MirroredElsewhere.with(refused_for(mirror)));
+        self.put_off(
+            context,
+            &Reason::new(Code::MirroredElsewhere, refused_for(mirror)),
+        );
     }
 
     /// Refuses the topic for now. When the reason is gone, the data path compares both logs anew
     /// and requests the hold again.
-    fn put_off(&mut self, context: &Context, reason: &str) {
+    fn put_off(&mut self, context: &Context, reason: &Reason) {
         self.ready = false;
         self.hold_wanted = false;
         self.fail_if_wanted(context, reason, false);
@@ -196,51 +200,53 @@ impl Topic {
 
     /// Fails the topic because the source is another cluster. The log has the reason already, once
     /// for all topics.
-    pub(super) fn halt(&mut self, context: &Context, reason: &str) {
-        self.logged = Some(reason.to_owned());
+    pub(super) fn halt(&mut self, context: &Context, reason: &Reason) {
+        self.logged = Some(reason_text::encode(reason));
         self.fail(context, reason, true);
     }
 
-    fn fail(&mut self, context: &Context, reason: &str, permanent: bool) {
-        let reason = with_command(reason, &context.mirror, &self.name);
+    fn fail(&mut self, context: &Context, reason: &Reason, permanent: bool) {
+        let reason = reason.clone().with_command(&context.mirror, &self.name);
         self.log_failure(context, &reason, permanent);
-        self.close(context, reason, permanent);
+        self.close(context, &reason, permanent);
     }
 
     /// Like `fail`, but logs nothing for a topic that is to be stopped: it does not need its source
     /// any more, and may be mirrored in the other direction already.
-    fn fail_if_wanted(&mut self, context: &Context, reason: &str, permanent: bool) {
-        let reason = with_command(reason, &context.mirror, &self.name);
+    fn fail_if_wanted(&mut self, context: &Context, reason: &Reason, permanent: bool) {
+        let reason = reason.clone().with_command(&context.mirror, &self.name);
         if context.desired(&self.name) != DesiredState::Stopped {
             self.log_failure(context, &reason, permanent);
         }
-        self.close(context, reason, permanent);
+        self.close(context, &reason, permanent);
     }
 
-    fn close(&mut self, context: &Context, reason: String, permanent: bool) {
+    fn close(&mut self, context: &Context, reason: &Reason, permanent: bool) {
         if permanent && !self.failed_for_good() {
             self.entry.failed_at = self
                 .states(context)
                 .map(|value| value.state_epoch)
                 .collect();
         }
-        self.entry.gate = TopicGate::Failed { reason, permanent };
+        self.entry.gate = TopicGate::Failed {
+            reason: reason_text::encode(reason),
+            permanent,
+        };
     }
 
-    /// True if the log does not have this reason yet. The caller logs it.
-    fn is_new_reason(&mut self, reason: &str) -> bool {
-        self.logged.replace(reason.to_owned()).as_deref() != Some(reason)
+    /// True if the log does not have this text yet. The caller logs it.
+    fn is_new_text(&mut self, text: &str) -> bool {
+        self.logged.replace(text.to_owned()).as_deref() != Some(text)
     }
 
-    fn log_failure(&mut self, context: &Context, reason: &str, permanent: bool) {
-        if !self.is_new_reason(reason) {
+    fn log_failure(&mut self, context: &Context, reason: &Reason, permanent: bool) {
+        if !self.is_new_text(&reason_text::encode(reason)) {
             return;
         }
         let mirror = &context.mirror;
         let topic = &self.name;
-        let stored = Reason::read(reason);
-        let code = stored.name();
-        let reason = stored.text;
+        let code = reason_text::code_name(reason);
+        let reason = reason.message();
         if permanent {
             error!(%mirror, %topic, code, %reason, "topic is not mirrored any more");
         } else {

@@ -97,10 +97,8 @@ impl Topic {
             };
             // The reason can have the remedy of an earlier policy, or the error of a repair that
             // nobody wants any more.
-            let is_outdated = || {
-                let reason = reasons::reason(context, name, value, Repair::Unhindered);
-                value.error_message.as_deref() != Some(&reason)
-            };
+            let is_outdated =
+                || reasons::changed_reason(context, name, value, Repair::Unhindered).is_some();
             !id.is_zero()
                 && divergence(value).is_some_and(|found| found.differs_in(id))
                 && (is_wanted() || is_outdated())

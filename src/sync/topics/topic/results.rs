@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use tracing::{debug, info, warn};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::topics::desired::{Hold, RefusedPartitions, TopicGate};
+use truemirror_wire::reason_text;
 
 use super::Topic;
 use crate::topics::context::Context;
@@ -41,7 +42,7 @@ impl Topic {
                 effects.push(Effect::Retry);
                 self.log_failure(context, &reason, false);
                 let partitions = self.entry.partitions..partitions;
-                let reason = Code::TopicRequestRefused.unless_in(reason);
+                let reason = reason_text::encode(&reason.or_code(Code::TopicRequestRefused));
                 self.entry.refused = Some(RefusedPartitions { partitions, reason });
             }
             StepResult::Held(Ok(hold)) => self.held(context, hold, effects),
@@ -70,14 +71,14 @@ impl Topic {
     fn step_failed(&mut self, context: &Context, error: StepError) {
         match error {
             StepError::Refused(reason) => {
-                self.fail(context, &Code::TopicRequestRefused.unless_in(reason), false)
+                self.fail(context, &reason.or_code(Code::TopicRequestRefused), false)
             }
             // The contact of the cluster reports that it is unreachable, once for all topics.
             StepError::Unreached(reason) => {
                 debug!(mirror = %context.mirror, topic = %self.name, %reason, "topic waits");
             }
             StepError::Waiting(reason) => {
-                if self.is_new_reason(&reason) {
+                if self.is_new_text(&reason) {
                     info!(mirror = %context.mirror, topic = %self.name, %reason, "topic waits");
                 }
             }
@@ -124,7 +125,8 @@ impl Topic {
         let StepError::Refused(reason) = error else {
             return self.step_failed(context, error);
         };
-        if self.is_new_reason(&reason) {
+        let reason = reason_text::encode(&reason);
+        if self.is_new_text(&reason) {
             warn!(
                 mirror = %context.mirror, topic = %self.name, %reason,
                 "cannot restore the configs or the write access of a stopped topic: truemirror retries"
