@@ -46,69 +46,83 @@ async fn round(context: &MirrorContext, start: Start) -> Option<()> {
         destination,
         ..
     } = context;
-    let open = without_start(context);
-    let names: Vec<_> = open.keys().cloned().collect();
-    names.first()?;
-    let listed = Topics::Named(names.clone());
-    let (there, here) =
-        tokio::try_join!(source.refresh(listed.clone()), destination.refresh(listed)).ok()?;
-    let copied = topic_ends(destination, &here, &names, OffsetKind::HighWatermark).await;
+    let pending = without_start(context);
+    if pending.is_empty() {
+        return None;
+    }
+
+    let names: Vec<_> = pending.keys().cloned().collect();
+    let named = Topics::Named(names.clone());
+    let (originals, copies) =
+        tokio::try_join!(source.refresh(named.clone()), destination.refresh(named)).ok()?;
+    let copied = topic_ends(destination, &copies, &names, OffsetKind::HighWatermark).await;
+
     let mut writes = Vec::new();
-    for (topic, mut offsets) in first_offsets(source, &there, &names, start).await {
-        let (Some(ends), Some(prepared)) = (copied.get(&topic), open.get(&topic)) else {
+    for (topic, mut offsets) in first_offsets(source, &originals, &names, start).await {
+        let (Some(ends), Some(prepared)) = (copied.get(&topic), pending.get(&topic)) else {
             continue;
         };
+
         // A lagging broker can still list the earlier copy, whose note must not replace that of the
         // new one. The next round asks again.
-        let ids = [there.topic_id(&topic), here.topic_id(&topic)];
-        if prepared
+        let ids = BySide {
+            source: originals.topic_id(&topic),
+            destination: copies.topic_id(&topic),
+        };
+        if ids
             .iter()
-            .zip(ids)
-            .any(|(known, listed)| is_gone(*known, Some(listed)))
+            .any(|(side, listed)| is_gone(prepared[side], Some(*listed)))
         {
             continue;
         }
 
-        let copy_id = here.topic_id(&topic);
+        // Only a copy that has never had a record may begin late. Any other gets an empty note.
         let is_first_copy = ends.iter().all(|(index, end)| {
             *end == 0
                 && !has_begun(
                     context,
                     &MirrorPartition::new(mirror, &topic, *index),
-                    copy_id,
+                    ids.destination,
                 )
         });
         offsets.retain(|_, offset| is_first_copy && *offset > 0);
 
         writes.push(async move {
-            let [source, destination] = ids;
-            let ids = BySide { source, destination };
-            let is_new = states.note_late_start(mirror, Arc::clone(&topic), ids, offsets.clone()).await;
-            if is_new.is_ok_and(|is_new| is_new) && !offsets.is_empty() {
-                warn!(%mirror, %topic, ?offsets, "the copy begins at these offsets and never gets older records (mirror.topics.start)");
+            let written = states.note_late_start(mirror, Arc::clone(&topic), ids, offsets.clone());
+            let is_new = written.await.unwrap_or(false);
+            if is_new && !offsets.is_empty() {
+                warn!(
+                    %mirror, %topic, ?offsets,
+                    "the copy begins at these offsets and never gets older records \
+                     (mirror.topics.start)"
+                );
             }
         });
     }
+
     join_all(writes).await;
     Some(())
 }
 
 /// The topics whose copies have no recorded start, each with the ids of the original and of the
 /// copy.
-fn without_start(context: &MirrorContext) -> BTreeMap<Arc<str>, [TopicId; 2]> {
+fn without_start(context: &MirrorContext) -> BTreeMap<Arc<str>, BySide<TopicId>> {
     let prepared = Arc::clone(&context.topics.borrow());
     let model = context.states.model();
 
-    let mut open = BTreeMap::new();
+    let mut pending = BTreeMap::new();
     for (name, entry) in &prepared.topics {
-        let ids = [entry.source_topic_id, entry.destination_topic_id];
+        let ids = BySide {
+            source: entry.source_topic_id,
+            destination: entry.destination_topic_id,
+        };
         if !matches!(entry.gate, TopicGate::Failed { .. })
-            && !model.has_late_start(&context.mirror, name, ids)
+            && !model.has_late_start(&context.mirror, name, [ids.source, ids.destination])
         {
-            open.insert(Arc::clone(name), ids);
+            pending.insert(Arc::clone(name), ids);
         }
     }
-    open
+    pending
 }
 
 /// True if the mirror has begun to copy into the topic with the id `copy_id`, even if that is still

@@ -23,7 +23,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
-use crate::jobs::rounds::{Round, Schedule, rounds};
+use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 
 /// Copies quotas until the mirror stops. `client_id` is the name under which brokers know the
 /// mirror itself.
@@ -39,7 +39,7 @@ pub async fn run(context: MirrorContext, client_id: Arc<str>) {
         client_id,
         logged_unsupported: false,
     };
-    rounds(&context, JobName::Quotas, schedule, job).await;
+    run_rounds(&context, JobName::Quotas, schedule, job).await;
 }
 
 /// For a mirror that copies no quotas: removes the claims of an earlier configuration, which would
@@ -82,12 +82,13 @@ struct QuotaCopy {
     logged_unsupported: bool,
 }
 
-impl Round for QuotaCopy {
+impl ReportedJob for QuotaCopy {
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         let is_mirrored = |desired| desired == DesiredState::Mirroring;
         if !self.context.has_topic(is_mirrored) || !self.context.copies_cluster_settings() {
             return None;
         }
+
         match self.copy().await {
             Ok(true) => Some(Ok(())),
             Ok(false) => {
@@ -95,7 +96,8 @@ impl Round for QuotaCopy {
                     self.logged_unsupported = true;
                     info!(
                         mirror = %self.context.mirror,
-                        "client quotas are not copied: the source is older than Kafka 2.6 and cannot list them"
+                        "client quotas are not copied: the source is older than Kafka 2.6 and \
+                         cannot list them"
                     );
                 }
                 None
@@ -111,45 +113,46 @@ impl QuotaCopy {
         let limit = self.context.request_timeout;
         let source = self.context.source.any(Lane::Control).await;
         let source = source.map_err(RoundError::unreached)?;
-        let wanted = match describe_quotas(&source, limit).await {
-            Ok(wanted) => wanted,
+        let at_source = match describe_quotas(&source, limit).await {
+            Ok(at_source) => at_source,
             Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => return Ok(false),
             Err(error) => {
                 let tools = self.context.source.tools();
                 return Err(round_error(&error, &tools, "DescribeConfigs"));
             }
         };
+
         let destination = self.context.destination.any(Lane::Control).await;
         let destination = destination.map_err(RoundError::unreached)?;
-        let here = describe_quotas(&destination, limit)
+        let at_destination = describe_quotas(&destination, limit)
             .await
             .map_err(|error| {
                 round_error(&error, &self.context.destination.tools(), "DescribeConfigs")
             })?;
 
         // A mirror that is alone at its destination needs no claims.
-        let others = self
-            .context
-            .states
-            .model()
-            .quota_claims(&self.context.mirror);
-        let claimed = match others.is_empty() {
-            true => QuotaNotes::new(),
-            false => quota_notes(&wanted),
+        let model = self.context.states.model();
+        let others = model.quota_claims(&self.context.mirror);
+        let claimed = if others.is_empty() {
+            QuotaNotes::new()
+        } else {
+            quota_notes(&at_source)
         };
         record_claims(&self.context, claimed)
             .await
             .map_err(RoundError::unreached)?;
 
-        let wanted = with_highest_quotas(wanted, &others);
-        let changes = quota_changes(&wanted, &here, &self.client_id);
+        let desired = with_highest_quotas(at_source, &others);
+        let changes = quota_changes(&desired, &at_destination, &self.client_id);
         if changes.is_empty() {
             return Ok(true);
         }
+
         let altered = alter_quotas(&destination, &changes, limit).await;
         let unaltered =
             |error| round_error(&error, &self.context.destination.tools(), "AlterConfigs");
         let altered = altered.map_err(|error| unaltered(AdminError::Request(error)))?;
+
         let mut refused = None;
         for (entity, outcome) in altered {
             let of_entity = changes.iter().filter(|change| change.entity == entity);
@@ -157,8 +160,8 @@ impl QuotaCopy {
                 Ok(()) => {
                     for change in of_entity {
                         info!(
-                            mirror = %self.context.mirror, %entity, key = %change.key, value = %change.to,
-                            "client quota set"
+                            mirror = %self.context.mirror, %entity, key = %change.key,
+                            value = %change.to, "client quota set"
                         );
                         let copied = &self.context.metrics.quotas_copied;
                         copied.with_label_values(&[&*self.context.mirror]).inc();

@@ -103,7 +103,11 @@ impl Periodic for StandbyFence {
                 Ok(()) | Err(AclError::NoAuthorizer(_)) => self.warned = None,
                 Err(AclError::Round(RoundError::Failed(error))) => {
                     if self.warned.replace(error.clone()).as_ref() != Some(&error) {
-                        warn!(%mirror, error, "cannot fence the standby, so a forgotten producer can write there: truemirror retries");
+                        warn!(
+                            %mirror, error,
+                            "cannot fence the standby, so a forgotten producer can write there: \
+                             truemirror retries"
+                        );
                     }
                 }
                 Err(error) => {
@@ -129,15 +133,21 @@ impl StandbyFence {
             && (!record.write_fences.denied.is_empty() || (self.is_wanted && has_no_other_fence))
     }
 
+    /// The proofs for the topics that are to be fenced. Empty if the job only watches.
+    async fn standbys(
+        &self,
+        topics: &BTreeSet<Arc<str>>,
+    ) -> Result<BTreeMap<Arc<str>, Standby>, AclError> {
+        if !self.is_wanted {
+            return Ok(BTreeMap::new());
+        }
+        let standbys = standbys(&self.context, topics.iter().cloned().collect()).await?;
+        Ok(standbys.into_iter().collect())
+    }
+
     async fn check(&mut self, due: &Checked) -> Result<(), AclError> {
         // This can wait for the source. A failover needs the lock, so the lock comes afterwards.
-        let standbys: BTreeMap<Arc<str>, Standby> = match self.is_wanted {
-            true => {
-                let topics = due.topics.iter().cloned().collect();
-                standbys(&self.context, topics).await?.into_iter().collect()
-            }
-            false => BTreeMap::new(),
-        };
+        let standbys = self.standbys(&due.topics).await?;
 
         let MirrorContext {
             mirror,
@@ -150,6 +160,7 @@ impl StandbyFence {
             cluster: destination,
             timeout: *request_timeout,
         };
+
         let _lock = self.read_only.exclusive_lock().await;
         let (_, mut records) = states.records_here(mirror).await?;
         let their_fences = self.pairing.their_fences();
@@ -158,33 +169,35 @@ impl StandbyFence {
                 && (!self.is_wanted || standbys.contains_key(name))
         });
 
-        let own = destination.tools().own_principal();
+        let own_principal = destination.tools().own_principal();
         let acls = denials.all_acls().await?.with(due.copied_rights.clone());
         let exists = |rule: &AclRule| acls.on_topic(&rule.resource_name).contains(&rule);
+
         let mut changes = Vec::new();
         let mut removed = Vec::new();
-        let mut open = Vec::new();
+        let mut unprotected = Vec::new();
         for (name, record) in records {
             let (mut denied, gone): (Vec<_>, Vec<_>) = record
                 .write_fences
                 .denied
                 .into_iter()
-                .partition(|one| exists(&denial(&name, one)));
-            if gone
-                .iter()
-                .any(|one| !self.is_wanted || self.applied.contains(&denial(&name, one)))
-            {
+                .partition(|principal| exists(&denial(&name, principal)));
+            // An ACL that an interrupted check has only recorded was not removed by anybody.
+            let was_removed =
+                |principal| !self.is_wanted || self.applied.contains(&denial(&name, principal));
+            if gone.iter().any(was_removed) {
                 removed.push(Arc::clone(&name));
             }
 
             if let Some(standby) = standbys.get(&name) {
-                let writers = acls.writers(&name, &self.pairing.names.state_topic, own.as_deref());
-                open.extend(
-                    writers
-                        .as_ref()
-                        .is_none_or(|writers| writers.has_wildcard)
-                        .then(|| Arc::clone(&name)),
+                let writers = acls.writers(
+                    &name,
+                    &self.pairing.names.state_topic,
+                    own_principal.as_deref(),
                 );
+                if writers.as_ref().is_none_or(|writers| writers.has_wildcard) {
+                    unprotected.push(Arc::clone(&name));
+                }
                 denied.extend(writers.unwrap_or_default().named.into_iter().chain(gone));
                 denied.sort();
                 denied.dedup();
@@ -197,34 +210,43 @@ impl StandbyFence {
         if !removed.is_empty() {
             let topics = abridged(&removed, 5);
             let is_set_again = self.is_wanted;
-            warn!(%mirror, topics, is_set_again, "somebody has removed the write fence of the standby. {KEEP_FENCE}");
+            warn!(
+                %mirror, topics, is_set_again,
+                "somebody has removed the write fence of the standby. {KEEP_FENCE}"
+            );
             states
                 .set_notes(mirror, removed, Note::FenceRemoved)
                 .await?;
         }
-        let mut all = BTreeSet::new();
+
+        let mut recorded = BTreeSet::new();
         for (name, record) in states.record_fences(mirror, changes).await? {
-            all.extend(
-                record
-                    .write_fences
-                    .denied
-                    .iter()
-                    .map(|one| denial(&name, one)),
-            );
+            for principal in &record.write_fences.denied {
+                recorded.insert(denial(&name, principal));
+            }
         }
-        let missing: Vec<_> = all.iter().filter(|rule| !exists(rule)).cloned().collect();
+
+        let missing: Vec<_> = recorded
+            .iter()
+            .filter(|rule| !exists(rule))
+            .cloned()
+            .collect();
         if !missing.is_empty() {
             denials.create(&missing).await?;
             denials.wait_until_applied(&missing).await?;
-            info!(%mirror, acls = missing.len(), "standby fenced: ACLs deny Write to the other writers until the topics are stopped");
+            info!(
+                %mirror, acls = missing.len(),
+                "standby fenced: ACLs deny Write to the other writers until the topics are stopped"
+            );
         }
-        self.applied = all;
-        if open.is_empty() {
+        self.applied = recorded;
+
+        if unprotected.is_empty() {
             return Ok(());
         }
-        Err(AclError::Round(RoundError::Failed(format!(
+        Err(AclError::failed(format!(
             "no ACL tells the writers of {} from truemirror; allow Write only to named principals",
-            abridged(&open, 5)
-        ))))
+            abridged(&unprotected, 5)
+        )))
     }
 }

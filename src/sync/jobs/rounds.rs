@@ -142,5 +142,3 @@ impl<R: ReportedJob> Periodic for Runner<'_, R> {
         Pause::For(Duration::ZERO)
     }
 }
-
-pub(crate) use self::{ReportedJob as Round, run_rounds as rounds};

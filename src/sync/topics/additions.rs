@@ -22,17 +22,17 @@ pub(super) const LISTINGS: Duration = Duration::from_millis(500);
 
 /// A stop that waits for new partitions.
 #[derive(Debug)]
-struct Waiting {
+struct WaitingStop {
     since: Instant,
     /// The source's number of partitions, from a listing that began after the stop.
     listed: Option<i32>,
     failed_listings: u32,
 }
 
-/// The waiting stops of a mirror.
+/// The stops of a mirror that wait until the source's new partitions are added to the copies.
 #[derive(Debug, Default)]
 pub(super) struct Additions {
-    stops: BTreeMap<Arc<str>, Waiting>,
+    stops: BTreeMap<Arc<str>, WaitingStop>,
     /// The start of the last listing.
     listing_began: Option<Instant>,
     /// The end of a wait is being written.
@@ -70,14 +70,16 @@ impl Additions {
         let topics = context.pick(|topic| topic.stop_adds);
         self.stops.retain(|name, _| topics.contains_key(name));
         let has_new = topics.len() > self.stops.len();
+
         let since = Instant::now();
         for name in topics.into_keys() {
-            self.stops.entry(name).or_insert(Waiting {
+            self.stops.entry(name).or_insert(WaitingStop {
                 since,
                 listed: None,
                 failed_listings: 0,
             });
         }
+
         let pause = if has_new { Duration::ZERO } else { LISTINGS };
         (!self.stops.is_empty()).then_some(pause)
     }
@@ -93,6 +95,7 @@ impl Additions {
         if self.is_writing {
             return None;
         }
+
         let mut ended = Vec::new();
         for (name, stop) in &self.stops {
             let topic = topics.get(name);
@@ -103,12 +106,15 @@ impl Additions {
             };
             let outcome = outcome(context, topic, stop).or_else(|| wait.is_over().map(Err));
             let Some(outcome) = outcome else { continue };
+
             let ready = topic.filter(|topic| topic.is_ready());
             if let Err(reason) = outcome {
                 warn!(
-                    mirror = %context.mirror, topic = %name, reason, partitions = ready.map_or(0, |topic| topic.entry().partitions),
+                    mirror = %context.mirror, topic = %name, reason,
+                    partitions = ready.map_or(0, |topic| topic.entry().partitions),
                     source_partitions = stop.listed, missing_offsets = %"unknown",
-                    "stopping without waiting for new partitions of the source; the copy may lack their records"
+                    "stopping without waiting for new partitions of the source; the copy may lack \
+                     their records"
                 );
             }
             ended.push((Arc::clone(name), ready.is_some()));
@@ -116,6 +122,7 @@ impl Additions {
         if ended.is_empty() {
             return None;
         }
+
         self.is_writing = true;
         let states = context.states.clone();
         let mirror = Arc::clone(&context.mirror);
@@ -132,12 +139,13 @@ impl Additions {
 fn outcome<'t>(
     context: &Context,
     topic: Option<&'t Topic>,
-    stop: &Waiting,
+    stop: &WaitingStop,
 ) -> Option<Result<(), &'t str>> {
     let listed = stop.listed?;
     if listed == 0 {
         return Some(Err("the source does not have the topic"));
     }
+
     let topic = topic.filter(|topic| !topic.is_busy())?;
     let entry = topic.entry();
     if let TopicGate::Failed { reason, .. } = &entry.gate {

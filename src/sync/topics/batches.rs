@@ -17,7 +17,7 @@ const BEHIND_PREVIOUS: Duration = Duration::from_secs(1);
 /// A controller refuses a request that makes more than 10,000 records.
 const MOST_RECORDS: usize = 5_000;
 
-struct Open<T, R> {
+struct OpenBatch<T, R> {
     /// `None` once the request is sent.
     items: Arc<Mutex<Option<Vec<T>>>>,
     records: usize,
@@ -26,7 +26,7 @@ struct Open<T, R> {
 
 /// The requests of one kind that still take items, by their receiver. A request leaves after all of
 /// its items have come, so its response is as new as that of a single request.
-pub(super) struct Batches<T, R>(Mutex<BTreeMap<String, Open<T, R>>>);
+pub(super) struct Batches<T, R>(Mutex<BTreeMap<String, OpenBatch<T, R>>>);
 
 impl<T, R> Default for Batches<T, R> {
     fn default() -> Self {
@@ -40,11 +40,12 @@ impl<T: Send + 'static, R: Send + Sync + 'static> Batches<T, R> {
     pub(super) fn join<F: Future<Output = R> + Send>(
         &self,
         receiver: &str,
-        (item, records): (T, usize),
+        item: T,
+        records: usize,
         send: impl FnOnce(Vec<T>) -> F + Send + 'static,
     ) -> futures::future::Shared<BoxFuture<'static, Arc<R>>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(open) = all
+        let mut batches = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(open) = batches
             .get_mut(receiver)
             .filter(|open| open.records.saturating_add(records) <= MOST_RECORDS)
             && let Some(response) = open.response.upgrade()
@@ -54,9 +55,12 @@ impl<T: Send + 'static, R: Send + Sync + 'static> Batches<T, R> {
             open.records += records;
             return response;
         }
+
         let items = Arc::new(Mutex::new(Some(vec![item])));
         let gathered = Arc::clone(&items);
-        let previous = all.get(receiver).and_then(|open| open.response.upgrade());
+        let previous = batches
+            .get(receiver)
+            .and_then(|open| open.response.upgrade());
         let response = async move {
             if let Some(previous) = previous {
                 tokio::time::timeout(BEHIND_PREVIOUS, previous).await.ok();
@@ -70,16 +74,15 @@ impl<T: Send + 'static, R: Send + Sync + 'static> Batches<T, R> {
         }
         .boxed()
         .shared();
-        all.extend(response.downgrade().map(|response| {
-            (
-                receiver.to_owned(),
-                Open {
-                    items,
-                    records,
-                    response,
-                },
-            )
-        }));
+
+        if let Some(response) = response.downgrade() {
+            let batch = OpenBatch {
+                items,
+                records,
+                response,
+            };
+            batches.insert(receiver.to_owned(), batch);
+        }
         response
     }
 }
@@ -91,9 +94,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn items_share_a_request_until_it_is_full_or_sent() {
         let batches = Batches::default();
-        let join = |receiver, item: u8, records| {
-            batches.join(receiver, (item, records), std::future::ready)
-        };
+        let join =
+            |receiver, item: u8, records| batches.join(receiver, item, records, std::future::ready);
         let dropped = join("a", 1, 1);
         let shared = join("a", 2, 1);
         let other = join("b", 3, 1);

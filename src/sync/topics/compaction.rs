@@ -56,7 +56,10 @@ pub(super) async fn note_end_of_compaction(
 
     let closed = Note::Compacted(Compaction::closed(ends, ids));
     context.set_note(topic, closed).await?;
-    info!(%mirror, %topic, "topic is not compacted any more: holes below its present ends count as no difference");
+    info!(
+        %mirror, %topic,
+        "topic is not compacted any more: holes below its present ends count as no difference"
+    );
     Ok(())
 }
 

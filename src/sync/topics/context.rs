@@ -140,14 +140,14 @@ impl Context {
     ) -> Result<(), StepError> {
         let mirror = Arc::clone(&self.mirror);
         let topic = Arc::clone(topic);
-        match self
+        let is_written = self
             .states
             .remember_within_turn(mirror, topic, value)
-            .await?
-        {
-            true => Ok(()),
-            false => Err(StepError::Unreached("the topic is stopped".into())),
+            .await?;
+        if !is_written {
+            return Err(StepError::Unreached("the topic is stopped".into()));
         }
+        Ok(())
     }
 
     pub(super) async fn remove_record(&self, topic: &Arc<str>) -> Result<(), StepError> {

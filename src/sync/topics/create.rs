@@ -46,11 +46,12 @@ pub(super) async fn prepare(
             )));
         }
     }
-    let found = wait_for_leaders(context, topic, partitions).await?;
+
+    let copy = wait_for_leaders(context, topic, partitions).await?;
     // Somebody else may have created the topic meanwhile, with another number of partitions.
-    match next_step(partitions, Some(count(&found))) {
+    match next_step(partitions, Some(count(&copy))) {
         Step::Nothing => Ok(Ready {
-            destination_topic_id: found.topic_id,
+            destination_topic_id: copy.topic_id,
             partitions,
         }),
         Step::Refuse { reason } => Err(StepError::Refused(Reason::new(
@@ -79,31 +80,33 @@ pub(super) async fn create(
     let source = source.configs(&defaults);
     // The configs are those of the mirrored topic only if the source still has this topic.
     at_source(context, topic, source_topic_id).await?;
+
     let factor = context.settings.replication_factor;
     let exclude = |key: &str| context.excludes(key);
     let policy = Policy {
         config_exclude: &exclude,
         replication_factor: factor,
     };
-    let wanted = creation(partitions, &source, policy);
+    let planned = creation(partitions, &source, policy);
     let mut new = NewTopic {
         name: Arc::clone(topic),
-        partitions: wanted.partitions,
-        replication_factor: wanted.replication_factor,
-        configs: wanted.configs.into_iter().collect(),
+        partitions: planned.partitions,
+        replication_factor: planned.replication_factor,
+        configs: planned.configs.into_iter().collect(),
     };
+
     let connection = context.destination.controller().await?;
     let held = held_configs(&source.effective, &Values::new());
     // These configs depend on the version of the brokers. With them, the hold needs no request of
     // its own.
     let mut all_held = held_configs(&source.effective, &effective(&defaults));
     all_held.retain(|key, _| held.contains_key(key) || !exclude(key));
-    new.configs.extend(
-        all_held
-            .iter()
-            .filter(|(key, _)| !held.contains_key(*key))
-            .map(|(key, rule)| (Arc::clone(key), rule.value())),
-    );
+    for (key, rule) in &all_held {
+        if !held.contains_key(key) {
+            new.configs.push((Arc::clone(key), rule.value()));
+        }
+    }
+
     let step_error = |error| refused(error, &context.destination.tools(), topic, "Create", factor);
     if was_refused
         && let Err(error) = try_to_create(&connection, &mut new, true, &held, context).await
@@ -111,8 +114,9 @@ pub(super) async fn create(
     {
         return Err(step_error(error));
     }
-    let known = context.read_record(topic).await?;
-    let is_new = known.is_none();
+
+    let record = context.read_record(topic).await?;
+    let is_new = record.is_none();
     // The listing can be older than a topic that clients have created since the failover. The next
     // round leaves this topic to them.
     let is_failed_over = is_new && context.states.model().are_all_stopped(&context.mirror);
@@ -121,7 +125,8 @@ pub(super) async fn create(
     if is_failed_over && at_destination(context, topic).await?.is_some() {
         return Err(created_by_clients());
     }
-    let mut kept = own_configs::recorded(context, &known.unwrap_or_default().restored_configs);
+
+    let mut kept = own_configs::recorded(context, &record.unwrap_or_default().restored_configs);
     own_configs::fit(context, &connection, &new, &mut kept).await;
     let mut restored =
         restored_configs(&source, &all_held, &exclude, &|key| kept.get(key).cloned());
@@ -130,16 +135,19 @@ pub(super) async fn create(
         restored.push((Arc::clone(&key), Some(Arc::clone(&value))));
         new.configs.push((key, value));
     }
+
     let remembered = TopicValue {
         source_topic_id,
         restored_configs: restored,
         ..TopicValue::default()
     };
     context.write_record(topic, remembered).await?;
+
     let error = match try_to_create(&connection, &mut new, false, &held, context).await {
         Ok(left_out) => {
             info!(
-                mirror = %context.mirror, %topic, partitions, replication_factor = new.replication_factor,
+                mirror = %context.mirror, %topic, partitions,
+                replication_factor = new.replication_factor,
                 "topic created"
             );
             if !left_out.is_empty() {
@@ -154,6 +162,7 @@ pub(super) async fn create(
         Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => None,
         Err(error) => Some(step_error(error)),
     };
+
     // If the topic was refused, or somebody else has created it, there is nothing to restore.
     if is_new && matches!(error, None | Some(StepError::Refused(_))) {
         context.remove_record(topic).await?;
@@ -174,6 +183,7 @@ pub(super) async fn create_from_record(
     if !recorded.iter().any(|(key, _)| &**key == "cleanup.policy") {
         return Ok(false);
     }
+
     let mut configs: Values = recorded
         .iter()
         .filter_map(|(key, value)| Some((Arc::clone(key), value.clone()?)))
@@ -185,18 +195,22 @@ pub(super) async fn create_from_record(
         replication_factor: factor,
         configs: Vec::new(),
     };
+
     let connection = context.destination.controller().await?;
     own_configs::fit(context, &connection, &new, &mut configs).await;
+
     // The end of the stop must not set a config that does not fit the new topic.
     record
         .restored_configs
         .retain(|(key, value)| value.is_none() || configs.contains_key(key));
     context.write_record(topic, record).await?;
+
     new.configs.extend(configs);
     match try_to_create(&connection, &mut new, false, &BTreeMap::new(), context).await {
         Ok(_) => warn!(
             mirror = %context.mirror, %topic, partitions,
-            "stopped topic is created empty and without its source: it has the recorded configs only, so check its other configs"
+            "stopped topic is created empty and without its source: it has the recorded configs \
+             only, so check its other configs"
         ),
         Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
         Err(error) => {
@@ -212,11 +226,11 @@ pub(super) async fn create_from_record(
 /// until the topic is held.
 async fn destination_defaults(context: &Context) -> Result<Configs, StepError> {
     let connection = context.destination.any(Lane::Control).await?;
-    let found = context
+    let configs = context
         .requests
         .configs(&connection, &context.state_topic, context.request_timeout)
         .await?;
-    Ok(found.unwrap_or_default())
+    Ok(configs.unwrap_or_default())
 }
 
 /// Creates the topic, or only validates it. Leaves out the configs that the destination refuses,
@@ -230,10 +244,12 @@ async fn try_to_create(
 ) -> Result<Vec<String>, AdminError> {
     let limit = context.request_timeout;
     let mut left_out = Vec::new();
-    let mut created = match validate_only {
-        true => create_topic(connection, new, true, limit).await.map(drop),
-        false => context.requests.create(connection, new, limit).await,
+    let mut created = if validate_only {
+        create_topic(connection, new, true, limit).await.map(drop)
+    } else {
+        context.requests.create(connection, new, limit).await
     };
+
     if let Err(error) = &created
         && error.code().is_some_and(ErrorCode::blames_a_config)
     {
@@ -255,9 +271,10 @@ async fn leave_refused_out(
     held: &BTreeMap<Arc<str>, HeldRule>,
     context: &Context,
 ) -> Result<Vec<String>, AdminError> {
-    let all = std::mem::take(&mut new.configs).into_iter();
-    let (held, copied): (Vec<_>, Vec<_>) = all.partition(|(key, _)| held.contains_key(key));
+    let configs = std::mem::take(&mut new.configs).into_iter();
+    let (held, copied): (Vec<_>, Vec<_>) = configs.partition(|(key, _)| held.contains_key(key));
     new.configs = held;
+
     let mut left_out = Vec::new();
     for (key, value) in copied {
         let mut tried = new.clone();
@@ -279,7 +296,10 @@ async fn grow(context: &Context, topic: &Arc<str>, to: i32) -> Result<(), StepEr
     let connection = context.destination.controller().await?;
     match create_partitions(&connection, topic, to, context.request_timeout).await {
         Ok(()) => {
-            info!(mirror = %context.mirror, topic = %topic, partitions = to, "partitions added to the destination topic");
+            info!(
+                mirror = %context.mirror, topic = %topic, partitions = to,
+                "partitions added to the destination topic"
+            );
             Ok(())
         }
         // Somebody else was faster. The check after this step sees the result.

@@ -34,7 +34,10 @@ pub(super) fn count(topic: &TopicMetadata) -> i32 {
 
 /// True if every partition has a leader.
 pub(super) fn is_led(topic: &TopicMetadata) -> bool {
-    topic.partitions.values().all(|p| p.leader.is_some())
+    topic
+        .partitions
+        .values()
+        .all(|partition| partition.leader.is_some())
 }
 
 /// The topic as the destination shows it once it has at least `partitions`, all of them led.
@@ -49,13 +52,14 @@ pub(super) async fn wait_for_leaders(
             .requests
             .metadata(&context.destination, topic)
             .await?;
-        if let Some(found) = metadata.topics.get(topic)
-            && found.error.is_none()
-            && count(found) >= partitions
-            && is_led(found)
+        if let Some(copy) = metadata.topics.get(topic)
+            && copy.error.is_none()
+            && count(copy) >= partitions
+            && is_led(copy)
         {
-            return Ok(found.clone());
+            return Ok(copy.clone());
         }
+
         if !polls.next().await {
             return Err(StepError::Waiting(format!(
                 "the destination shows no leader for some of the {partitions} partitions"
@@ -75,11 +79,11 @@ pub(super) async fn at_destination(
         .await?;
     match metadata.topics.get(topic) {
         None => Ok(None),
-        Some(found) if found.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => Ok(None),
-        Some(found) if found.error.is_none() => Ok(Some(found.clone())),
-        Some(found) => Err(StepError::Waiting(format!(
+        Some(copy) if copy.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => Ok(None),
+        Some(copy) if copy.error.is_none() => Ok(Some(copy.clone())),
+        Some(copy) => Err(StepError::Waiting(format!(
             "the destination answers {} for the topic",
-            found.error
+            copy.error
         ))),
     }
 }
@@ -91,9 +95,10 @@ pub(super) async fn at_source(
     topic_id: TopicId,
 ) -> Result<TopicMetadata, StepError> {
     let metadata = context.requests.metadata(&context.source, topic).await?;
-    let found = metadata.topics.get(topic);
-    let found = found.filter(|found| is_same(topic_id, found) && !found.partitions.is_empty());
-    found.cloned().ok_or_else(|| {
+    let original = metadata.topics.get(topic);
+    let original =
+        original.filter(|original| is_same(topic_id, original) && !original.partitions.is_empty());
+    original.cloned().ok_or_else(|| {
         StepError::Waiting("the source does not have the topic that is mirrored".into())
     })
 }
@@ -104,11 +109,11 @@ pub(super) async fn destination_configs(
     connection: &Connection,
     topic: &Arc<str>,
 ) -> Result<Configs, StepError> {
-    let found = context
+    let configs = context
         .requests
         .configs(connection, topic, context.request_timeout)
         .await?;
-    found.map_err(|refusal| describe_refused(&context.destination.tools(), topic, refusal))
+    configs.map_err(|refusal| describe_refused(&context.destination.tools(), topic, refusal))
 }
 
 /// The configs of the source's topic, without the values that a mirror into the source holds.
@@ -116,17 +121,25 @@ pub(super) async fn source_configs(
     context: &Context,
     topic: &Arc<str>,
 ) -> Result<SourceTopic, StepError> {
-    let restored = || (context.upstream).restored(topic, context.source.leaders().topic_id(topic));
-    let before = restored();
+    // See `Upstream::restored` for why these values are read before and after the configs.
+    let restored = || {
+        let topic_id = context.source.leaders().topic_id(topic);
+        context.upstream.restored(topic, topic_id)
+    };
+    let restored_before = restored();
+
+    let requests = &context.requests;
     let connection = context.source.any(Lane::Control).await?;
-    let found = context
-        .requests
+    let configs = requests
         .configs(&connection, topic, context.request_timeout)
         .await?;
-    context
-        .requests
-        .catch_up(&context.upstream, &context.source)
-        .await;
-    let found = found.map(|found| SourceTopic::new(found, &[before, restored()].concat()));
-    found.map_err(|refusal| describe_refused(&context.source.tools(), topic, refusal))
+    requests.catch_up(&context.upstream, &context.source).await;
+
+    match configs {
+        Ok(configs) => Ok(SourceTopic::new(
+            configs,
+            &[restored_before, restored()].concat(),
+        )),
+        Err(refusal) => Err(describe_refused(&context.source.tools(), topic, refusal)),
+    }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tracing::info;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::commands::{Commands, Scope};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::ending::{has_ended, is_gone, waits_for_deleted_copy};
@@ -35,7 +36,7 @@ fn retain_ended(
 ) {
     let has_pair = context.pairing.is_some();
     records.retain(|name, record| {
-        let original = source.map(|all| all.id_of(name));
+        let original = source.map(|listing| listing.id_of(name));
         let copy = destination.id_of(name);
         let first_state = context.partition(name, 0).unwrap_or_default().state;
 
@@ -64,7 +65,10 @@ impl Endings {
         records.retain(|_, _| context.states.all_know_notes());
         retain_ended(context, &mut records, source, destination);
         let before = std::mem::replace(&mut self.records, records.keys().cloned().collect());
-        effects.extend((!records.is_empty()).then_some(Effect::Retry));
+
+        if !records.is_empty() {
+            effects.push(Effect::Retry);
+        }
         records.retain(|name, _| before.contains(name) && !context.has_ended(name));
         if context.coordinates() && !records.is_empty() {
             let context = Arc::clone(context);
@@ -106,38 +110,24 @@ impl Endings {
     }
 }
 
+/// Marks the records as ended if both clusters confirm that their topics are gone.
 async fn end(context: &Context, mut records: Records, has_source: bool) -> Result<(), StepError> {
     // A listing also leaves out the topics that truemirror may not see. A request by name tells
     // them apart.
     let names = Topics::Named(records.keys().cloned().collect());
-    let source = match has_source {
-        true => Some(context.source.refresh(names.clone()).await?),
-        false => None,
+    let source = if has_source {
+        Some(context.source.refresh(names.clone()).await?)
+    } else {
+        None
     };
     let destination = context.destination.refresh(names).await?;
     retain_ended(context, &mut records, source.as_deref(), &destination);
+
     let _lock = context.read_only.exclusive_lock().await;
     let (_, current) = context.states.records_here(&context.mirror).await?;
     records.retain(|name, record| current.get(name) == Some(record));
-    // Kafka keeps the ACLs of a deleted topic. They would deny writes to the next topic of this
-    // name.
-    let mut there = Vec::new();
-    let mut here = Vec::new();
-    for (name, record) in &records {
-        there.extend(record.write_fences.at_source.map(|_| rule(name)));
-        here.extend(rules_of(name, record));
-        here.extend(record.write_denied.then(|| rule(name)));
-    }
-    for (cluster, rules) in [(&context.source, there), (&context.destination, here)] {
-        if !rules.is_empty() {
-            Denials {
-                cluster,
-                timeout: context.request_timeout,
-            }
-            .remove(&rules)
-            .await?;
-        }
-    }
+    remove_denials(context, &records).await?;
+
     let epochs = records
         .iter()
         .map(|(name, record)| (Arc::clone(name), record.state_epoch));
@@ -145,8 +135,42 @@ async fn end(context: &Context, mut records: Records, has_source: bool) -> Resul
         .states
         .end_topics(&context.mirror, epochs.collect())
         .await?;
+
     for topic in records.keys() {
-        info!(mirror = %context.mirror, %topic, "the mirrored topic is gone: truemirror forgets it, and takes a topic of this name as a new topic");
+        info!(
+            mirror = %context.mirror, %topic,
+            "the mirrored topic is gone: truemirror forgets it, and takes a topic of this name as \
+             a new topic"
+        );
+    }
+    Ok(())
+}
+
+/// Kafka keeps the ACLs of a deleted topic. They would deny writes to the next topic of this name.
+async fn remove_denials(context: &Context, records: &Records) -> Result<(), StepError> {
+    let mut rules: BySide<Vec<_>> = BySide::default();
+    for (name, record) in records {
+        if record.write_fences.at_source.is_some() {
+            rules.source.push(rule(name));
+        }
+        rules.destination.extend(rules_of(name, record));
+        if record.write_denied {
+            rules.destination.push(rule(name));
+        }
+    }
+
+    let clusters = BySide {
+        source: &context.source,
+        destination: &context.destination,
+    };
+    for side in Side::BOTH {
+        if !rules[side].is_empty() {
+            let denials = Denials {
+                cluster: clusters[side],
+                timeout: context.request_timeout,
+            };
+            denials.remove(&rules[side]).await?;
+        }
     }
     Ok(())
 }

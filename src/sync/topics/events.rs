@@ -7,6 +7,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use truemirror_coordinator::TurnError;
+use truemirror_domain::side::BySide;
 use truemirror_domain::topics::desired::{Hold, Step};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{ClusterError, Metadata};
@@ -15,8 +16,8 @@ use super::step_error::StepError;
 
 /// The result of a future that the reconciler runs.
 pub(super) enum Event {
-    /// The listings of the source and of the destination.
-    Listed(Listing, Listing),
+    /// A round has listed both clusters.
+    Listed(BySide<Listing>),
     StepEnded(Arc<str>, StepResult),
     /// The topic was held a while ago. If another mirror wants it too, the state topic says so by
     /// now.
@@ -37,6 +38,19 @@ pub(super) enum Event {
     SourceStatesClosed,
 }
 
+impl Event {
+    /// True if one topic has come a step further. Many such events can share one publication.
+    pub(super) fn is_progress_of_topic(&self) -> bool {
+        match self {
+            Self::StepEnded(_, StepResult::Prepared { result, .. }) => result.is_ok(),
+            Self::StepEnded(_, StepResult::Held(result)) => result.is_ok(),
+            Self::StepEnded(_, StepResult::Restored(result)) => result.is_ok(),
+            Self::Claimed(..) => true,
+            _ => false,
+        }
+    }
+}
+
 /// All topics of a cluster.
 pub(super) type Listing = Result<Arc<Metadata>, ListingError>;
 
@@ -50,16 +64,22 @@ pub(super) enum ListingError {
 
 /// A step for one topic.
 pub(super) enum Work {
-    /// With the number of partitions that the source has.
-    Prepare(i32, Step),
+    /// Creates or widens the copy, so that it has the source's number of `partitions`.
+    Prepare { partitions: i32, step: Step },
+    /// Sets the configs under which the copy takes the source's records unchanged.
     Hold,
+    /// Gives a stopped topic to its clients.
     Restore,
+    /// Repairs a copy that differs from its source.
     Recreate,
 }
 
 /// The result of each kind of [`Work`].
 pub(super) enum StepResult {
-    Prepared(i32, Result<Ready, StepError>),
+    Prepared {
+        partitions: i32,
+        result: Result<Ready, StepError>,
+    },
     Held(Result<Hold, StepError>),
     Restored(Result<(), StepError>),
     Recreated(Result<Option<Ready>, StepError>),

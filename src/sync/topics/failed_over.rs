@@ -32,6 +32,7 @@ impl FailedOver {
         if !self.all_stopped {
             self.logged.clear();
         }
+
         let topics = context.pick(|topic| (!topic.is_unfinished()).then_some(()));
         let before = std::mem::replace(&mut self.released, topics.into_keys().collect());
         before != self.released
@@ -68,11 +69,12 @@ impl FailedOver {
             && model.holds_back(mirror, name, |one, other| {
                 selection.filter().selects_together(one, other)
             });
+
         if is_held_back && context.coordinates() && self.logged.insert(Arc::clone(name)) {
             warn!(
                 %mirror, topic = %name,
-                "all topics of the mirror are stopped, so truemirror does not copy this new topic of the source; truemirror start \
-                 mirrors it"
+                "all topics of the mirror are stopped, so truemirror does not copy this new topic \
+                 of the source; truemirror start mirrors it"
             );
         }
         is_held_back
@@ -101,6 +103,7 @@ impl FailedOver {
         if !is_left {
             return false;
         }
+
         effects.push(Effect::Retry);
         if context.coordinates() {
             let states = context.states.clone();
@@ -112,8 +115,9 @@ impl FailedOver {
                 if left == Ok(true) {
                     warn!(
                         %mirror, %topic,
-                        "all topics of the mirror are stopped, and both clusters have this new topic. truemirror leaves it to the \
-                         clients of the destination; truemirror start mirrors it"
+                        "all topics of the mirror are stopped, and both clusters have this new \
+                         topic. truemirror leaves it to the clients of the destination; truemirror \
+                         start mirrors it"
                     );
                 }
                 Event::Written(left.is_ok())

@@ -42,8 +42,8 @@ fn denials(context: &Context) -> Denials<'_> {
     }
 }
 
-/// Reads the state topics of both clusters.
-fn read<T>(context: &Context, read: impl FnOnce(Earlier<'_>) -> T) -> T {
+/// Asks the state topics of both clusters.
+fn with_both_states<T>(context: &Context, read: impl FnOnce(Earlier<'_>) -> T) -> T {
     let destination = context.destination.cluster_id();
     read(Earlier {
         mirror: &context.mirror,
@@ -53,7 +53,7 @@ fn read<T>(context: &Context, read: impl FnOnce(Earlier<'_>) -> T) -> T {
 }
 
 fn is_fenced(context: &Context, topic: &Arc<str>) -> bool {
-    read(context, |both| both.has_write_fence(topic))
+    with_both_states(context, |both| both.has_write_fence(topic))
 }
 
 /// Takes over the fence of this topic, if it has one. The same requests take over the fences of all
@@ -62,43 +62,50 @@ pub(super) async fn take_over(context: &Context, topic: &Arc<str>) -> Result<(),
     if !is_fenced(context, topic) {
         return Ok(());
     }
+
     let states = &context.states;
     let mirror = &context.mirror;
     let begun = states.begin_topic(Arc::clone(mirror), Arc::clone(topic));
     begun.await?;
+
     let _lock = context.read_only.exclusive_lock().await;
-    let (mut new, mut open) = (Vec::new(), Records::new());
+    let mut new = Vec::new();
+    let mut unfinished = Records::new();
     let mut is_stopped = false;
     let (_, records) = states.records_here(mirror).await?;
     for (name, record) in records {
-        let fence = read(context, |both| both.fence_to_take(&name, &record));
+        let fence = with_both_states(context, |both| both.fence_to_take(&name, &record));
         if !may_take_over(&record) {
             is_stopped |= name == *topic;
         } else if is_taking_over(&record) {
             // An earlier attempt was interrupted.
-            open.insert(name, record);
-        } else if let Some(id) = fence.filter(|_| context.rival(&name).is_none()) {
+            unfinished.insert(name, record);
+        } else if let Some(id) = fence
+            && context.rival(&name).is_none()
+        {
             new.push((name, id));
         }
     }
+
     if is_stopped {
         return Err(StepError::Unreached("the topic is stopped".into()));
     }
+
     if !new.is_empty() {
-        open.extend(record_as_ours(context, topic, new).await?);
+        unfinished.extend(record_as_ours(context, topic, new).await?);
     }
-    open.retain(|_, record| is_taking_over(record));
-    if open.is_empty() {
+    unfinished.retain(|_, record| is_taking_over(record));
+    if unfinished.is_empty() {
         return Ok(());
     }
-    replace(context, open).await
+    replace(context, unfinished).await
 }
 
 /// Records these fences as the mirror's, with the principals to deny. Returns the new records. A
-/// fence that must stay is an error only for the `wanted` topic.
+/// fence that must stay is an error only for the `requested` topic.
 async fn record_as_ours(
     context: &Context,
-    wanted: &Arc<str>,
+    requested: &Arc<str>,
     fences: Vec<(Arc<str>, i64)>,
 ) -> Result<Records, StepError> {
     let acls = match denials(context).all_acls().await {
@@ -110,6 +117,7 @@ async fn record_as_ours(
         Some((topic, _)) => may_write(context, topic).await?,
         None => false,
     };
+
     let configured = context.destination.tools().own_principal();
     let mut changes = Vec::new();
     let mut unprotected = Vec::new();
@@ -122,7 +130,7 @@ async fn record_as_ours(
         } else {
             let writers = acls.writers(&topic, &context.state_topic, configured.as_deref());
             let Some(mut writers) = writers else {
-                if topic == *wanted {
+                if topic == *requested {
                     return Err(unknown_principal(context, &topic));
                 }
                 continue;
@@ -135,18 +143,23 @@ async fn record_as_ours(
         };
         changes.push((topic, change));
     }
+
     let states = &context.states;
     let mirror = &context.mirror;
     let records = states.record_fences(mirror, changes).await?;
+
     if adopts {
-        info!(%mirror, topics = records.len(), "write fence taken over: truemirror is a super user, so the ACL stays until the stop");
+        info!(
+            %mirror, topics = records.len(),
+            "write fence taken over: truemirror is a super user, so the ACL stays until the stop"
+        );
     }
     if !unprotected.is_empty() {
         warn!(
             %mirror, topics = ?unprotected,
-            "truemirror removes the write fence to copy into these topics, and an ACL allows User:* to write to them. An old producer \
-             can write again, and its partition then becomes FAILED. Allow Write only to named principals, or make truemirror a super \
-             user"
+            "truemirror removes the write fence to copy into these topics, and an ACL allows \
+             User:* to write to them. An old producer can write again, and its partition then \
+             becomes FAILED. Allow Write only to named principals, or make truemirror a super user"
         );
     }
     Ok(records)
@@ -167,8 +180,8 @@ fn unknown_principal(context: &Context, topic: &str) -> StepError {
 
 /// True if every broker lets us write to a topic that has a fence. Only super users may.
 async fn may_write(context: &Context, topic: &Arc<str>) -> Result<bool, StepError> {
-    let known = context.destination.leaders();
-    let brokers: Vec<BrokerId> = known.brokers.keys().copied().collect();
+    let metadata = context.destination.leaders();
+    let brokers: Vec<BrokerId> = metadata.brokers.keys().copied().collect();
     for broker in &brokers {
         let connection = context.destination.broker(*broker, Lane::Control).await?;
         let rights = allowed(&connection, from_ref(topic), context.request_timeout).await?;
@@ -191,11 +204,13 @@ async fn replace(context: &Context, topics: Records) -> Result<(), StepError> {
         .iter()
         .flat_map(|(topic, record)| rules_of(topic, record))
         .partition(|rule| topic_of(rule).is_some());
+
     let states = &context.states;
     let mirror = &context.mirror;
     let denials = denials(context);
     denials.create(&named).await?;
     denials.wait_until_applied(&named).await?;
+
     // The wait can have taken long. Only the coordinator removes the fence.
     states.records_here(mirror).await?;
     denials.remove(&for_all).await?;
@@ -242,17 +257,23 @@ pub(super) async fn lift(
         }
         rules.extend(own);
     }
+
     if rules.is_empty() {
         return Ok(());
     }
+
     let _lock = context.read_only.shared_lock().await;
     denials(context).remove(&rules).await?;
     let states = &context.states;
     let mirror = &context.mirror;
+
     let lifted: Vec<_> = changes.iter().map(|(topic, _)| Arc::clone(topic)).collect();
     states.record_fences(mirror, changes).await?;
     for topic in lifted {
-        info!(%mirror, %topic, "clients can write again: truemirror removed the ACLs of the write fence");
+        info!(
+            %mirror, %topic,
+            "clients can write again: truemirror removed the ACLs of the write fence"
+        );
     }
     Ok(())
 }

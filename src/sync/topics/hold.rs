@@ -43,7 +43,7 @@ const HOLD_DEADLINE: Duration = Duration::from_secs(30);
 pub(super) async fn hold_or_wait(
     context: &Context,
     topic: &Arc<str>,
-    ids: (TopicId, TopicId),
+    ids: BySide<TopicId>,
     partitions: i32,
     is_wanted: bool,
 ) -> Result<Hold, StepError> {
@@ -52,7 +52,7 @@ pub(super) async fn hold_or_wait(
         let here = hold(context, topic, ids);
         let elsewhere = async {
             let held = elsewhere.await?;
-            wait_for_recorded_id(context, topic, ids.1).await;
+            wait_for_recorded_id(context, topic, ids.destination).await;
             Ok(held)
         };
         let result = context
@@ -60,12 +60,15 @@ pub(super) async fn hold_or_wait(
             .here_or_elsewhere(&context.mirror, here, elsewhere);
         return result.await;
     }
+
     // A topic that is being stopped stays held, but is not held anew. A silent source must not
     // delay its restore.
     tokio::select! {
         biased;
         result = elsewhere => result,
-        () = all_stopped(context, topic, partitions) => Err(StepError::Unreached("the topic is stopped".into())),
+        () = all_stopped(context, topic, partitions) => {
+            Err(StepError::Unreached("the topic is stopped".into()))
+        }
     }
 }
 
@@ -75,7 +78,7 @@ pub(super) async fn hold_or_wait(
 async fn wait_for_recorded_id(context: &Context, topic: &Arc<str>, topic_id: TopicId) {
     let lacks_id = || {
         let record = context.record(topic);
-        record.is_some_and(|one| one.destination_topic_id.is_zero() && !topic_id.is_zero())
+        record.is_some_and(|record| record.destination_topic_id.is_zero() && !topic_id.is_zero())
             && context.prepared_for(topic) == DesiredState::Mirroring
     };
     let mut polls = Polls::new(PAUSES, HOLD_DEADLINE);
@@ -98,77 +101,60 @@ async fn all_stopped(context: &Context, topic: &Arc<str>, partitions: i32) {
 async fn hold(
     context: &Context,
     topic: &Arc<str>,
-    (source_topic_id, destination_topic_id): (TopicId, TopicId),
+    ids: BySide<TopicId>,
 ) -> Result<Hold, StepError> {
-    if context
-        .pairing
-        .as_ref()
-        .is_some_and(|pairing| pairing.may_be_released(topic))
+    if let Some(pairing) = &context.pairing
+        && pairing.may_be_released(topic)
     {
         let reason = "the next listing shows whether somebody has released the copy by hand";
         return Err(StepError::Unreached(reason.into()));
     }
 
-    let there = source_configs(context, topic).await?;
+    let original = source_configs(context, topic).await?;
     // The configs are those of the mirrored topic only if the source still has this topic.
-    at_source(context, topic, source_topic_id).await?;
-    let here = at_destination(context, topic).await?;
-    let Some(here) = here.filter(|here| is_same(destination_topic_id, here)) else {
+    at_source(context, topic, ids.source).await?;
+    let copy = at_destination(context, topic).await?;
+    let Some(copy) = copy.filter(|copy| is_same(ids.destination, copy)) else {
         return Err(StepError::Waiting(
             "the destination does not have the topic that is mirrored".into(),
         ));
     };
+
     let connection = context.destination.any(Lane::Control).await?;
-    let found = destination_configs(context, &connection, topic).await?;
-    let source = there.configs(&found);
-    let found = topic_configs(&found);
-    let held = held_configs(&source.effective, &found.effective);
-    let known = context.read_record(topic).await?.unwrap_or_default();
-    let model = context.states.model();
-    let is_way_back = context.upstream.has_copied_into(topic, source_topic_id)
-        || model.has_copied_into(topic, destination_topic_id);
-    if is_way_back && known.was_with_clients() && context.last_round.is_some() {
-        inherit_commits(context, topic, count(&here)).await?;
-    }
-    if known.first_partitions.is_none() || known.was_with_clients() {
-        note_first_ends(context, topic).await?;
-        note_late_start(
-            context,
-            topic,
-            (source_topic_id, destination_topic_id),
-            count(&here),
-        )
-        .await?;
-    }
-    if known.destination_topic_id != destination_topic_id && !known.restored_configs.is_empty() {
+    let described = destination_configs(context, &connection, topic).await?;
+    let source = original.configs(&described);
+    let destination = topic_configs(&described);
+    let held = held_configs(&source.effective, &destination.effective);
+
+    let record = context.read_record(topic).await?.unwrap_or_default();
+    note_start_of_copy(context, topic, ids, &record, count(&copy)).await?;
+    if record.destination_topic_id != ids.destination && !record.restored_configs.is_empty() {
         ensure_restorable(context, &connection, topic).await?;
     }
-    let known = known.restored_configs;
+
+    let recorded = record.restored_configs;
     let exclude = |key: &str| context.excludes(key);
-    let mut missing = to_be_held(&source, &found, &known, exclude);
+    let mut missing = to_be_held(&source, &destination, &recorded, exclude);
     if context.pairing.is_some() {
-        missing.extend(missing_signs(&found.own));
+        missing.extend(missing_signs(&destination.own));
         missing.sort();
         missing.dedup();
     }
-    // A config that is held already has lost its former value: take the remembered one.
-    let before = |key: &str| match known.iter().find(|(known, _)| **known == *key) {
+
+    // A config that is held already has lost its former value: take the recorded one.
+    let former_value = |key: &str| match recorded.iter().find(|(name, _)| **name == *key) {
         Some((_, value)) => value.clone(),
-        None => found.own.get(key).cloned(),
+        None => destination.own.get(key).cloned(),
     };
-    let remembered = TopicValue {
-        source_topic_id,
-        destination_topic_id,
-        restored_configs: restored_configs(&source, &held, &exclude, &before),
-        first_partitions: Some(count(&here)),
+    let new_record = TopicValue {
+        source_topic_id: ids.source,
+        destination_topic_id: ids.destination,
+        restored_configs: restored_configs(&source, &held, &exclude, &former_value),
+        first_partitions: Some(count(&copy)),
         ..TopicValue::default()
     };
-    context.write_record(topic, remembered).await?;
+    context.write_record(topic, new_record).await?;
 
-    let ids = BySide {
-        source: source_topic_id,
-        destination: destination_topic_id,
-    };
     let is_compacted = tombstones_kept(&source.effective).is_some();
     if is_compacted {
         note_compaction(context, topic, ids).await?;
@@ -186,7 +172,7 @@ async fn hold(
             .map_err(|error| hold_refused(error, &context.destination.tools(), topic, &missing))?;
     }
 
-    let held = wait_until_held(context, topic, &there, &known).await?;
+    let held = wait_until_held(context, topic, &original, &recorded).await?;
     let max_message_bytes = held.map_err(|reason| {
         StepError::Refused(
             Reason::new(
@@ -206,9 +192,13 @@ async fn hold(
         )
     })?;
     if !missing.is_empty() {
-        let set: Vec<_> = missing.iter().map(|(k, v)| format!("{k}={v}")).collect();
+        let set: Vec<_> = missing
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect();
         info!(mirror = %context.mirror, %topic, set = %set.join(" "), "topic configs held");
     }
+
     if !is_compacted {
         Box::pin(note_end_of_compaction(context, topic, ids)).await?;
     }
@@ -226,6 +216,31 @@ async fn hold(
     })
 }
 
+/// Records the facts that later steps need about the start of this copy, unless an earlier hold has
+/// recorded them.
+async fn note_start_of_copy(
+    context: &Context,
+    topic: &Arc<str>,
+    ids: BySide<TopicId>,
+    record: &TopicValue,
+    partitions: i32,
+) -> Result<(), StepError> {
+    let is_way_back = context.upstream.has_copied_into(topic, ids.source)
+        || context
+            .states
+            .model()
+            .has_copied_into(topic, ids.destination);
+    if is_way_back && record.was_with_clients() && context.last_round.is_some() {
+        inherit_commits(context, topic, partitions).await?;
+    }
+
+    if record.first_partitions.is_none() || record.was_with_clients() {
+        note_first_ends(context, topic).await?;
+        note_late_start(context, topic, ids, partitions).await?;
+    }
+    Ok(())
+}
+
 /// A created topic has its held configs already. Without this empty change, only the failover would
 /// show that truemirror lacks the right to restore them.
 async fn ensure_restorable(
@@ -233,26 +248,22 @@ async fn ensure_restorable(
     connection: &Connection,
     topic: &Arc<str>,
 ) -> Result<(), StepError> {
-    let altering =
-        context
-            .requests
-            .alter_configs(connection, topic, Vec::new(), context.request_timeout);
-    match altering.await {
-        Err(error)
-            if error
-                .code()
-                .is_none_or(|code| code == ErrorCode::TOPIC_AUTHORIZATION_FAILED) =>
-        {
-            Err(refused(
-                error,
-                &context.destination.tools(),
-                topic,
-                "AlterConfigs",
-                -1,
-            ))
-        }
-        Ok(()) | Err(_) => Ok(()),
+    let limit = context.request_timeout;
+    let altering = context
+        .requests
+        .alter_configs(connection, topic, Vec::new(), limit);
+    let Err(error) = altering.await else {
+        return Ok(());
+    };
+
+    if error
+        .code()
+        .is_none_or(|code| code == ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+    {
+        let tools = context.destination.tools();
+        return Err(refused(error, &tools, topic, "AlterConfigs", -1));
     }
+    Ok(())
 }
 
 /// Records that the commits at the destination date from before this copy, with the ends of the
@@ -270,7 +281,10 @@ async fn inherit_commits(
         Ok((name.partition, *logs.get(&name).ok_or_else(unknown)?.end()))
     });
     let ends = ends.collect::<Result<_, StepError>>()?;
-    let written = (context.states).inherit_commits(&context.mirror, Arc::clone(topic), ends);
+
+    let written = context
+        .states
+        .inherit_commits(&context.mirror, Arc::clone(topic), ends);
     Ok(written.await?)
 }
 
@@ -278,11 +292,12 @@ async fn inherit_commits(
 /// them in force.
 async fn wait_for_hold(context: &Context, topic: &Arc<str>) -> Result<Hold, StepError> {
     let source = source_configs(context, topic).await?;
-    let known = context.record(topic).unwrap_or_default().restored_configs;
-    let held = wait_until_held(context, topic, &source, &known).await?;
+    let recorded = context.record(topic).unwrap_or_default().restored_configs;
+    let held = wait_until_held(context, topic, &source, &recorded).await?;
     if held.is_ok() {
         wait_for_take_over(context, topic).await?;
     }
+
     let hold = |max_message_bytes| Hold {
         max_message_bytes,
         tombstones_kept: tombstones_kept(&source.in_force),
@@ -300,11 +315,11 @@ async fn wait_until_held(
     context: &Context,
     topic: &Arc<str>,
     source: &SourceTopic,
-    known: &[Wanted],
+    recorded: &[Wanted],
 ) -> Result<Result<usize, String>, StepError> {
     let mut polls = Polls::new(PAUSES, HOLD_DEADLINE);
     loop {
-        let shown = leaders_hold(context, topic, source, known).await?;
+        let shown = leaders_hold(context, topic, source, recorded).await?;
         if shown.is_ok() || !polls.next().await {
             return Ok(shown);
         }
@@ -317,7 +332,7 @@ async fn leaders_hold(
     context: &Context,
     topic: &Arc<str>,
     source: &SourceTopic,
-    known: &[Wanted],
+    recorded: &[Wanted],
 ) -> Result<Result<usize, String>, StepError> {
     let listed = context.destination.leaders();
     let partitions = listed.topics.get(topic).map(|topic| &topic.partitions);
@@ -326,11 +341,15 @@ async fn leaders_hold(
         context.destination.request_refresh();
         return Ok(Err("no leaders are known".into()));
     };
-    let leaders: Option<BTreeSet<_>> = partitions.values().map(|p| p.leader).collect();
+    let leaders: Option<BTreeSet<_>> = partitions
+        .values()
+        .map(|partition| partition.leader)
+        .collect();
     let Some(leaders) = leaders else {
         context.destination.request_refresh();
         return Ok(Err("a partition has no leader".into()));
     };
+
     let mut smallest = i64::MAX;
     for leader in leaders {
         let connection = match context.destination.broker(leader, Lane::Control).await {
@@ -340,11 +359,10 @@ async fn leaders_hold(
                 return Ok(Err(chain(&error).to_string()));
             }
         };
-        let shown = match context
-            .requests
-            .configs(&connection, topic, context.request_timeout)
-            .await
-        {
+
+        let limit = context.request_timeout;
+        let described = context.requests.configs(&connection, topic, limit).await;
+        let shown = match described {
             Ok(Ok(configs)) => configs,
             Ok(Err(refusal)) if refusal.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
                 return Ok(Err(format!("broker {leader}: {refusal}")));
@@ -358,15 +376,16 @@ async fn leaders_hold(
             }
             Err(refused) => return Err(refused),
         };
+
         // Brokers of different versions know different keys.
         let exclude = |key: &str| context.excludes(key);
         let source = source.configs(&shown);
         let shown = topic_configs(&shown);
-        let missing = to_be_held(&source, &shown, known, exclude);
+        let missing = to_be_held(&source, &shown, recorded, exclude);
         if let Some((key, value)) = missing.first() {
-            let found = shown.effective.get(key).map_or("nothing", |found| found);
+            let actual = shown.effective.get(key).map_or("nothing", |actual| actual);
             return Ok(Err(format!(
-                "broker {leader} has {key}={found} instead of {value}"
+                "broker {leader} has {key}={actual} instead of {value}"
             )));
         }
         smallest = smallest.min(max_message_bytes(&shown.effective).unwrap_or(i64::MAX));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use truemirror_coordinator::TopicSelector;
+use truemirror_domain::side::BySide;
 use truemirror_kafka::cluster::Topics;
 
 use super::context::Context;
@@ -19,6 +20,7 @@ pub(super) async fn list(context: Arc<Context>, selector: TopicSelector, limit: 
     if matches!(source, Ok(Ok(_))) {
         selector.catch_up(&context.source).await;
     }
+
     // The destination comes last. A source that returns after a failover responds late, and clients
     // create topics meanwhile.
     let destination = context.destination.refresh(Topics::All).await;
@@ -34,5 +36,9 @@ pub(super) async fn list(context: Arc<Context>, selector: TopicSelector, limit: 
         let listings = pairing.list(source.as_deref().ok(), destination.as_deref().ok());
         pairing.set_listings(listings.await);
     }
-    Event::Listed(source, destination.map_err(Into::into))
+
+    Event::Listed(BySide {
+        source,
+        destination: destination.map_err(Into::into),
+    })
 }

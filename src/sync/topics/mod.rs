@@ -55,6 +55,7 @@ use truemirror_config::{NameFilter, NamePatterns, OnUnselected};
 use truemirror_coordinator::{Deletion, TopicSelector, Upstream};
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::topics::desired::{TopicGate, TopicSet};
@@ -74,7 +75,7 @@ use self::selection::Selection;
 use self::source_id::SourceId;
 use self::source_states::SourceStates;
 use self::step_error::StepError;
-use self::steps::Steps;
+use self::steps::StepQueue;
 use self::table::TopicTable;
 use self::topic::{Identity, Topic};
 use self::turns::{Admission, Turns};
@@ -176,13 +177,13 @@ struct TopicReconciler {
     endings: Endings,
     deletion: Deletion,
     schedule: Schedule,
-    steps: Steps,
+    steps: StepQueue,
     effects: Effects,
     running: FuturesUnordered<BoxFuture<'static, Event>>,
     /// See [`TopicSet::others`].
     others: BTreeMap<BrokerId, Vec<TopicPartition>>,
     /// Every topic was listed once: the assignment of partitions may rely on `sets`.
-    known: bool,
+    is_known: bool,
     publication: Publication,
     has_unpublished: bool,
 }
@@ -219,6 +220,7 @@ impl TopicReconciler {
             upstream,
             pairing: mirror.states.pairing(&mirror.mirror),
         });
+
         let selector = TopicSelector::new(&context.mirror, &options.filter)
             .with_origins(&context.upstream, &context.destination);
         Self {
@@ -236,11 +238,11 @@ impl TopicReconciler {
             endings: Endings::default(),
             deletion: Deletion::default(),
             schedule: Schedule::new(),
-            steps: Steps::default(),
+            steps: StepQueue::default(),
             effects: Effects::new(),
             running: FuturesUnordered::new(),
             others: BTreeMap::new(),
-            known: false,
+            is_known: false,
             publication: Publication::new(Duration::ZERO, 0),
             has_unpublished: false,
         }
@@ -248,28 +250,34 @@ impl TopicReconciler {
 
     /// Runs until a fatal error.
     async fn run(&mut self, mut hold_wanted: mpsc::Receiver<Arc<str>>) -> TopicsError {
-        let mut is_open = true;
-        let mut coordinated = false;
-        let mut is_read = false;
         let model = self.context.states.model().clone();
-        let mut states = model.watch();
-        let mut check_pause = CHECK_PAUSE;
+        let mut records = model.watch();
         let mut loaded = self.context.states.watch_loaded();
+        let mut takes_holds = true;
+        let mut coordinates = false;
+        let mut is_model_loaded = false;
+        let mut check_pause = CHECK_PAUSE;
+
         loop {
-            let (round, check) = self.schedule.timers();
+            let round = self.schedule.next_round();
+            let check = self.schedule.next_check();
             let publish_at = self.publish_at();
             tokio::select! {
-                topic = hold_wanted.recv(), if is_open => match topic {
+                topic = hold_wanted.recv(), if takes_holds => match topic {
                     Some(topic) => self.on_hold_request(&topic),
-                    None => is_open = false,
+                    None => takes_holds = false,
                 },
                 Some(event) = self.running.next() => {
                     if let Err(error) = self.handle(event) {
                         return error;
                     }
                 }
-                () = sleep_until(round.unwrap_or_else(Instant::now)), if round.is_some() => self.start_round(),
-                Ok(()) = states.changed(), if check.is_none() => self.schedule.check_after(check_pause),
+                () = sleep_until(round.unwrap_or_else(Instant::now)), if round.is_some() => {
+                    self.start_round();
+                }
+                Ok(()) = records.changed(), if check.is_none() => {
+                    self.schedule.check_after(check_pause);
+                }
                 () = sleep_until(check.unwrap_or_else(Instant::now)), if check.is_some() => {
                     let begun = Instant::now();
                     self.check_states();
@@ -277,15 +285,16 @@ impl TopicReconciler {
                     check_pause = (begun.elapsed() * 10).clamp(CHECK_PAUSE, LONGEST_CHECK_PAUSE);
                 }
                 () = sleep_until(publish_at), if self.has_unpublished => self.publish(),
-                // Earlier rounds could do nothing.
-                () = model.until_loaded(), if !is_read => {
-                    is_read = true;
+                // Rounds can do nothing until the state topic is loaded.
+                () = model.until_loaded(), if !is_model_loaded => {
+                    is_model_loaded = true;
                     self.schedule.round_within(Duration::ZERO);
                 }
                 Ok(()) = loaded.changed() => {
-                    let before = std::mem::replace(&mut coordinated, self.context.coordinates());
+                    let coordinated = coordinates;
+                    coordinates = self.context.coordinates();
                     // A new coordinator checks everything at once.
-                    if coordinated && !before {
+                    if coordinates && !coordinated {
                         self.schedule.round_within(Duration::ZERO);
                         self.schedule.check_after(Duration::ZERO);
                     }
@@ -303,23 +312,31 @@ impl TopicReconciler {
                 Effect::Run(future) => self.running.push(future),
             }
         }
+        self.start_steps();
+    }
+
+    /// Starts the queued steps for which there is room.
+    fn start_steps(&mut self) {
         let context = &self.context;
         while let Some((name, work)) = self.steps.pop() {
             if let Some(topic) = self.topics.get_mut(&name) {
                 topic.step_started(context, &work);
             }
+
             let entry = self.topics.get(&name).map(Topic::entry);
-            let shared = match (&work, entry) {
-                (Work::Recreate, Some(entry)) => {
-                    let ids = (entry.source_topic_id, entry.destination_topic_id);
-                    self.source_states
-                        .history(context, &name, ids, entry.partitions)
-                }
+            let history = match (&work, entry) {
+                (Work::Recreate, Some(entry)) => self.source_states.history(
+                    context,
+                    &name,
+                    steps::ids_of(entry),
+                    entry.partitions,
+                ),
                 _ => Vec::new(),
             };
-            let step = steps::start(Arc::clone(context), name, work, entry, shared);
+            let step = steps::start(Arc::clone(context), name, work, entry, history);
             self.running.push(step);
         }
+
         let restores = self.steps.pop_restores();
         for name in &restores {
             if let Some(topic) = self.topics.get_mut(name) {
@@ -336,7 +353,10 @@ impl TopicReconciler {
                 topic.want_hold(&self.context, self.deletion.is_seen(), &mut self.effects)
             }
             None => {
-                debug!(mirror = %self.context.mirror, topic = %name, "hold of a topic that is not mirrored");
+                debug!(
+                    mirror = %self.context.mirror, topic = %name,
+                    "hold of a topic that is not mirrored"
+                );
             }
         }
     }
@@ -344,7 +364,8 @@ impl TopicReconciler {
     fn start_round(&mut self) {
         self.schedule.round_started();
         self.additions.listing_started();
-        let limit = source_timeout(self.known, &self.mirror.source_contact.view());
+
+        let limit = source_timeout(self.is_known, &self.mirror.source_contact.view());
         let context = Arc::clone(&self.context);
         let selector = self.selection.selector().clone();
         self.effects
@@ -352,32 +373,10 @@ impl TopicReconciler {
     }
 
     fn handle(&mut self, event: Event) -> Result<(), TopicsError> {
-        let may_wait = matches!(
-            event,
-            Event::StepEnded(
-                _,
-                StepResult::Prepared(_, Ok(_))
-                    | StepResult::Held(Ok(_))
-                    | StepResult::Restored(Ok(()))
-            ) | Event::Claimed(..)
-        );
+        let may_publish_later = event.is_progress_of_topic();
         match event {
-            Event::Listed(source, destination) => self.on_listings(&source, &destination)?,
-            Event::StepEnded(name, result) => {
-                self.steps.ended(&result);
-                // A check of the state topic queues these steps, not a round.
-                if let StepResult::Restored(Err(error)) | StepResult::Recreated(Err(error)) =
-                    &result
-                {
-                    self.schedule.check_after(RETRIES.cap);
-                    if !matches!(error, StepError::Refused(_)) {
-                        self.schedule.retry();
-                    }
-                }
-                if let Some(topic) = self.topics.get_mut(&name) {
-                    topic.step_ended(&self.context, result, &mut self.effects);
-                }
-            }
+            Event::Listed(listings) => self.on_listings(&listings)?,
+            Event::StepEnded(name, result) => self.on_step_ended(&name, result),
             Event::Claimed(name, hold) => {
                 if let Some(topic) = self.topics.get_mut(&name) {
                     topic.claimed(&self.context, hold, &mut self.effects);
@@ -386,10 +385,14 @@ impl TopicReconciler {
             Event::Written(false) => self.schedule.retry(),
             Event::Written(true) | Event::SourceStatesClosed => {}
             Event::AdditionsEnded => self.additions.written(),
-            Event::TurnsTaken(result) => match self.turns.taken(&self.context, result) {
-                true => self.schedule.round_within(Duration::ZERO),
-                false => self.schedule.retry(),
-            },
+            Event::TurnsTaken(result) => {
+                let has_started_topic = self.turns.taken(&self.context, result);
+                if has_started_topic {
+                    self.schedule.round_within(Duration::ZERO);
+                } else {
+                    self.schedule.retry();
+                }
+            }
             Event::CommandsStored(is_stored) => {
                 self.turns.stored();
                 if !is_stored {
@@ -398,28 +401,12 @@ impl TopicReconciler {
             }
             Event::SourceStatesLoaded => self.schedule.round_within(Duration::ZERO),
             Event::SourceStatesChanged(changes) => {
-                let link = self.context.pairing.as_ref().map(|pairing| pairing.link());
-                if link.is_some() && self.schedule.timers().1.is_none() {
-                    self.schedule.check_after(CHECK_PAUSE);
-                }
-                // A mirror in the other direction may have stopped. Its history and the end of a
-                // loop matter to topics that are not held. A mirror that stands by would list both
-                // clusters all the time; its check finds the end of the pair's turn.
-                let is_waiting = |name: &Arc<str>| {
-                    link != Some(Link::Mutual)
-                        || self.context.desired(name) != DesiredState::Stopped
-                };
-                if self
-                    .topics
-                    .iter()
-                    .any(|(name, topic)| !topic.is_held() && is_waiting(name))
-                {
-                    self.schedule.retry();
-                }
+                self.on_source_states_changed();
                 self.effects.push(source_states::next_change(changes));
             }
         }
-        if may_wait && Instant::now() < self.publish_at() {
+
+        if may_publish_later && Instant::now() < self.publish_at() {
             self.has_unpublished = true;
         } else {
             self.publish();
@@ -427,9 +414,51 @@ impl TopicReconciler {
         Ok(())
     }
 
-    fn on_listings(&mut self, source: &Listing, destination: &Listing) -> Result<(), TopicsError> {
+    fn on_step_ended(&mut self, name: &str, result: StepResult) {
+        self.steps.ended(&result);
+
+        // A check of the state topic queues these steps, not a round.
+        if let StepResult::Restored(Err(error)) | StepResult::Recreated(Err(error)) = &result {
+            self.schedule.check_after(RETRIES.cap);
+            if !matches!(error, StepError::Refused(_)) {
+                self.schedule.retry();
+            }
+        }
+
+        if let Some(topic) = self.topics.get_mut(name) {
+            topic.step_ended(&self.context, result, &mut self.effects);
+        }
+    }
+
+    fn on_source_states_changed(&mut self) {
+        let link = self.context.pairing.as_ref().map(|pairing| pairing.link());
+        if link.is_some() && self.schedule.next_check().is_none() {
+            self.schedule.check_after(CHECK_PAUSE);
+        }
+
+        // A mirror in the other direction may have stopped. Its history and the end of a loop
+        // matter to topics that are not held. A mirror that stands by would list both clusters all
+        // the time; its check finds the end of the pair's turn.
+        let stands_by = |name: &Arc<str>| {
+            link == Some(Link::Mutual) && self.context.desired(name) == DesiredState::Stopped
+        };
+        let has_waiting_topic = self
+            .topics
+            .iter()
+            .any(|(name, topic)| !topic.is_held() && !stands_by(name));
+        if has_waiting_topic {
+            self.schedule.retry();
+        }
+    }
+
+    fn on_listings(&mut self, listings: &BySide<Listing>) -> Result<(), TopicsError> {
+        let BySide {
+            source,
+            destination,
+        } = listings;
         self.schedule.round_listed(self.mirror.refresh_interval);
         self.additions.listed(source);
+
         if let (Ok(source), Ok(destination)) = (source, destination)
             && let Some(cluster_id) = source.cluster_id.clone()
             && source.cluster_id == destination.cluster_id
@@ -437,15 +466,18 @@ impl TopicReconciler {
             return Err(TopicsError::SameCluster { cluster_id });
         }
         self.compared.cancel();
-        for (listing, contact) in [
-            (source, &self.mirror.source_contact),
-            (destination, &self.mirror.destination_contact),
-        ] {
+
+        let contacts = BySide {
+            source: &self.mirror.source_contact,
+            destination: &self.mirror.destination_contact,
+        };
+        for (side, listing) in listings.iter() {
             match listing {
-                Ok(_) => contact.answered(),
-                Err(error) => contact.failed(error),
+                Ok(_) => contacts[side].answered(),
+                Err(error) => contacts[side].failed(error),
             }
         }
+
         let context = &self.context;
         let model = self.context.states.model();
         if !model.is_loaded() {
@@ -458,10 +490,12 @@ impl TopicReconciler {
             }
             return Ok(());
         }
+
         self.topics
             .seed(context, |name| self.selection.includes(context, name));
         self.failed_over.update(context);
         self.effects.extend(self.selection.stop_excluded(context));
+
         match (source, destination) {
             (Ok(source), Ok(destination)) => self.reconcile_all(source, destination),
             (Err(_), Ok(destination)) => {
@@ -470,6 +504,7 @@ impl TopicReconciler {
             }
             (_, Err(_)) => self.schedule.retry(),
         }
+
         if let Ok(destination) = destination {
             self.others = others::sample(destination, |name| {
                 *name == self.context.state_topic
@@ -483,11 +518,11 @@ impl TopicReconciler {
 
     fn reconcile_all(&mut self, source: &Metadata, destination: &Metadata) {
         let context = &Arc::clone(&self.context);
-        let checked = source
-            .cluster_id
-            .as_ref()
-            .map(|id| self.source_id.check(context, id, source));
-        match checked.unwrap_or(Ok(None)) {
+        let checked = match &source.cluster_id {
+            Some(cluster_id) => self.source_id.check(context, cluster_id, source),
+            None => Ok(None),
+        };
+        match checked {
             Ok(effect) => self.effects.extend(effect),
             Err(reason) => {
                 // Known topics are shown, and can be stopped, as without a source.
@@ -498,31 +533,32 @@ impl TopicReconciler {
                 return;
             }
         }
-        if self.source_states.open(
-            context,
-            &self.context.state_topic,
-            source,
-            &mut self.effects,
-        ) {
+
+        let has_opened =
+            self.source_states
+                .open(context, &context.state_topic, source, &mut self.effects);
+        if has_opened {
             self.set_metadata_topics();
         }
         if self.source_states.is_loading() {
             return self.schedule.retry();
         }
+
         self.take_destination(Some(source), destination);
         self.turns.round_started(context);
-        for (name, found) in &source.topics {
+        for (name, original) in &source.topics {
             if self.selection.reconciles(context, name, source)
                 && !self.endings.has(context, name)
-                && found.error.is_none()
-                && !found.partitions.is_empty()
+                && original.error.is_none()
+                && !original.partitions.is_empty()
             {
-                self.reconcile_topic(name, found, destination.topics.get(name));
+                self.reconcile_topic(name, original, destination.topics.get(name));
             }
         }
         self.turns.round_ended(context, &mut self.effects);
         self.topics.missed(context, source, &mut self.effects);
-        self.known = true;
+
+        self.is_known = true;
         self.set_metadata_topics();
     }
 
@@ -534,7 +570,8 @@ impl TopicReconciler {
         for (_, topic) in self.topics.iter_mut() {
             topic.take_as_listed(&self.context, source, destination, &mut self.effects);
         }
-        self.known |= source.is_none();
+
+        self.is_known |= source.is_none();
         // The state topic may have requested something before these topics were known: check it
         // again.
         self.schedule.ensure_check();
@@ -545,40 +582,48 @@ impl TopicReconciler {
     fn reconcile_topic(
         &mut self,
         name: &Arc<str>,
-        found: &TopicMetadata,
-        there: Option<&TopicMetadata>,
+        original: &TopicMetadata,
+        copy: Option<&TopicMetadata>,
     ) {
         // The destination cannot describe the topic now.
-        if there.is_some_and(|there| !there.error.is_none()) {
+        if copy.is_some_and(|copy| !copy.error.is_none()) {
             return self.schedule.retry();
         }
+
         let context = &self.context;
         let effects = &mut self.effects;
-        if there.is_none() && self.failed_over.holds_back(context, &self.selection, name) {
+        if copy.is_none() && self.failed_over.holds_back(context, &self.selection, name) {
             return;
         }
-        match self
-            .turns
-            .admit(context, name, there.map(|there| there.topic_id))
-        {
+
+        let copy_id = copy.map(|copy| copy.topic_id);
+        match self.turns.admit(context, name, copy_id) {
             Admission::Reconcile => {}
             Admission::Wait => return effects.push(Effect::Retry),
             Admission::Forget => return self.topics.remove_idle(name),
         }
-        let shared = there.map(|there| {
-            let ids = (found.topic_id, there.topic_id);
-            self.source_states.history(context, name, ids, count(found))
+
+        let history = copy.map(|copy| {
+            let ids = BySide {
+                source: original.topic_id,
+                destination: copy.topic_id,
+            };
+            self.source_states
+                .history(context, name, ids, count(original))
         });
         let topic = self.topics.get_or_insert(name);
-        if !topic.listed(context, found, shared.unwrap_or_default(), effects)
-            || (there.is_some() && self.failed_over.leaves_to_clients(context, name, effects))
-        {
+        let is_idle = topic.listed(context, original, history.unwrap_or_default(), effects);
+        if !is_idle {
             return;
         }
-        match topic.identify(context, found, there, effects) {
+        if copy.is_some() && self.failed_over.leaves_to_clients(context, name, effects) {
+            return;
+        }
+
+        match topic.identify(context, original, copy, effects) {
             Identity::Same => {
                 let reverse_mirror = self.source_states.reverse_mirror(context, name);
-                topic.reconcile(context, count(found), there, reverse_mirror, effects);
+                topic.reconcile(context, count(original), copy, reverse_mirror, effects);
             }
             Identity::Other => {}
             Identity::Recovered => effects.push(self.topics.forget(context, name)),
@@ -590,10 +635,12 @@ impl TopicReconciler {
     fn check_states(&mut self) {
         self.schedule.check_started();
         let context = &Arc::clone(&self.context);
+
         // Notice a deletion now: its mark disappears when the rest of the mirror is removed.
         if self.deletion.look(context.states.model(), &context.mirror) {
             return;
         }
+
         if self.topics.remove_ended(context) {
             self.schedule.retry();
             self.schedule.check_after(CHECK_PAUSE);
@@ -602,29 +649,14 @@ impl TopicReconciler {
         if self.turns.check(context, &mut self.effects) {
             self.schedule.round_within(Duration::ZERO);
         }
-        if let Some(pause) = self.additions.update(context) {
-            // A stop waits for these topics.
-            if self.has_unpublished {
-                self.publish();
-            }
-            self.schedule.round_within(pause);
-            self.schedule.check_after(CHECK_PAUSE);
-            if context.coordinates() && self.known {
-                let silent_for = self.mirror.source_contact.view().since_last_answer;
-                self.effects
-                    .extend(self.additions.end_waits(context, &self.topics, silent_for));
-            }
-        }
-        let switch = context.states.model().switch(&context.mirror);
-        if switch.is_some_and(|switch| switch.lacks_partitions && switch.step < SwitchStep::Stop) {
-            self.schedule.round_within(additions::LISTINGS);
-            self.schedule.check_after(CHECK_PAUSE);
-        }
+        self.serve_stops_and_switches(context);
+
         // An operator may have stopped a topic that the configuration does not select.
         let is_ours = |name: &Arc<str>| self.selection.includes(context, name);
         if self.topics.is_seeded() && self.topics.seed(context, is_ours) {
             self.schedule.retry();
         }
+
         let recovered = self.topics.recovered(context);
         let is_halted = self.source_id.is_halted();
         if !recovered.is_empty() && !is_halted {
@@ -634,13 +666,39 @@ impl TopicReconciler {
             self.schedule.round_within(Duration::ZERO);
             self.publish();
         }
-        if self.topics.follow_records(context, &mut self.effects) | self.failed_over.update(context)
-        {
+
+        let has_changed = self.topics.follow_records(context, &mut self.effects);
+        let has_released = self.failed_over.update(context);
+        if has_changed || has_released {
             self.publish();
         }
+
         if context.coordinates() {
             self.topics
-                .queue_due(context, is_halted, self.known, &mut self.effects);
+                .queue_due(context, is_halted, self.is_known, &mut self.effects);
+        }
+    }
+
+    /// Lists both clusters more often while a stop or a switch waits for new partitions.
+    fn serve_stops_and_switches(&mut self, context: &Context) {
+        if let Some(pause) = self.additions.update(context) {
+            // A stop waits for these topics.
+            if self.has_unpublished {
+                self.publish();
+            }
+            self.schedule.round_within(pause);
+            self.schedule.check_after(CHECK_PAUSE);
+            if context.coordinates() && self.is_known {
+                let silent_for = self.mirror.source_contact.view().since_last_answer;
+                let write = self.additions.end_waits(context, &self.topics, silent_for);
+                self.effects.extend(write);
+            }
+        }
+
+        let switch = context.states.model().switch(&context.mirror);
+        if switch.is_some_and(|switch| switch.lacks_partitions && switch.step < SwitchStep::Stop) {
+            self.schedule.round_within(additions::LISTINGS);
+            self.schedule.check_after(CHECK_PAUSE);
         }
     }
 
@@ -654,6 +712,7 @@ impl TopicReconciler {
             if !topic.is_ready() && !matches!(topic.entry().gate, TopicGate::Failed { .. }) {
                 return None;
             }
+
             let mut entry = topic.entry().clone();
             entry.refused = entry.refused.filter(|refused| {
                 refused.partitions.start == entry.partitions
@@ -665,15 +724,17 @@ impl TopicReconciler {
                 .own_partitions(context, name, entry.partitions)?;
             Some((Arc::clone(name), entry))
         });
+
         let set = TopicSet {
             topics: topics.collect(),
             // A deleted mirror has no work, and that is known. Work is shared out only if the
             // topics of all mirrors are known, and the owners of the state topic's partitions must
             // remove the mirror's records.
-            known: self.known || self.deletion.is_seen(),
+            known: self.is_known || self.deletion.is_seen(),
             others: self.others.clone(),
             outdated: self.topics.names(Topic::is_outdated).collect(),
         };
+
         let counts = set.topics.values().map(|entry| entry.partitions);
         let partitions = counts.fold(0, i32::saturating_add);
         if **self.sets.borrow() != set {
@@ -691,15 +752,17 @@ impl TopicReconciler {
 
     /// Limits the metadata of both clusters to the mirror's topics. A listing brings all topics.
     fn set_metadata_topics(&self) {
-        let states = self
+        let state_topic = self
             .source_states
             .is_read()
             .then(|| Arc::clone(&self.context.state_topic));
-        self.context
-            .source
-            .set_topics(self.topics.names(Topic::may_be_at_source).chain(states));
-        self.context
-            .destination
-            .set_topics(self.topics.names(Topic::is_ready));
+        let at_source = self
+            .topics
+            .names(Topic::may_be_at_source)
+            .chain(state_topic);
+        self.context.source.set_topics(at_source);
+
+        let at_destination = self.topics.names(Topic::is_ready);
+        self.context.destination.set_topics(at_destination);
     }
 }

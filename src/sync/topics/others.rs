@@ -29,7 +29,11 @@ pub(super) fn sample(
             }
         }
     }
-    for partitions in led.values_mut().filter(|all| all.len() > SAMPLE) {
+
+    for partitions in led
+        .values_mut()
+        .filter(|partitions| partitions.len() > SAMPLE)
+    {
         let places = (0..SAMPLE).map(|n| n.saturating_mul(partitions.len()) / SAMPLE);
         *partitions = places.filter_map(|n| partitions.get(n).cloned()).collect();
     }

@@ -35,26 +35,31 @@ fn is_kept(context: &Context, key: &str) -> bool {
 pub(super) async fn record(
     context: &Context,
     topic: &Arc<str>,
-    known: &TopicValue,
+    record: &TopicValue,
 ) -> Result<bool, StepError> {
     let connection = context.destination.any(Lane::Control).await?;
-    let found = destination_configs(context, &connection, topic).await?;
-    let mut value = known.clone();
-    for (key, own) in topic_configs(&found).own {
-        let is_recorded = known.restored_configs.iter().any(|(one, _)| *one == key);
+    let configs = destination_configs(context, &connection, topic).await?;
+
+    let mut value = record.clone();
+    for (key, own) in topic_configs(&configs).own {
+        let is_recorded = record
+            .restored_configs
+            .iter()
+            .any(|(recorded, _)| *recorded == key);
         if is_kept(context, &key) && !is_recorded {
             value.restored_configs.push((key, Some(own)));
         }
     }
-    if value == *known {
+
+    if value == *record {
         return Ok(false);
     }
     context.write_record(topic, value).await.map(|()| true)
 }
 
 /// The configs of the deleted topic in its record.
-pub(super) fn recorded(context: &Context, known: &[Wanted]) -> Values {
-    let kept = known.iter().filter(|(key, _)| is_kept(context, key));
+pub(super) fn recorded(context: &Context, restored: &[Wanted]) -> Values {
+    let kept = restored.iter().filter(|(key, _)| is_kept(context, key));
     kept.filter_map(|(key, value)| Some((Arc::clone(key), value.clone()?)))
         .collect()
 }
@@ -66,13 +71,14 @@ pub(super) async fn fit(
     new: &NewTopic,
     kept: &mut Values,
 ) {
-    let wanted = kept.get(MIN_INSYNC_REPLICAS);
-    let Some(wanted) = wanted.and_then(|wanted| wanted.parse::<i16>().ok()) else {
+    let minimum = kept.get(MIN_INSYNC_REPLICAS);
+    let Some(minimum) = minimum.and_then(|minimum| minimum.parse::<i16>().ok()) else {
         return;
     };
+
     let would_be = creatable_topic(connection, new, context.request_timeout).await;
     let replicas = would_be.ok().and_then(|topic| topic.replication_factor);
-    if replicas.is_some_and(|replicas| replicas < wanted) {
+    if replicas.is_some_and(|replicas| replicas < minimum) {
         kept.remove(MIN_INSYNC_REPLICAS);
     }
 }

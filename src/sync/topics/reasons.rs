@@ -21,19 +21,22 @@ pub(super) async fn partition_states(
     context: &Context,
     topic: &Arc<str>,
 ) -> Result<Vec<(i32, PartitionValue)>, StepError> {
-    let known = context
+    let recorded = context
         .states
         .model()
         .partitions_of(&context.mirror)
         .into_keys();
-    let keys: Vec<_> = known.filter(|key| key.partition.topic == *topic).collect();
+    let keys: Vec<_> = recorded
+        .filter(|key| key.partition.topic == *topic)
+        .collect();
     let responses = context.states.read(&context.mirror, keys.clone()).await;
-    let mut found = Vec::with_capacity(keys.len());
+
+    let mut states = Vec::with_capacity(keys.len());
     for (key, response) in keys.into_iter().zip(responses) {
         let (value, _) = response?;
-        found.extend(value.map(|value| (key.partition.partition, value)));
+        states.extend(value.map(|value| (key.partition.partition, value)));
     }
-    Ok(found)
+    Ok(states)
 }
 
 fn recorded_reason(value: &PartitionValue) -> Reason {
@@ -76,9 +79,9 @@ pub(super) async fn show_obstacle(
     obstacle: Option<&str>,
 ) -> Result<(), StepError> {
     let repair = obstacle.map_or(Repair::Unhindered, Repair::Waits);
-    rewrite(context, topic, |value, found| {
+    rewrite(context, topic, |value, recorded| {
         let reason = changed_reason(context, topic, value, repair)?;
-        Some((reason, Some(found)))
+        Some((reason, Some(recorded)))
     })
     .await
 }
@@ -91,12 +94,12 @@ pub(super) async fn begin_anew(
     topic_id: TopicId,
     reason: &str,
 ) -> Result<(), StepError> {
-    rewrite(context, topic, |_, found| {
+    rewrite(context, topic, |_, recorded| {
         let waits = Divergence {
             offset: -1,
-            ..found
+            ..recorded
         };
-        found
+        recorded
             .differs_in(topic_id)
             .then(|| (Reason::without_code(reason), Some(waits)))
     })
@@ -110,16 +113,20 @@ pub(super) async fn give_up(
     topic_id: TopicId,
     obstacle: &str,
 ) -> Result<(), StepError> {
-    rewrite(context, topic, |value, found| {
+    rewrite(context, topic, |value, recorded| {
         let reason = present_reason(context, topic, value, Repair::GivenUp(obstacle));
-        found.differs_in(topic_id).then_some((reason, None))
+        recorded.differs_in(topic_id).then_some((reason, None))
     })
     .await?;
+
     let repair = match context.settings.on_divergence {
         OnDivergence::Truncate => "truncated",
         OnDivergence::Fail | OnDivergence::Recreate => "recreated",
     };
-    error!(mirror = %context.mirror, %topic, reason = %obstacle, "destination topic differs from its source and cannot be {repair}");
+    error!(
+        mirror = %context.mirror, %topic, reason = %obstacle,
+        "destination topic differs from its source and cannot be {repair}"
+    );
     Ok(())
 }
 
@@ -131,10 +138,12 @@ async fn rewrite(
 ) -> Result<(), StepError> {
     let mut writes = Vec::new();
     for (index, value) in partition_states(context, topic).await? {
-        let Some((reason, divergence)) = divergence(&value).and_then(|found| change(&value, found))
+        let Some((reason, divergence)) =
+            divergence(&value).and_then(|recorded| change(&value, recorded))
         else {
             continue;
         };
+
         let write = PartitionWrite {
             state: Some(PartitionState::Failed),
             expected_state_epoch: Some(value.state_epoch),
@@ -145,6 +154,7 @@ async fn rewrite(
         };
         writes.push((MirrorPartition::new(&context.mirror, topic, index), write));
     }
+
     let responses = context.states.write(&context.mirror, writes).await;
     // If a write is refused, the partition has a new state. The next check sees it.
     let failure = responses.into_iter().find_map(Result::err);

@@ -11,9 +11,9 @@ use tracing::{info, warn};
 use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
 use truemirror_domain::records::align::Shared;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
-use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::delete_topic;
 use truemirror_removal::{Extent, Subject, Verdict};
@@ -25,9 +25,7 @@ use super::create::{create, create_from_record};
 use super::describe::{at_destination, at_source, count, wait_for_leaders};
 use super::events::Ready;
 use super::hand_over::take_over;
-use super::reasons::{
-    begin_anew, give_up, partition_states, show_obstacle, {self},
-};
+use super::reasons::{self, begin_anew, give_up, partition_states, show_obstacle};
 use super::rescue::{Which, save_records};
 use super::restraint::{note_repair, restraint};
 use super::step_error::{StepError, refused};
@@ -63,9 +61,9 @@ pub(super) async fn recreate(
     context: &Context,
     topic: &Arc<str>,
     source_topic_id: TopicId,
-    shared: Vec<Shared>,
+    history: Vec<Shared>,
 ) -> Result<Option<Ready>, StepError> {
-    let outcome = act(context, topic, source_topic_id, &shared).await;
+    let outcome = act(context, topic, source_topic_id, &history).await;
     // A former coordinator must not write over the reasons of its successor.
     if let Err(error) = &outcome
         && context.read_record(topic).await.is_ok()
@@ -81,64 +79,54 @@ async fn act(
     context: &Context,
     topic: &Arc<str>,
     source_topic_id: TopicId,
-    shared: &[Shared],
+    history: &[Shared],
 ) -> Result<Option<Ready>, StepError> {
-    let mark = |topic_id, recreating| mark(context, topic, (source_topic_id, topic_id), recreating);
+    let ids = |destination| BySide {
+        source: source_topic_id,
+        destination,
+    };
+
     for _ in 0..ACTS {
-        let remembered = context.read_record(topic).await?.unwrap_or_default();
+        let record = context.read_record(topic).await?.unwrap_or_default();
         let partitions = partition_states(context, topic).await?;
-        let there = at_destination(context, topic).await?;
+        let copy = at_destination(context, topic).await?;
         let step = next(&Inputs {
             policy: context.settings.on_divergence,
-            desired: remembered.desired,
-            marked: remembered.recreating,
-            there: there.as_ref().map(|there| there.topic_id),
+            desired: record.desired,
+            marked: record.recreating,
+            there: copy.as_ref().map(|copy| copy.topic_id),
             partitions: &partitions,
         });
+
         match step {
             Next::Nothing => return show_obstacle(context, topic, None).await.map(|()| None),
             Next::Withdraw { topic_id } => {
                 give_partitions_back(context, topic).await?;
-                mark(topic_id, false).await?;
+                set_mark(context, topic, ids(topic_id), false).await?;
                 info!(
                     mirror = %context.mirror, %topic, %topic_id,
-                    "destination topic is kept: the topic was paused or stopped, or on_divergence was changed"
+                    "destination topic is kept: the topic was paused or stopped, or on_divergence \
+                     was changed"
                 );
                 continue;
             }
             Next::Create => {
-                let created = match at_source(context, topic, source_topic_id).await {
-                    Ok(source) => {
-                        create(context, topic, count(&source), source_topic_id, false).await?;
-                        count(&source)
-                    }
-                    // A stop must end without the source.
-                    Err(error) if remembered.desired == DesiredState::Stopped => {
-                        let last = partitions.iter().map(|(index, _)| *index).max();
-                        let Some(known) = last.map(|last| last.saturating_add(1)) else {
-                            return Err(error);
-                        };
-                        if !Box::pin(create_from_record(context, topic, known)).await? {
-                            return Err(error);
-                        }
-                        known
-                    }
-                    Err(error) => return Err(error),
-                };
+                let created =
+                    create_again(context, topic, source_topic_id, &record, &partitions).await?;
                 wait_for_leaders(context, topic, created).await?;
                 continue;
             }
             Next::Take { topic_id } => {
-                let found = wait_for_leaders(context, topic, 1).await?;
-                if found.topic_id != topic_id {
+                let new_copy = wait_for_leaders(context, topic, 1).await?;
+                if new_copy.topic_id != topic_id {
                     continue;
                 }
                 note_repair(context, topic, true).await?;
-                mark(topic_id, false).await?;
+                set_mark(context, topic, ids(topic_id), false).await?;
                 info!(mirror = %context.mirror, %topic, %topic_id, "destination topic recreated");
                 return Ok(Some(Ready {
                     destination_topic_id: topic_id,
-                    partitions: count(&found),
+                    partitions: count(&new_copy),
                 }));
             }
             Next::Begin { .. } => {}
@@ -148,35 +136,39 @@ async fn act(
             }
             Next::Truncate { .. } => sleep(DRAIN).await,
         }
-        let Some(there) = there else { continue };
+
+        let Some(copy) = copy else { continue };
         // A removal first checks that truemirror may write the topic again.
         Box::pin(take_over(context, topic)).await?;
         let deletes = matches!(step, Next::Delete { .. });
-        if deletes && own_configs::record(context, topic, &remembered).await? {
+        if deletes && own_configs::record(context, topic, &record).await? {
             continue;
         }
+
         let subject = Subject {
             settings: &context.settings,
             source: &context.source,
             destination: &context.destination,
             name: topic,
             at_source: &at_source(context, topic, source_topic_id).await?,
-            at_destination: &there,
+            at_destination: &copy,
             states: &partitions,
-            shared,
-            compaction: &compaction::notes(context, topic, [source_topic_id, there.topic_id]),
-            restored_configs: &remembered.restored_configs,
+            shared: history,
+            compaction: &compaction::notes(context, topic, [source_topic_id, copy.topic_id]),
+            restored_configs: &record.restored_configs,
             has_write_fence: false,
         };
+
         let acted = match step {
             Next::Begin { .. } => Box::pin(begin(context, &subject)).await,
             Next::Truncate { .. } => Box::pin(truncate(context, &subject))
                 .await
                 .map(|()| Acted::Kept(REMOVED)),
-            _ => Box::pin(save_and_delete(context, &subject, &remembered)).await,
+            _ => Box::pin(save_and_delete(context, &subject, &record)).await,
         };
-        let topic_id = there.topic_id;
-        let is_marked = remembered.recreating.is_some();
+
+        let topic_id = copy.topic_id;
+        let is_marked = record.recreating.is_some();
         // The act can have taken long. Only the coordinator writes its result.
         context.read_record(topic).await?;
         match acted {
@@ -187,12 +179,12 @@ async fn act(
                 }
                 begin_anew(context, topic, topic_id, reason).await?;
                 // Owners begin anew when the record of the topic has its id and no mark.
-                mark(topic_id, false).await?;
+                set_mark(context, topic, ids(topic_id), false).await?;
             }
             Err(RepairError::Fatal(obstacle)) => {
                 // Under the mark, the owners would replace the reason and begin again.
                 if is_marked {
-                    mark(topic_id, false).await?;
+                    set_mark(context, topic, ids(topic_id), false).await?;
                 }
                 give_up(context, topic, topic_id, &obstacle).await?;
             }
@@ -200,9 +192,38 @@ async fn act(
         }
         return Ok(None);
     }
+
     Err(StepError::Waiting(
         "the destination topic keeps changing while truemirror recreates it".into(),
     ))
+}
+
+/// Creates the deleted topic again. Returns its number of partitions.
+async fn create_again(
+    context: &Context,
+    topic: &Arc<str>,
+    source_topic_id: TopicId,
+    record: &TopicValue,
+    states: &[(i32, PartitionValue)],
+) -> Result<i32, StepError> {
+    let error = match at_source(context, topic, source_topic_id).await {
+        Ok(original) => {
+            create(context, topic, count(&original), source_topic_id, false).await?;
+            return Ok(count(&original));
+        }
+        Err(error) => error,
+    };
+
+    // A stop must end without the source.
+    if record.desired == DesiredState::Stopped
+        && let Some(last) = states.iter().map(|(index, _)| *index).max()
+    {
+        let partitions = last.saturating_add(1);
+        if Box::pin(create_from_record(context, topic, partitions)).await? {
+            return Ok(partitions);
+        }
+    }
+    Err(error)
 }
 
 /// Compares both logs of these partitions again. A recorded difference can be old, or come from a
@@ -234,40 +255,50 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<Acted, Repair
     let topic = subject.name;
     let topic_id = subject.at_destination.topic_id;
     ensure_transactions_ended_or_alive(subject).await?;
+
     let mut confirmed = None;
     for (index, value) in subject.states {
-        if let Some(found) = divergence(value).filter(|found| found.differs_in(topic_id))
+        if let Some(recorded) = divergence(value).filter(|recorded| recorded.differs_in(topic_id))
             && differs(subject, vec![*index]).await?
         {
-            confirmed = Some((*index, found.offset, value));
+            confirmed = Some((*index, recorded.offset, value));
             break;
         }
     }
     let Some((partition, offset, value)) = confirmed else {
         return Ok(kept_equal(subject));
     };
+
     permit_repair(context, topic).await?;
     if let Some(restraint) = Box::pin(restraint(context, topic, subject.states)).await? {
         return Err(RepairError::Fatal(restraint.words()));
     }
+
     let reason = reasons::present_reason(context, topic, value, Repair::Unhindered);
     let reason = reason_text::encode(&reason);
     if context.settings.on_divergence == OnDivergence::Truncate {
         foresee_truncation(context, subject, partition).await?;
         warn!(
             mirror = %context.mirror, %topic, partition, offset, %reason,
-            "destination topic differs from its source: truemirror removes the records that only the destination has"
+            "destination topic differs from its source: truemirror removes the records that only \
+             the destination has"
         );
     } else {
         check_later_steps(subject, Extent::Topic).await?;
         warn!(
-            mirror = %context.mirror, %topic, partition, offset, %reason, deleted_topic_id = %topic_id,
-            deleted_partitions = count(subject.at_destination),
-            "destination topic differs from its source: truemirror deletes it with all of its partitions, and copies the topic again \
-             from the beginning. Groups that are not copied lose their offsets: reset them before their consumers start"
+            mirror = %context.mirror, %topic, partition, offset, %reason,
+            deleted_topic_id = %topic_id, deleted_partitions = count(subject.at_destination),
+            "destination topic differs from its source: truemirror deletes it with all of its \
+             partitions, and copies the topic again from the beginning. Groups that are not copied \
+             lose their offsets: reset them before their consumers start"
         );
     }
-    mark(context, topic, (subject.at_source.topic_id, topic_id), true).await?;
+
+    let ids = BySide {
+        source: subject.at_source.topic_id,
+        destination: topic_id,
+    };
+    set_mark(context, topic, ids, true).await?;
     show_obstacle(context, topic, None).await?;
     Ok(Acted::Continue)
 }
@@ -279,45 +310,51 @@ async fn save_and_delete(
     marked: &TopicValue,
 ) -> Result<Acted, RepairError> {
     let topic = subject.name;
-    let there = subject.at_destination;
+    let copy = subject.at_destination;
     let source_topic_id = subject.at_source.topic_id;
     ensure_transactions_ended(subject).await?;
+
     let mut saved_ends = None;
     if context.settings.rescue {
         saved_ends = Some(subject.ends(Side::Destination).await?);
         let own = subject.own_offsets().await?;
         save_records(context, subject, marked, Which::Topic(&own)).await?;
     }
+
     at_source(context, topic, source_topic_id).await?;
     // An operator's `recover` removes the recorded differences, so all partitions count.
     if !differs(subject, subject.common_partitions().collect()).await? {
         return Ok(kept_equal(subject));
     }
+
     check_later_steps(subject, Extent::Topic).await?;
     let standby = permit_repair(context, topic).await?;
     // The rescue and the comparison can have taken long.
     ensure_transactions_ended(subject).await?;
+
     // The next act saves the records that a producer has written meanwhile.
     if let Some(saved) = saved_ends
         && saved != subject.ends(Side::Destination).await?
     {
         return Ok(Acted::Continue);
     }
-    delete(context, topic, there.topic_id, standby).await?;
+
+    delete(context, topic, copy.topic_id, standby).await?;
     Ok(Acted::Continue)
 }
 
-async fn mark(
+/// Sets or removes the mark under which the owners of the topic's partitions stand still.
+async fn set_mark(
     context: &Context,
     topic: &Arc<str>,
-    ids: (TopicId, TopicId),
+    ids: BySide<TopicId>,
     recreating: bool,
 ) -> Result<(), StepError> {
     let mirror = Arc::clone(&context.mirror);
     let name = Arc::clone(topic);
     let marked = context
         .states
-        .mark_topic(mirror, name, ids, recreating)
+        .mark_topic(mirror, name, (ids.source, ids.destination), recreating)
         .await;
     // The write is refused if an operator was faster. The next check sees that.
     Ok(marked.map(drop)?)
@@ -332,10 +369,11 @@ async fn delete(
     _: Standby,
 ) -> Result<(), StepError> {
     let connection = context.destination.controller().await?;
-    let now = context.read_record(topic).await?.unwrap_or_default();
-    if (now.desired, now.recreating) != (DesiredState::Mirroring, Some(topic_id)) {
+    let record = context.read_record(topic).await?.unwrap_or_default();
+    if record.desired != DesiredState::Mirroring || record.recreating != Some(topic_id) {
         return Ok(());
     }
+
     match delete_topic(&connection, topic, topic_id, context.request_timeout).await {
         Ok(()) => {
             info!(mirror = %context.mirror, %topic, %topic_id, "destination topic deleted");
@@ -346,16 +384,17 @@ async fn delete(
             return Err(refused(error, &tools, topic, "Delete", -1));
         }
     }
+
     let mut polls = Polls::new(PAUSES, GONE_DEADLINE);
-    while at_destination(context, topic)
-        .await?
-        .is_some_and(|found| found.topic_id == topic_id)
-    {
+    loop {
+        let copy = at_destination(context, topic).await?;
+        if copy.is_none_or(|copy| copy.topic_id != topic_id) {
+            return Ok(());
+        }
         if !polls.next().await {
             return Err(StepError::Waiting(
                 "the destination still shows the topic that was deleted".into(),
             ));
         }
     }
-    Ok(())
 }

@@ -42,12 +42,9 @@ impl Requests {
         let side = cluster.side().to_string();
         let cluster = cluster.clone();
         let send = async move |names| Ok(cluster.refresh(Topics::Named(names)).await?);
-        Result::clone(
-            &*self
-                .metadata
-                .join(&side, (Arc::clone(topic), 1), send)
-                .await,
-        )
+
+        let batch = self.metadata.join(&side, Arc::clone(topic), 1, send);
+        Result::clone(&*batch.await)
     }
 
     /// The configs in force at this broker.
@@ -60,20 +57,14 @@ impl Requests {
         let broker = connection.clone();
         let send = async move |names: Vec<_>| {
             let names = Vec::from_iter(BTreeSet::from_iter(names));
-            Ok(describe_configs(&broker, &names, timeout)
-                .await?
-                .into_iter()
-                .collect())
+            let described = describe_configs(&broker, &names, timeout).await?;
+            Ok(described.into_iter().collect())
         };
-        let all = self
+
+        let batch = self
             .configs
-            .join(connection.peer(), (Arc::clone(topic), 1), send)
-            .await;
-        let found = Result::as_ref(&all)
-            .map_err(Clone::clone)?
-            .get(topic)
-            .cloned();
-        found.ok_or_else(|| {
+            .join(connection.peer(), Arc::clone(topic), 1, send);
+        part_of(&*batch.await, topic)?.ok_or_else(|| {
             StepError::Waiting("the answer to DescribeConfigs does not contain the topic".into())
         })
     }
@@ -87,23 +78,13 @@ impl Requests {
         let side = cluster.side();
         let cluster = cluster.clone();
         let send = async move |names: Vec<_>| {
-            Ok(topic_ends(
-                &cluster,
-                &*cluster.refresh(Topics::Named(names.clone())).await?,
-                &names,
-                kind,
-            )
-            .await)
+            let metadata = cluster.refresh(Topics::Named(names.clone())).await?;
+            Ok(topic_ends(&cluster, &metadata, &names, kind).await)
         };
-        let all = self
-            .ends
-            .join(&format!("{side} {kind:?}"), (Arc::clone(topic), 1), send)
-            .await;
-        let found = Result::as_ref(&all)
-            .map_err(Clone::clone)?
-            .get(topic)
-            .cloned();
-        found.ok_or_else(|| {
+
+        let receiver = format!("{side} {kind:?}");
+        let batch = self.ends.join(&receiver, Arc::clone(topic), 1, send);
+        part_of(&*batch.await, topic)?.ok_or_else(|| {
             StepError::Waiting(format!("the {side} does not say where the topic ends"))
         })
     }
@@ -117,11 +98,11 @@ impl Requests {
         let records = usize::try_from(topic.partitions).unwrap_or(0) + topic.configs.len() + 1;
         let broker = connection.clone();
         let send = async move |topics: Vec<_>| create_topics(&broker, &topics, timeout).await;
-        let all = self
+
+        let batch = self
             .creations
-            .join(connection.peer(), (topic.clone(), records), send)
-            .await;
-        outcome(&all, "CreateTopics", &topic.name)
+            .join(connection.peer(), topic.clone(), records, send);
+        outcome(&*batch.await, "CreateTopics", &topic.name)
     }
 
     pub(super) async fn alter_configs(
@@ -140,27 +121,33 @@ impl Requests {
                 .collect();
             alter_topic_configs(&broker, topics, timeout).await
         };
-        let all = self.changes.join(
-            connection.peer(),
-            ((Arc::clone(topic), changes), records),
-            send,
-        );
-        outcome(&*all.await, "IncrementalAlterConfigs", topic)
+
+        let item = (Arc::clone(topic), changes);
+        let batch = self.changes.join(connection.peer(), item, records, send);
+        outcome(&*batch.await, "IncrementalAlterConfigs", topic)
     }
 
     /// See [`Upstream::catch_up`].
     pub(super) async fn catch_up(&self, upstream: &Upstream, source: &Cluster) {
         let upstream = upstream.clone();
         let source = source.clone();
-        self.catch_ups
-            .join("", ((), 1), async move |_| upstream.catch_up(&source).await)
-            .await;
+        let send = async move |_| upstream.catch_up(&source).await;
+        self.catch_ups.join("", (), 1, send).await;
     }
 }
 
-fn outcome(all: &Outcomes, api: &'static str, topic: &Arc<str>) -> Result<(), AdminError> {
+/// The part of a shared response that is about `topic`.
+fn part_of<T: Clone, E: Clone>(
+    response: &Result<ByTopic<T>, E>,
+    topic: &str,
+) -> Result<Option<T>, E> {
+    let by_topic = response.as_ref().map_err(E::clone)?;
+    Ok(by_topic.get(topic).cloned())
+}
+
+fn outcome(response: &Outcomes, api: &'static str, topic: &Arc<str>) -> Result<(), AdminError> {
     let subject = Arc::clone(topic);
-    match all.as_ref().map_err(Clone::clone)?.get(topic).cloned() {
+    match part_of(response, topic)? {
         Some(outcome) => outcome.map_err(|refusal| AdminError::Refused {
             api,
             subject,

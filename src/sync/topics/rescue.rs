@@ -41,30 +41,15 @@ pub(super) enum Which<'a> {
 pub(super) async fn save_records(
     context: &Context,
     subject: &Subject<'_>,
-    remembered: &TopicValue,
+    record: &TopicValue,
     which: Which<'_>,
 ) -> Result<(), StepError> {
     let topic = subject.name;
-    let there = subject.at_destination;
-    let mut begun = remembered.rescue_topic.as_ref();
-    if let Some(name) = begun
-        && let Some(found) = at_destination(context, name).await?
-        && count(&found) < count(there)
-    {
-        // The topic has got partitions since the rescue was interrupted.
-        begun = None;
-    }
-    let rescue_topic = match begun {
-        Some(begun) => Arc::clone(begun),
-        None => {
-            let name = rescue_topic(topic, (context.wall_clock_ms)());
-            record_name(context, topic, Some(Arc::clone(&name))).await?;
-            name
-        }
-    };
+    let rescue_topic = choose_rescue_topic(context, subject, record).await?;
     let parts = subject.rescue_parts(Arc::clone(&rescue_topic), context.wall_clock_ms);
     let step_error = |error| failed(context, topic, &rescue_topic, error);
     let rescue = Rescue::new(parts).map_err(step_error)?;
+
     let goes_on = async {
         sleep(UNDER_WAY).await;
         // The end of the step corrects the reasons in any case.
@@ -77,8 +62,9 @@ pub(super) async fn save_records(
         never = goes_on => never,
     };
     rescue.close().await;
+
     match saved.map_err(step_error)? {
-        // An earlier round of a truncation has saved records.
+        // An earlier pass of a truncation has saved records.
         0 if at_destination(context, &rescue_topic).await?.is_some() => Ok(()),
         0 => record_name(context, topic, None).await,
         records => {
@@ -89,6 +75,25 @@ pub(super) async fn save_records(
             Ok(())
         }
     }
+}
+
+/// The rescue topic of an interrupted rescue if it still fits, or else a new and recorded name.
+async fn choose_rescue_topic(
+    context: &Context,
+    subject: &Subject<'_>,
+    record: &TopicValue,
+) -> Result<Arc<str>, StepError> {
+    if let Some(name) = &record.rescue_topic {
+        // The topic can have got partitions since the rescue was interrupted.
+        let existing = at_destination(context, name).await?;
+        if existing.is_none_or(|existing| count(&existing) >= count(subject.at_destination)) {
+            return Ok(Arc::clone(name));
+        }
+    }
+
+    let name = rescue_topic(subject.name, (context.wall_clock_ms)());
+    record_name(context, subject.name, Some(Arc::clone(&name))).await?;
+    Ok(name)
 }
 
 async fn save(rescue: &Rescue, which: Which<'_>) -> Result<u64, RescueError> {
@@ -129,6 +134,7 @@ fn failed(context: &Context, topic: &str, rescue_topic: &str, error: RescueError
             "{UNSAVED}: a right on the rescue topic {rescue_topic} is missing; {rights}"
         ))
     };
+
     match error {
         RescueError::Create(error)
             if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) =>

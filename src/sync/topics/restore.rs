@@ -29,11 +29,12 @@ use crate::jobs::source_topics::is_same;
 /// undone.
 pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), StepError> {
     // The read model may not show yet that the topic was restored.
-    let found = context.read_record(topic).await?;
-    let Some(mut value) = found.filter(TopicValue::is_to_be_given_back) else {
+    let stored = context.read_record(topic).await?;
+    let Some(mut record) = stored.filter(TopicValue::is_to_be_given_back) else {
         return Ok(());
     };
-    if value.leader_epochs.are_awaited() {
+
+    if record.leader_epochs.are_awaited() {
         // `failover::epochs` raises them, and its record brings the topic here again.
         let copied = vec![(Arc::clone(topic), EpochChange::Copied)];
         return Ok(context
@@ -41,24 +42,30 @@ pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), S
             .change_epochs(&context.mirror, copied)
             .await?);
     }
-    if !is_still_there(context, topic, value.destination_topic_id).await? {
-        info!(mirror = %context.mirror, %topic, "the destination topic was deleted: truemirror does not restore its configs");
-        value.restored_configs.clear();
-    } else if !value.last_round_made
+
+    if !is_still_there(context, topic, record.destination_topic_id).await? {
+        info!(
+            mirror = %context.mirror, %topic,
+            "the destination topic was deleted: truemirror does not restore its configs"
+        );
+        record.restored_configs.clear();
+    } else if !record.last_round_made
         && let Some(groups) = &context.last_round
     {
         groups.of(topic).await;
     }
-    value.last_round_made = true;
-    let has_configs = !value.restored_configs.is_empty();
-    let restored = restore_configs(context, topic, &mut value.restored_configs).await;
-    context.write_record(topic, value.clone()).await?;
+    record.last_round_made = true;
+
+    let has_configs = !record.restored_configs.is_empty();
+    let restored = restore_configs(context, topic, &mut record.restored_configs).await;
+    context.write_record(topic, record.clone()).await?;
     if has_configs && restored.is_ok() {
         info!(mirror = %context.mirror, %topic, "topic has its own configs again");
     }
+
     // A refused config must not keep other clients from writing.
-    let write_denied = value.write_denied;
-    Box::pin(hand_over::lift(context, &[(Arc::clone(topic), value)])).await?;
+    let write_denied = record.write_denied;
+    Box::pin(hand_over::lift(context, &[(Arc::clone(topic), record)])).await?;
     if write_denied {
         let read_only = &context.read_only;
         read_only.lift(std::slice::from_ref(topic)).await?;
@@ -75,53 +82,60 @@ pub(super) async fn restore_together(
     let records = join_all(topics.iter().map(|topic| context.read_record(topic))).await;
     let listed = context.destination.refresh(Topics::Named(topics.to_vec()));
     let listed = listed.await?;
+
     let mut due: Vec<(Arc<str>, TopicValue)> = Vec::new();
     for (topic, record) in topics.iter().zip(records) {
-        if let Some(value) = record?.filter(TopicValue::is_to_be_given_back)
-            && !value.leader_epochs.are_awaited()
-            && let Some(found) = listed.topics.get(topic)
-            && is_same(value.destination_topic_id, found)
+        if let Some(record) = record?.filter(TopicValue::is_to_be_given_back)
+            && !record.leader_epochs.are_awaited()
+            && let Some(copy) = listed.topics.get(topic)
+            && is_same(record.destination_topic_id, copy)
         {
-            due.push((Arc::clone(topic), value));
+            due.push((Arc::clone(topic), record));
         }
     }
     if due.is_empty() {
         return Ok(());
     }
+
     let mut rounds = Vec::new();
     let mut changes = Vec::new();
-    for (topic, value) in &due {
-        let groups = context.last_round.as_ref();
-        rounds.extend(
-            groups
-                .filter(|_| !value.last_round_made)
-                .map(|groups| groups.of(topic)),
-        );
-        if !value.restored_configs.is_empty() {
-            changes.push((Arc::clone(topic), value.restored_configs.clone()));
+    for (topic, record) in &due {
+        if let Some(groups) = &context.last_round
+            && !record.last_round_made
+        {
+            rounds.push(groups.of(topic));
+        }
+        if !record.restored_configs.is_empty() {
+            changes.push((Arc::clone(topic), record.restored_configs.clone()));
         }
     }
-    // Without a yield between the requests, so that one round serves them.
+
+    // The task must not yield between the requests, so that one last round serves them all.
     tokio::task::unconstrained(join_all(rounds)).await;
+
     let connection = context.destination.any(Lane::Control).await?;
     let altered = alter(&connection, &changes, context.request_timeout).await?;
     let taken: BTreeSet<_> = altered.taken.into_iter().collect();
+
     let mut writes = Vec::new();
     let mut denied = Vec::new();
-    for (topic, value) in &mut due {
-        let had_configs = !value.restored_configs.is_empty();
-        let configs = &mut value.restored_configs;
-        configs.retain(|one| !taken.contains(&(Arc::clone(topic), one.clone())));
+    for (topic, record) in &mut due {
+        let had_configs = !record.restored_configs.is_empty();
+        let configs = &mut record.restored_configs;
+        configs.retain(|config| !taken.contains(&(Arc::clone(topic), config.clone())));
         if had_configs && configs.is_empty() {
             info!(mirror = %context.mirror, %topic, "topic has its own configs again");
         }
-        value.last_round_made = true;
-        denied.extend(value.write_denied.then(|| Arc::clone(topic)));
-        writes.push(context.write_record(topic, value.clone()));
+        record.last_round_made = true;
+        if record.write_denied {
+            denied.push(Arc::clone(topic));
+        }
+        writes.push(context.write_record(topic, record.clone()));
     }
     for written in join_all(writes).await {
         written?;
     }
+
     Box::pin(hand_over::lift(context, &due)).await?;
     if !denied.is_empty() {
         context.read_only.lift(&denied).await?;
@@ -137,8 +151,8 @@ async fn is_still_there(
     topic_id: TopicId,
 ) -> Result<bool, StepError> {
     let is_there = async || {
-        let found = at_destination(context, topic).await?;
-        Ok(found.is_some_and(|found| is_same(topic_id, &found)))
+        let copy = at_destination(context, topic).await?;
+        Ok(copy.is_some_and(|copy| is_same(topic_id, &copy)))
     };
     if is_there().await? {
         return Ok(true);
@@ -156,11 +170,13 @@ async fn restore_configs(
     if configs.is_empty() {
         return Ok(());
     }
+
     let connection = context.destination.any(Lane::Control).await?;
     let changes = [(Arc::clone(topic), configs.clone())];
     let altered = alter(&connection, &changes, context.request_timeout).await?;
-    let is_taken = |one: &Wanted| altered.taken.iter().any(|(_, taken)| taken == one);
-    configs.retain(|one| !is_taken(one));
+    let is_taken = |config: &Wanted| altered.taken.iter().any(|(_, taken)| taken == config);
+    configs.retain(|config| !is_taken(config));
+
     if let Some((_, refusal)) = altered.failed.into_iter().next() {
         let error = AdminError::Refused {
             api: "IncrementalAlterConfigs",
@@ -170,10 +186,11 @@ async fn restore_configs(
         let tools = context.destination.tools();
         return Err(refused(error, &tools, topic, "AlterConfigs", -1));
     }
+
     if !altered.refused.is_empty() {
-        let found = destination_configs(context, &connection, topic).await?;
+        let current = destination_configs(context, &connection, topic).await?;
         let exclude = |key: &str| context.excludes(key);
-        *configs = still_to_be_restored(std::mem::take(configs), &effective(&found), exclude);
+        *configs = still_to_be_restored(std::mem::take(configs), &effective(&current), exclude);
         let mut refusals = altered.refused.into_iter();
         if let Some(refused) = refusals.find(|refused| configs.contains(&refused.change)) {
             let refusal = refused.refusal;
@@ -188,6 +205,7 @@ async fn restore_configs(
             )));
         }
     }
+
     if !configs.is_empty() {
         return Err(StepError::Waiting(
             "the answer to IncrementalAlterConfigs does not contain the topic".into(),

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::recreate::{OnDivergence, divergence};
 use truemirror_domain::failback::restraint::{Difference, Restraint};
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::Ends;
 use truemirror_domain::state_topic::late_start::LateStart;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
@@ -28,7 +29,8 @@ const WATCHES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)]
 async fn is_of_client(
     context: &Context,
     topic: &Arc<str>,
-    (index, offset): (i32, i64),
+    index: i32,
+    offset: i64,
 ) -> Result<bool, StepError> {
     let topic_id = context.destination.leaders().topic_id(topic);
     let log = Log::new(
@@ -46,30 +48,43 @@ async fn is_of_client(
     }
 }
 
+/// The offset below which only the destination has records, on the way back of a late start.
+fn only_original_below(
+    context: &Context,
+    topic: &Arc<str>,
+    index: i32,
+    ids: BySide<TopicId>,
+) -> i64 {
+    let partition = TopicPartition::of(topic, index);
+    context
+        .upstream
+        .only_original_below(&partition, (ids.source, ids.destination))
+}
+
+async fn destination_ends(context: &Context, topic: &Arc<str>) -> Result<Ends, StepError> {
+    let requests = &context.requests;
+    requests
+        .ends(&context.destination, topic, OffsetKind::HighWatermark)
+        .await
+}
+
 /// On the way back of a late start, keeps its offsets here too: a later process may not reach the
 /// state topic of the source in time.
 pub(super) async fn note_late_start(
     context: &Context,
     topic: &Arc<str>,
-    ids: (TopicId, TopicId),
+    ids: BySide<TopicId>,
     partitions: i32,
 ) -> Result<(), StepError> {
-    let offsets = (0..partitions).map(|index| {
-        (
-            index,
-            context
-                .upstream
-                .only_original_below(&TopicPartition::of(topic, index), ids),
-        )
-    });
+    let offsets =
+        (0..partitions).map(|index| (index, only_original_below(context, topic, index, ids)));
     let offsets: Ends = offsets.filter(|(_, offset)| *offset > 0).collect();
     if offsets.is_empty() {
         return Ok(());
     }
 
     // On the way back, the destination has the original.
-    let (source_id, destination_id) = ids;
-    let start = LateStart::new(offsets, destination_id, source_id);
+    let start = LateStart::new(offsets, ids.destination, ids.source);
     context.set_note(topic, Note::LateStart(start)).await
 }
 
@@ -87,19 +102,16 @@ pub(super) async fn note_first_ends(context: &Context, topic: &Arc<str>) -> Resu
     }
 }
 
+/// Records where the logs end after a repair, and uses up the operator's permission for it.
 pub(super) async fn note_repair(
     context: &Context,
     topic: &Arc<str>,
     is_recreated: bool,
 ) -> Result<(), StepError> {
-    let ends = match is_recreated {
-        true => Ends::new(),
-        false => {
-            context
-                .requests
-                .ends(&context.destination, topic, OffsetKind::HighWatermark)
-                .await?
-        }
+    let ends = if is_recreated {
+        Ends::new()
+    } else {
+        destination_ends(context, topic).await?
     };
     context.set_note(topic, Note::Repaired(ends)).await?;
     context.remove_note(topic, NoteKind::RepairAllowed).await
@@ -119,34 +131,25 @@ pub(super) async fn restraint(
     let repaired = note(NoteKind::Repaired).await?;
     let is_allowed = note(NoteKind::RepairAllowed).await?.is_some();
     let pair = context.upstream.model().zip(context.pair());
-    let never_copied = pair.map_or(0, |(there, pair)| there.never_copied(pair, topic));
-    let ids = (
-        context.source.leaders().topic_id(topic),
-        context.destination.leaders().topic_id(topic),
-    );
-    // A truncation keeps the start of a log.
-    let deleted = states
-        .iter()
-        .filter(|_| context.settings.on_divergence == OnDivergence::Recreate);
-    let older = deleted
-        .map(|(index, _)| {
-            context
-                .upstream
-                .only_original_below(&TopicPartition::of(topic, *index), ids)
-        })
-        .fold(0, i64::saturating_add);
+    let never_copied = pair.map_or(0, |(source_model, pair)| {
+        source_model.never_copied(pair, topic)
+    });
+
+    let older = offsets_only_at_destination(context, topic, states);
     if older > 0 && !is_allowed {
         return Ok(Some(Restraint::Original(older)));
     }
+
     let mut differing = BTreeSet::new();
     for (index, value) in states {
         let Some(offset) = divergence(value)
-            .map(|found| found.offset)
+            .map(|divergence| divergence.offset)
             .filter(|offset| *offset >= 0)
         else {
             continue;
         };
         differing.insert(*index);
+
         let difference = Difference {
             offset,
             is_of_client: true,
@@ -157,37 +160,63 @@ pub(super) async fn restraint(
                 .map(|ends| ends.get(index).copied().unwrap_or(0)),
             never_copied,
         };
+
         // The log is read only if its writer matters.
         if !is_allowed && difference.restraint().is_some() {
-            let is_of_client = is_of_client(context, topic, (*index, offset)).await?;
-            if let Some(found) = (Difference {
+            let is_of_client = is_of_client(context, topic, *index, offset).await?;
+            let difference = Difference {
                 is_of_client,
                 ..difference
-            })
-            .restraint()
-            {
-                return Ok(Some(found));
+            };
+            if let Some(restraint) = difference.restraint() {
+                return Ok(Some(restraint));
             }
         }
     }
-    // truemirror does not append to a partition that differs.
-    let mut before = context
-        .requests
-        .ends(&context.destination, topic, OffsetKind::HighWatermark)
-        .await?;
+
+    let is_written = keeps_growing(context, topic, &differing).await?;
+    Ok(is_written.then_some(Restraint::Written))
+}
+
+/// The number of offsets in front of a late start that the repair would delete.
+fn offsets_only_at_destination(
+    context: &Context,
+    topic: &Arc<str>,
+    states: &[(i32, PartitionValue)],
+) -> i64 {
+    // A truncation keeps the start of a log.
+    if context.settings.on_divergence != OnDivergence::Recreate {
+        return 0;
+    }
+
+    let ids = BySide {
+        source: context.source.leaders().topic_id(topic),
+        destination: context.destination.leaders().topic_id(topic),
+    };
+    states
+        .iter()
+        .map(|(index, _)| only_original_below(context, topic, *index, ids))
+        .fold(0, i64::saturating_add)
+}
+
+/// True if one of the `differing` partitions grows in each of the [`WATCHES`]. truemirror does not
+/// append to a partition that differs, so the writers are clients.
+async fn keeps_growing(
+    context: &Context,
+    topic: &Arc<str>,
+    differing: &BTreeSet<i32>,
+) -> Result<bool, StepError> {
+    let mut before = destination_ends(context, topic).await?;
     for pause in WATCHES {
         sleep(pause).await;
-        let now = context
-            .requests
-            .ends(&context.destination, topic, OffsetKind::HighWatermark)
-            .await?;
+        let after = destination_ends(context, topic).await?;
         if differing
             .iter()
-            .all(|index| now.get(index) <= before.get(index))
+            .all(|index| after.get(index) <= before.get(index))
         {
-            return Ok(None);
+            return Ok(false);
         }
-        before = now;
+        before = after;
     }
-    Ok(Some(Restraint::Written))
+    Ok(true)
 }

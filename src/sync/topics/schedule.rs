@@ -38,16 +38,21 @@ impl Schedule {
         }
     }
 
-    /// The times of the next round and of the next check.
-    pub(super) fn timers(&self) -> (Option<Instant>, Option<Instant>) {
-        (self.round, self.check)
+    pub(super) fn next_round(&self) -> Option<Instant> {
+        self.round
+    }
+
+    pub(super) fn next_check(&self) -> Option<Instant> {
+        self.check
     }
 
     pub(super) fn round_started(&mut self) {
-        self.retried_rounds = match std::mem::take(&mut self.needs_retry) {
-            true => self.retried_rounds.saturating_add(1),
-            false => 0,
+        self.retried_rounds = if self.needs_retry {
+            self.retried_rounds.saturating_add(1)
+        } else {
+            0
         };
+        self.needs_retry = false;
         self.round = None;
     }
 

@@ -87,12 +87,14 @@ impl Selection {
         if !context.coordinates() {
             return None;
         }
+
         let mut outside = context.records();
         outside.retain(|name, topic| {
             topic.desired != DesiredState::Stopped && !self.filter().matches(name)
         });
         let (excluded, left): (Vec<_>, Vec<_>) =
             outside.into_keys().partition(|name| self.is_excluded(name));
+
         let states = context.states.clone();
         let mirror = Arc::clone(&context.mirror);
         if !left.is_empty() && !self.logged {
@@ -105,6 +107,7 @@ impl Selection {
                 OnUnselected::Stop => info!(%mirror, topics = ?left, "{message}"),
             }
         }
+
         if excluded.is_empty() {
             return None;
         }
@@ -115,12 +118,14 @@ impl Selection {
             let Ok(stopped) = stopped.await else {
                 return Event::Written(false);
             };
+
             for (topic, stopped) in excluded.iter().zip(stopped) {
                 if stopped == Ok(true) {
                     warn!(
                         %mirror, %topic,
-                        "topic is excluded by the configuration: truemirror stops it for good, and the copy becomes writable. With \
-                         mirror.topics.on_unselected = \"keep\" only truemirror stop does that"
+                        "topic is excluded by the configuration: truemirror stops it for good, and \
+                         the copy becomes writable. With mirror.topics.on_unselected = \"keep\" \
+                         only truemirror stop does that"
                     );
                 }
             }

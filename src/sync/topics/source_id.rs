@@ -50,7 +50,7 @@ impl SourceId {
     pub(super) fn check(
         &mut self,
         context: &Context,
-        found: &Arc<str>,
+        cluster_id: &Arc<str>,
         source: &Metadata,
     ) -> Result<Option<Effect>, Reason> {
         let record = context
@@ -59,7 +59,8 @@ impl SourceId {
             .mirror(&context.mirror)
             .unwrap_or_default();
         let pinned = Some(&*record.source_cluster_id).filter(|id| !id.is_empty());
-        let other_source = another_source(found, self.configured.as_deref(), pinned)
+
+        let other_source = another_source(cluster_id, self.configured.as_deref(), pinned)
             .map(|text| Reason::new(Code::OtherSourceCluster, text));
         let other_prefix = context
             .states
@@ -74,6 +75,7 @@ impl SourceId {
             return Err(reason);
         }
         self.halted = None;
+
         let coordinates = context.coordinates();
         let other_settings = record.fingerprint != self.fingerprint;
         let differs = !coordinates
@@ -84,19 +86,23 @@ impl SourceId {
         if differs && !self.logged_settings {
             warn!(
                 mirror = %context.mirror,
-                "the process that coordinates the mirror has other settings for it. Its settings decide which topics are mirrored, \
-                 and how: give all processes the same [[mirror]] tables"
+                "the process that coordinates the mirror has other settings for it. Its settings \
+                 decide which topics are mirrored, and how: give all processes the same [[mirror]] \
+                 tables"
             );
         }
         self.logged_settings = differs;
+
         let pair = context.pair().cloned();
-        if !coordinates || (pinned == Some(&**found) && !other_settings && record.pair == pair) {
+        let is_recorded = pinned == Some(&**cluster_id) && !other_settings && record.pair == pair;
+        if !coordinates || is_recorded {
             return Ok(None);
         }
+
         let states = context.states.clone();
         let mirror = Arc::clone(&context.mirror);
-        let confirmed = self.configured.as_ref() == Some(found);
-        let id = Arc::clone(found);
+        let confirmed = self.configured.as_ref() == Some(cluster_id);
+        let id = Arc::clone(cluster_id);
         let fingerprint = self.fingerprint;
         Ok(Some(Effect::run(async move {
             let written = states.remember_with_pair(mirror, (id, confirmed), fingerprint, pair);

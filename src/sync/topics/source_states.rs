@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use truemirror_coordinator::{Earlier, ReadModel, read_elsewhere};
 use truemirror_domain::records::align::Shared;
+use truemirror_domain::side::BySide;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::Metadata;
 
@@ -43,14 +44,15 @@ impl SourceStates {
         source: &Metadata,
         effects: &mut Effects,
     ) -> bool {
-        let found = source.topics.get(name);
-        let Some(found) = found.filter(|found| found.error.is_none() && !self.is_read()) else {
+        let listed = source.topics.get(name);
+        let Some(listed) = listed.filter(|listed| listed.error.is_none() && !self.is_read()) else {
             return false;
         };
+
         let (model, reading) = read_elsewhere(
             context.source.clone(),
             Arc::clone(name),
-            count(found),
+            count(listed),
             context.request_timeout,
             // The reconciler ends the reading when it is dropped.
             CancellationToken::new(),
@@ -59,12 +61,14 @@ impl SourceStates {
             reading.await;
             Event::SourceStatesClosed
         }));
+
         let loading = model.clone();
         effects.push(Effect::run(async move {
             loading.until_loaded().await;
             Event::SourceStatesLoaded
         }));
         effects.push(next_change(model.watch()));
+
         context.upstream.set(name, &model);
         self.0 = Some((model, Instant::now()));
         true
@@ -73,33 +77,37 @@ impl SourceStates {
     /// A mirror of the source's sidecars that copies this topic from our destination.
     pub(super) fn reverse_mirror(&self, context: &Context, topic: &Arc<str>) -> Option<Arc<str>> {
         let (model, _) = self.0.as_ref()?;
-        let ours = context.destination.cluster_id()?;
+        let destination_id = context.destination.cluster_id()?;
         // The turn of the pair is no loop.
         let is_stopped = context
             .record(topic)
-            .is_some_and(|one| !one.is_unfinished());
+            .is_some_and(|record| !record.is_unfinished());
         model
-            .mirrors_from(&ours, topic)
+            .mirrors_from(&destination_id, topic)
             .into_iter()
             .find(|mirror| !(is_stopped && Some(mirror) == context.pair()))
     }
 
-    /// By partition: the newest round between the topics with these ids, as both state topics have
+    /// By partition: the newest turn between the topics with these ids, as both state topics have
     /// it now.
     pub(super) fn history(
         &self,
         context: &Context,
         name: &Arc<str>,
-        (source, destination): (TopicId, TopicId),
+        ids: BySide<TopicId>,
         partitions: i32,
     ) -> Vec<Shared> {
-        let here = context.destination.cluster_id();
+        let destination_id = context.destination.cluster_id();
         let earlier = Earlier {
             mirror: &context.mirror,
             here: context.states.model(),
-            there: self.0.as_ref().map(|(model, _)| model).zip(here.as_ref()),
+            there: self
+                .0
+                .as_ref()
+                .map(|(model, _)| model)
+                .zip(destination_id.as_ref()),
         };
-        earlier.shared(name, source, destination, partitions)
+        earlier.shared(name, ids.source, ids.destination, partitions)
     }
 }
 

@@ -117,6 +117,7 @@ pub(super) fn refused(
         AdminError::Refused { refusal, .. } => refusal.code,
         _ => return StepError::Waiting(error.to_string()),
     };
+
     let side = tools.side();
     let remedy = match code {
         code if passes(code) => return StepError::Waiting(chain(&error).to_string()),

@@ -8,8 +8,10 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 use truemirror_domain::records::align::Shared;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{TopicEntry, TopicGate};
+use truemirror_domain::types::TopicId;
 
 use super::context::Context;
 use super::create::prepare;
@@ -31,7 +33,7 @@ const RESTORED_TOGETHER: usize = 2_500;
 
 /// The steps that wait, and the number of steps that run.
 #[derive(Default)]
-pub(super) struct Steps {
+pub(super) struct StepQueue {
     waiting: VecDeque<(Arc<str>, Work)>,
     running: usize,
     /// A topic is copied right after its hold, so holds do not wait until all other topics are
@@ -43,7 +45,7 @@ pub(super) struct Steps {
     restoring: usize,
 }
 
-impl Steps {
+impl StepQueue {
     pub(super) fn push(&mut self, topic: Arc<str>, work: Work) {
         match work {
             Work::Restore => self.restores.push_back(topic),
@@ -52,7 +54,7 @@ impl Steps {
         }
     }
 
-    /// True if topics wait for their turn to be prepared or recreated.
+    /// True if topics wait to be prepared or recreated.
     pub(super) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
@@ -63,13 +65,10 @@ impl Steps {
             self.holding = self.holding.saturating_add(1);
             return Some((topic, Work::Hold));
         }
-        let next = self.waiting.pop_front_if(|(_, work)| {
-            self.running
-                < if matches!(work, Work::Recreate) {
-                    RECREATED_AT_ONCE
-                } else {
-                    AT_ONCE
-                }
+
+        let next = self.waiting.pop_front_if(|(_, work)| match work {
+            Work::Recreate => self.running < RECREATED_AT_ONCE,
+            _ => self.running < AT_ONCE,
         })?;
         self.running = self.running.saturating_add(1);
         Some(next)
@@ -89,7 +88,7 @@ impl Steps {
         let count = match result {
             StepResult::Restored(_) => &mut self.restoring,
             StepResult::Held(_) => &mut self.holding,
-            StepResult::Prepared(..) | StepResult::Recreated(_) => &mut self.running,
+            StepResult::Prepared { .. } | StepResult::Recreated(_) => &mut self.running,
         };
         *count = count.saturating_sub(1);
     }
@@ -105,14 +104,17 @@ pub(super) fn start_restores(
     if topics.len() < 2 {
         return topics.into_iter().map(step).collect();
     }
-    let shared = Arc::clone(context);
-    let all = topics.clone();
-    let together = async move { drop(restore_together(&shared, &all).await) };
+
+    let together = {
+        let context = Arc::clone(context);
+        let topics = topics.clone();
+        async move { drop(restore_together(&context, &topics).await) }
+    };
     let together = together.boxed().shared();
-    let steps = topics.into_iter().map(step);
+
     // After an error each topic sends its own requests, and a connection takes only so many.
     let permits = Arc::new(Semaphore::new(AT_ONCE));
-    let steps = steps.map(|step| {
+    let steps = topics.into_iter().map(step).map(|step| {
         let together = together.clone();
         let permits = Arc::clone(&permits);
         async move {
@@ -125,25 +127,34 @@ pub(super) fn start_restores(
     steps.collect()
 }
 
+/// The ids of the original and of the copy.
+pub(super) fn ids_of(entry: &TopicEntry) -> BySide<TopicId> {
+    BySide {
+        source: entry.source_topic_id,
+        destination: entry.destination_topic_id,
+    }
+}
+
 /// The future of a step. `entry` is absent if the topic was recovered while the step waited. Only a
-/// recreation needs `shared`.
+/// recreation needs `history`.
 pub(super) fn start(
     context: Arc<Context>,
     topic: Arc<str>,
     work: Work,
     entry: Option<&TopicEntry>,
-    shared: Vec<Shared>,
+    history: Vec<Shared>,
 ) -> BoxFuture<'static, Event> {
-    let ids = entry.map(|entry| (entry.source_topic_id, entry.destination_topic_id));
-    let ids = ids.unwrap_or_default();
+    let ids = entry.map(ids_of).unwrap_or_default();
     let known_partitions = entry.map_or(0, |entry| entry.partitions);
     let was_refused = entry.is_some_and(|entry| matches!(entry.gate, TopicGate::Failed { .. }));
     let is_wanted = context.prepared_for(&topic) == DesiredState::Mirroring;
+
     Box::pin(async move {
         let result = match work {
-            Work::Prepare(partitions, step) => {
-                let result = prepare(&context, &topic, partitions, step, ids.0, was_refused);
-                StepResult::Prepared(partitions, result.await)
+            Work::Prepare { partitions, step } => {
+                let result =
+                    prepare(&context, &topic, partitions, step, ids.source, was_refused).await;
+                StepResult::Prepared { partitions, result }
             }
             Work::Hold => {
                 let result = hold_or_wait(&context, &topic, ids, known_partitions, is_wanted);
@@ -151,7 +162,8 @@ pub(super) fn start(
             }
             Work::Restore => StepResult::Restored(restore(&context, &topic).await),
             Work::Recreate => {
-                StepResult::Recreated(Box::pin(recreate(&context, &topic, ids.0, shared)).await)
+                let result = recreate(&context, &topic, ids.source, history);
+                StepResult::Recreated(Box::pin(result).await)
             }
         };
         Event::StepEnded(topic, result)

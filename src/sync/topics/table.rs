@@ -58,37 +58,36 @@ impl TopicTable {
     /// Adds the topics that the state topic lists, with their ids. They belong to the mirror even
     /// if the source does not respond. True if a topic is new.
     pub(super) fn seed(&mut self, context: &Context, is_ours: impl Fn(&Arc<str>) -> bool) -> bool {
-        let before = self.topics.len();
-        let (records, states) = match std::mem::replace(&mut self.seeded, true) {
-            false => (
-                context.records(),
-                context.states.model().partitions_of(&context.mirror),
-            ),
+        let (records, states) = if self.seeded {
             // A topic that the configuration does not include any more may be stopped later, and
             // must then be restored.
-            true => (
-                context.pick(|value| {
-                    (value.is_to_be_given_back() || value.stop_adds.is_some())
-                        .then(|| value.clone())
-                }),
-                States::new(),
-            ),
+            let stopping = context.pick(|record| {
+                let is_stopping = record.is_to_be_given_back() || record.stop_adds.is_some();
+                is_stopping.then(|| record.clone())
+            });
+            (stopping, States::new())
+        } else {
+            let records = context.records();
+            (
+                records,
+                context.states.model().partitions_of(&context.mirror),
+            )
         };
-        for (name, value) in records {
-            if value.claim != Some(Claim::First)
+        self.seeded = true;
+
+        let count_before = self.topics.len();
+        for (name, record) in records {
+            if record.claim != Some(Claim::First)
                 && !context.has_ended(&name)
                 && is_ours(&name)
                 && !self.topics.contains_key(&name)
             {
-                let topic = Topic::recorded(
-                    &name,
-                    &value,
-                    failed_partitions(&states, &context.mirror, &name),
-                );
+                let failed = failed_partitions(&states, &context.mirror, &name);
+                let topic = Topic::recorded(&name, &record, failed);
                 self.topics.insert(name, topic);
             }
         }
-        self.topics.len() > before
+        self.topics.len() > count_before
     }
 
     /// Removes a topic, unless one of its steps waits or runs.
@@ -124,15 +123,18 @@ impl TopicTable {
 
     /// Removes a topic that an operator has recovered. The next round checks it as if it were new.
     pub(super) fn forget(&mut self, context: &Context, name: &Arc<str>) -> Effect {
-        info!(mirror = %context.mirror, topic = %name, "topic recovered: truemirror checks it again");
+        info!(
+            mirror = %context.mirror, topic = %name,
+            "topic recovered: truemirror checks it again"
+        );
         self.topics.remove(name);
         Effect::Retry
     }
 
     /// The topics that failed for good and were then recovered by an operator.
     pub(super) fn recovered(&mut self, context: &Context) -> Vec<Arc<str>> {
-        let all = self.iter_mut();
-        all.filter_map(|(name, topic)| topic.check_recovery(context).then(|| Arc::clone(name)))
+        self.iter_mut()
+            .filter_map(|(name, topic)| topic.check_recovery(context).then(|| Arc::clone(name)))
             .collect()
     }
 
@@ -160,20 +162,24 @@ impl TopicTable {
     ) {
         let model = context.states.model();
         let mirror = &context.mirror;
-        let recreating = context.pick(|record| record.recreating);
-        let diverged =
-            model.pick_partitions(mirror, |value| divergence(value).map(|_| value.clone()));
-        for (name, topic) in self.iter_mut().filter(|_| !is_halted) {
-            let states = of_topic(&diverged, mirror, name);
-            topic.recreate_if_diverged(context, recreating.contains_key(name), states, effects);
+
+        if !is_halted {
+            let recreating = context.pick(|record| record.recreating);
+            let diverged =
+                model.pick_partitions(mirror, |value| divergence(value).map(|_| value.clone()));
+            for (name, topic) in self.iter_mut() {
+                let states = of_topic(&diverged, mirror, name);
+                topic.recreate_if_diverged(context, recreating.contains_key(name), states, effects);
+            }
         }
+
         let states = LazyCell::new(|| model.partitions_of(mirror));
         for (name, topic) in self.iter_mut() {
             topic.hold_if_adopted(context, || of_topic(&states, mirror, name), effects);
         }
-        for (name, record) in
-            context.pick(|record| record.is_to_be_given_back().then(|| record.clone()))
-        {
+
+        let stopped = context.pick(|record| record.is_to_be_given_back().then(|| record.clone()));
+        for (name, record) in stopped {
             if let Some(topic) = self.get_mut(&name) {
                 topic.restore_if_stopped(context, &record, is_known, effects);
             }

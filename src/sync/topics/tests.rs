@@ -74,10 +74,10 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
 /// A round in which the source has the first topics and the destination the others, each with one
 /// partition.
 fn listed(reconciler: &mut TopicReconciler, at_source: &[&str], at_destination: &[&str]) {
-    let listed = Event::Listed(
-        cluster("source", at_source),
-        cluster("destination", at_destination),
-    );
+    let listed = Event::Listed(BySide {
+        source: cluster("source", at_source),
+        destination: cluster("destination", at_destination),
+    });
     reconciler.handle(listed).unwrap();
 }
 
@@ -181,7 +181,10 @@ async fn without_its_source_a_mirror_takes_only_the_topics_that_it_has_begun() {
     let (mut reconciler, _shown) = reconciler_of_all(Handle::of_reader(vec![begun()]));
     listed(&mut reconciler, &["t", "new"], &[]);
     let silent = Err(ListingError::Silent);
-    let listed = Event::Listed(silent, cluster("destination", &["t", "new"]));
+    let listed = Event::Listed(BySide {
+        source: silent,
+        destination: cluster("destination", &["t", "new"]),
+    });
     reconciler.handle(listed).unwrap();
     let is_ready = |name| reconciler.topics.get(name).unwrap().is_ready();
     assert!(is_ready("t") && !is_ready("new"));
@@ -224,8 +227,11 @@ async fn a_topic_that_another_process_restores_is_not_held_any_more() {
 
 #[test]
 fn a_hold_does_not_wait_for_the_creation_of_other_topics() {
-    let create = || Work::Prepare(1, truemirror_domain::topics::desired::Step::Create);
-    let mut steps = Steps::default();
+    let create = || Work::Prepare {
+        partitions: 1,
+        step: truemirror_domain::topics::desired::Step::Create,
+    };
+    let mut steps = StepQueue::default();
     for number in 0..250 {
         steps.push(format!("new-{number}").into(), create());
     }

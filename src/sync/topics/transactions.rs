@@ -69,8 +69,8 @@ fn unknown(subject: &Subject<'_>, cause: &str) -> StepError {
 
 /// Fails if the coordinators hide transactions from us.
 async fn ensure_visible(subject: &Subject<'_>) -> Result<Listing, StepError> {
-    let found = listing(subject.destination, subject.settings.request_timeout).await;
-    match found.map_err(|cause| unknown(subject, &cause))? {
+    let listed = listing(subject.destination, subject.settings.request_timeout).await;
+    match listed.map_err(|cause| unknown(subject, &cause))? {
         Listing::Denied => {
             let obstacle = Obstacle::hidden_transactions();
             Err(StepError::refusal(
@@ -118,9 +118,14 @@ async fn obstacle(subject: &Subject<'_>) -> Result<Option<StepError>, StepError>
     Ok(match judge(subject.name, &pending, &undecided) {
         Transactions::Ended => None,
         Transactions::Open(marker) => Some(StepError::Waiting(awaited(cluster, &marker))),
-        Transactions::Unlisted(all) => all
-            .first()
-            .map(|first| StepError::refusal(unlisted(&cluster.tools(), listing, first, all.len()))),
+        Transactions::Unlisted(unlisted_records) => unlisted_records.first().map(|first| {
+            StepError::refusal(unlisted(
+                &cluster.tools(),
+                listing,
+                first,
+                unlisted_records.len(),
+            ))
+        }),
     })
 }
 

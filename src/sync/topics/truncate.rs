@@ -12,9 +12,7 @@ use truemirror_domain::failback::restraint::Restraint;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::types::TopicId;
-use truemirror_removal::{
-    Extent, Subject, Unknown, {self as removal},
-};
+use truemirror_removal::{self as removal, Extent, Subject, Unknown};
 use truemirror_takeover::{Takeover, TakeoverError};
 use truemirror_verify::Surplus;
 
@@ -23,10 +21,10 @@ use super::rescue::{Which, save_records};
 use super::step_error::StepError;
 use super::transactions::ensure_no_marker_follows;
 
-/// Rounds until no partition has a surplus. The end of a log can have the end of an earlier
-/// transaction, which is then removed, too. The cleaner can also remove records between a
-/// comparison and the cut.
-const ROUNDS: usize = 8;
+/// The most passes of comparing and cutting until no partition has a surplus. The end of a log can
+/// have the end of an earlier transaction, which is then removed, too. The cleaner can also remove
+/// records between a comparison and the cut.
+const PASSES: usize = 8;
 
 /// After a longer rescue, both logs are compared again before the cut.
 const COMPARISON_HOLDS: Duration = Duration::from_secs(5);
@@ -90,19 +88,22 @@ pub(super) async fn check_later_steps(
     extent: Extent<'_>,
 ) -> Result<(), RepairError> {
     let obstacles = Box::pin(subject.obstacles(extent)).await?;
-    let message: Vec<String> = obstacles
+    if obstacles.is_empty() {
+        return Ok(());
+    }
+
+    let messages: Vec<String> = obstacles
         .iter()
-        .map(|one| one.message(subject.source, subject.destination))
+        .map(|obstacle| obstacle.message(subject.source, subject.destination))
         .collect();
-    if message.is_empty() {
-        Ok(())
-    } else if obstacles
+    let message = messages.join("; ");
+    let is_fatal = obstacles
         .iter()
-        .any(|one| matches!(one, removal::Obstacle::Fatal(_)))
-    {
-        Err(RepairError::Fatal(message.join("; ")))
+        .any(|obstacle| matches!(obstacle, removal::Obstacle::Fatal(_)));
+    if is_fatal {
+        Err(RepairError::Fatal(message))
     } else {
-        Err(StepError::refusal(message.join("; ")).into())
+        Err(StepError::refusal(message).into())
     }
 }
 
@@ -128,8 +129,9 @@ pub(super) async fn foresee_truncation(
     partition: i32,
 ) -> Result<(), RepairError> {
     takeover(context)?.check().await?;
-    let found = subject.surpluses(vec![partition]).await?;
-    if found.is_empty() {
+
+    let surpluses = subject.surpluses(vec![partition]).await?;
+    if surpluses.is_empty() {
         // Retention can have removed the difference since the last comparison.
         let verdict = Box::pin(subject.compare(vec![partition])).await;
         if !matches!(verdict, removal::Verdict::Differs(_)) {
@@ -142,18 +144,18 @@ pub(super) async fn foresee_truncation(
              \"recreate\", then run truemirror recover"
         )));
     }
-    check_cuts(context, subject, &found).await
+    check_cuts(context, subject, &surpluses).await
 }
 
 /// Checks that the brokers can remove these ends, and that truemirror may copy on afterwards.
 async fn check_cuts(
     context: &Context,
     subject: &Subject<'_>,
-    found: &[(i32, Surplus)],
+    surpluses: &[(i32, Surplus)],
 ) -> Result<(), RepairError> {
-    check_later_steps(subject, Extent::Ends(found)).await?;
+    check_later_steps(subject, Extent::Ends(surpluses)).await?;
     takeover(context)?
-        .check_uploads(&subject.cuts(found))
+        .check_uploads(&subject.cuts(surpluses))
         .await?;
     Ok(())
 }
@@ -171,9 +173,9 @@ fn may_cut(
     let name = Arc::clone(topic);
     Box::pin(async move {
         let message = match states.topic_here(mirror, name).await {
-            Ok(Some(found))
-                if found.desired == DesiredState::Mirroring
-                    && found.recreating == Some(topic_id) =>
+            Ok(Some(record))
+                if record.desired == DesiredState::Mirroring
+                    && record.recreating == Some(topic_id) =>
             {
                 return Ok(());
             }
@@ -206,59 +208,73 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
     let takeover = takeover(context)?;
     let topic = subject.name;
     takeover.heal(std::slice::from_ref(topic)).await?;
+
     let mut partitions: Vec<i32> = subject.common_partitions().collect();
     let mut saved = Vec::new();
-    for round in 0..ROUNDS {
-        let found = subject.surpluses(partitions).await?;
+    for pass in 0..PASSES {
+        let surpluses = subject.surpluses(partitions).await?;
         let compared_at = Instant::now();
-        partitions = found.iter().map(|(index, _)| *index).collect();
-        let cuts = subject.cuts(&found);
+        partitions = surpluses.iter().map(|(index, _)| *index).collect();
+
+        let cuts = subject.cuts(&surpluses);
         if cuts.is_empty() {
             // An earlier process has made the cuts. It may have died as a registered broker.
-            if round == 0
+            if pass == 0
                 && let Err(failure) = takeover.cut(&[]).await
             {
                 warn!(error = %failure, "truemirror may still be registered as a fenced broker");
             }
-            info!(mirror = %context.mirror, %topic, "destination topic has no records that the source does not have");
+            info!(
+                mirror = %context.mirror, %topic,
+                "destination topic has no records that the source does not have"
+            );
             let mirror = Arc::clone(&context.mirror);
             let name = Arc::clone(topic);
             let closed = context.states.close_rescue(mirror, name).await;
             return Ok(closed.map_err(StepError::from)?);
         }
+
         Box::pin(ensure_no_marker_follows(subject)).await?;
-        check_cuts(context, subject, &found).await?;
-        if context.settings.rescue && saved != found {
+        check_cuts(context, subject, &surpluses).await?;
+
+        if context.settings.rescue && saved != surpluses {
             let record = context.read_record(topic).await?.unwrap_or_default();
-            let own: Vec<_> = found
+            let own: Vec<_> = surpluses
                 .iter()
                 .map(|(index, end)| (*index, end.own_from))
                 .collect();
             save_records(context, subject, &record, Which::From(&own)).await?;
-            saved.clone_from(&found);
+            saved.clone_from(&surpluses);
             if compared_at.elapsed() > COMPARISON_HOLDS {
                 continue;
             }
         }
+
         let topic_id = subject.at_destination.topic_id;
         let standby = permit_repair(context, topic).await?;
         may_cut(context, topic, topic_id, standby).await?;
-        // Before the cut, so that its groups go back after a crash, too.
+
+        // The ends are recorded before the cut, so that groups go back after a crash, too.
         let ends = cuts.iter().map(|cut| (cut.partition.partition, cut.from));
         let inherited =
-            (context.states).inherit_commits(&context.mirror, Arc::clone(topic), ends.collect());
+            context
+                .states
+                .inherit_commits(&context.mirror, Arc::clone(topic), ends.collect());
         inherited.await.map_err(StepError::from)?;
-        for (partition, surplus) in &found {
+
+        for (partition, surplus) in &surpluses {
             warn!(
-                mirror = %context.mirror, %topic, partition, from_offset = surplus.from, end_offset = surplus.end,
-                records = surplus.records, cleaned = surplus.is_cleaned,
-            "truemirror removes the records that only the destination has, and moves groups back. Reset the groups that truemirror may \
-             not describe, or they skip new records"
+                mirror = %context.mirror, %topic, partition, from_offset = surplus.from,
+                end_offset = surplus.end, records = surplus.records, cleaned = surplus.is_cleaned,
+                "truemirror removes the records that only the destination has, and moves groups \
+                 back. Reset the groups that truemirror may not describe, or they skip new records"
             );
         }
+
         let permission = || may_cut(context, topic, topic_id, standby);
         takeover.cut_if(&cuts, &permission).await?;
     }
+
     Err(RepairError::Retriable(StepError::Waiting(
         "the destination topic gets new records that the source does not have: stop the program \
          that writes to it"

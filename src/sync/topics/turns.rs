@@ -79,9 +79,10 @@ impl Turns {
         }
 
         // The partitions of a stopped topic are still shown.
-        match planned.phase == Phase::Stopped && at_destination.is_some() {
-            true => Admission::Reconcile,
-            false => Admission::Forget,
+        if planned.phase == Phase::Stopped && at_destination.is_some() {
+            Admission::Reconcile
+        } else {
+            Admission::Forget
         }
     }
 
@@ -115,7 +116,7 @@ impl Turns {
         }));
     }
 
-    /// Takes the result of a take. True if a topic was started.
+    /// Handles the result of an attempt to take turns. True if a topic was started.
     pub(super) fn taken(
         &mut self,
         context: &Context,
@@ -124,6 +125,7 @@ impl Turns {
         self.is_taking = false;
         let mirror = &context.mirror;
         let had_failed = std::mem::replace(&mut self.has_failed, result == Err(TurnError::Unread));
+
         match result {
             Ok(topics) if topics.is_empty() => {}
             Ok(topics) => {
@@ -200,8 +202,9 @@ impl Turns {
             for topic in stopped.iter().flatten() {
                 warn!(
                     mirror = %pairing.names.mirror, %topic,
-                    "somebody has removed the held configs of the copy at {} while truemirror did not run, so clients may use it. \
-                     truemirror stops the topic and changes neither log; truemirror status shows the conflict",
+                    "somebody has removed the held configs of the copy at {} while truemirror did \
+                     not run, so clients may use it. truemirror stops the topic and changes \
+                     neither log; truemirror status shows the conflict",
                     pairing.names.destination
                 );
             }
@@ -220,6 +223,7 @@ impl Turns {
         if context.upstream.version().is_none() {
             effects.push(Effect::Retry);
         }
+
         if self.logged_link.replace(link) != Some(link)
             && let Some(reason) = pairing.names.sentence(link)
         {
@@ -254,7 +258,10 @@ impl Turns {
                 && self.logged.insert(Arc::clone(topic))
             {
                 let reason = pairing.names.reason(*reason, topic);
-                warn!(mirror = %context.mirror, %topic, %reason, "neither mirror of the pair copies the topic");
+                warn!(
+                    mirror = %context.mirror, %topic, %reason,
+                    "neither mirror of the pair copies the topic"
+                );
             }
         }
         self.waiting = waiting;
@@ -270,11 +277,11 @@ fn is_of_another_mirror(
     let model = context.states.model();
     let mirror = &context.mirror;
     let policy = context.settings.on_divergence;
-    let has = |other: Arc<str>| {
+    let has_topic = |other: Arc<str>| {
         model
             .topic(&other, name)
-            .is_some_and(|one| other != *mirror && one.is_unfinished())
+            .is_some_and(|record| other != *mirror && record.is_unfinished())
     };
-    model.mirrors().into_keys().any(has)
+    model.mirrors().into_keys().any(has_topic)
         || at_destination.is_some_and(|id| model.owned_since(mirror, name, id, policy).is_some())
 }

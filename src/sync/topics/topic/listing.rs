@@ -39,23 +39,27 @@ impl Topic {
     pub(crate) fn listed(
         &mut self,
         context: &Context,
-        found: &TopicMetadata,
-        shared: Vec<Shared>,
+        original: &TopicMetadata,
+        history: Vec<Shared>,
         effects: &mut Effects,
     ) -> bool {
         if !self.ready {
-            self.entry.partitions = count(found);
+            self.entry.partitions = count(original);
         }
         // A command can record a topic without its id.
         if self.entry.source_topic_id.is_zero() {
-            self.entry.source_topic_id = found.topic_id;
+            self.entry.source_topic_id = original.topic_id;
         }
         self.missed_at_source = 0;
+
         if self.busy {
-            effects.extend(self.outdated.then_some(Effect::Retry));
+            if self.outdated {
+                effects.push(Effect::Retry);
+            }
             return false;
         }
-        self.entry.shared = shared;
+
+        self.entry.shared = history;
         self.outdated = context.prepared_for(&self.name) == DesiredState::Stopped;
         true
     }
@@ -64,29 +68,34 @@ impl Topic {
     pub(crate) fn identify(
         &mut self,
         context: &Context,
-        found: &TopicMetadata,
-        there: Option<&TopicMetadata>,
+        original: &TopicMetadata,
+        copy: Option<&TopicMetadata>,
         effects: &mut Effects,
     ) -> Identity {
         // The mirror's coordinator may have accepted a new source topic, and begun to copy it,
         // before this process lists it.
         let recorded = context.record(&self.name);
-        if !self.failed_for_good() && recorded.is_some_and(|r| r.source_topic_id == found.topic_id)
+        if !self.failed_for_good()
+            && recorded.is_some_and(|record| record.source_topic_id == original.topic_id)
         {
-            self.entry.source_topic_id = found.topic_id;
+            self.entry.source_topic_id = original.topic_id;
         }
+
         if context.is_recreating(&self.name) {
             // No other step may create, widen or hold the topic. While the old topic exists, its
             // partitions still have owners, which report that they stand still.
-            if let Some(there) = there.filter(|_| !self.ready) {
-                self.prepared(ready(there, count(found)), effects);
+            if let Some(copy) = copy
+                && !self.ready
+            {
+                self.prepared(ready(copy, count(original)), effects);
             }
             return Identity::Other;
         }
+
         let known = self.entry.source_topic_id;
         if self.deleted
             && !known.is_zero()
-            && (found.topic_id == known || self.is_untouched(context))
+            && (original.topic_id == known || self.is_untouched(context))
         {
             // truemirror had no right to see the topic for a while, or it accepts the new topic
             // like a process that missed the deletion.
@@ -95,37 +104,42 @@ impl Topic {
             self.hold_wanted = false;
             self.entry.gate = TopicGate::Unheld;
         }
+
         if self.failed_for_good() {
             return Identity::Other;
         }
-        if let TopicIdentity::Recreated { known, found } = sight(known, Some(found.topic_id), 0) {
+        let identity = sight(known, Some(original.topic_id), 0);
+        if let TopicIdentity::Recreated { known, found } = identity {
             if !self.is_untouched(context) {
                 self.fail_if_wanted(context, &recreated(Side::Source, known, found), true);
                 return Identity::Other;
             }
             self.entry.source_topic_id = found;
         }
-        match self.ready {
-            true => self.identify_destination(context, there, effects),
-            false => Identity::Same,
+
+        if !self.ready {
+            return Identity::Same;
         }
+        self.identify_destination(context, copy, effects)
     }
 
     fn identify_destination(
         &mut self,
         context: &Context,
-        there: Option<&TopicMetadata>,
+        copy: Option<&TopicMetadata>,
         effects: &mut Effects,
     ) -> Identity {
         let recorded = context
             .record(&self.name)
             .map(|record| record.destination_topic_id);
-        let found = there.map(|there| there.topic_id);
-        match sight(
+        let listed = copy.map(|copy| copy.topic_id);
+        let identity = sight(
             self.entry.destination_topic_id,
-            found,
+            listed,
             self.missed_at_destination,
-        ) {
+        );
+
+        match identity {
             TopicIdentity::Same => {
                 self.missed_at_destination = 0;
                 self.replaced_at_destination = false;
@@ -192,27 +206,33 @@ impl Topic {
         &mut self,
         context: &Arc<Context>,
         partitions: i32,
-        there: Option<&TopicMetadata>,
+        copy: Option<&TopicMetadata>,
         reverse_mirror: Option<Arc<str>>,
         effects: &mut Effects,
     ) {
         let name = &Arc::clone(&self.name);
         let desired = context.prepared_for(name);
+
         if desired == DesiredState::Stopped && self.ready {
             self.follow_added(context);
         }
+
         // A stopped topic only has to be restored. No other mirror can forbid that, and the topic
         // may be mirrored in the other direction already.
         if self.ready
             && context
                 .record(name)
-                .is_some_and(|r| r.is_to_be_given_back())
+                .is_some_and(|record| record.is_to_be_given_back())
         {
             return;
         }
+
         // The way back of a stopped topic is no loop. A start lists the topic again before it
         // compares the logs.
-        if let Some(mirror) = reverse_mirror.filter(|_| !(self.outdated && self.ready)) {
+        let is_stopped = self.outdated && self.ready;
+        if let Some(mirror) = reverse_mirror
+            && !is_stopped
+        {
             let reason = Reason::new(Code::MirrorLoop, mirror_loop(&mirror));
             return self.put_off(context, &reason);
         }
@@ -221,8 +241,8 @@ impl Topic {
         }
         let model = context.states.model();
         let policy = context.settings.on_divergence;
-        if let Some(there) = there
-            && let Some(other) = model.owned_since(&context.mirror, name, there.topic_id, policy)
+        if let Some(copy) = copy
+            && let Some(other) = model.owned_since(&context.mirror, name, copy.topic_id, policy)
         {
             return self.put_off(
                 context,
@@ -232,14 +252,27 @@ impl Topic {
                 ),
             );
         }
+
         // A paused or stopped topic is not widened or held.
         if desired != DesiredState::Mirroring && self.ready {
             return;
         }
-        match (
-            next_step(partitions, there.map(count)),
-            there.filter(|there| is_led(there)),
-        ) {
+        self.choose_step(context, desired, partitions, copy, effects);
+    }
+
+    /// Queues the step that gives the copy the source's number of `partitions`, or its hold.
+    fn choose_step(
+        &mut self,
+        context: &Context,
+        desired: DesiredState,
+        partitions: i32,
+        copy: Option<&TopicMetadata>,
+        effects: &mut Effects,
+    ) {
+        let step = next_step(partitions, copy.map(count));
+        let led_copy = copy.filter(|copy| is_led(copy));
+
+        match (step, led_copy) {
             (Step::Refuse { reason }, _) => {
                 self.put_off(context, &Reason::new(Code::TooManyPartitions, reason))
             }
@@ -250,26 +283,27 @@ impl Topic {
                 }
                 // A created topic has the held configs at once, so its hold can have ended while no
                 // process coordinated the mirror.
-                let is_due = match self.is_held() {
-                    true => context.must_note_hold(name),
-                    false => self.hold_wanted,
+                let is_due = if self.is_held() {
+                    context.must_note_hold(&self.name)
+                } else {
+                    self.hold_wanted
                 };
                 if is_due {
                     self.queue(Work::Hold, effects);
                 }
             }
-            (Step::Nothing, Some(there)) => self.prepared(ready(there, partitions), effects),
+            (Step::Nothing, Some(copy)) => self.prepared(ready(copy, partitions), effects),
             // The topic is stopped. If somebody has deleted it, it must not be created again.
             (Step::Create | Step::Grow { .. }, led) if desired == DesiredState::Stopped => {
-                if let Some(there) = led {
-                    self.prepared(ready(there, count(there)), effects);
+                if let Some(copy) = led {
+                    self.prepared(ready(copy, count(copy)), effects);
                 }
             }
             // The mirror's coordinator does this step. A later round sees the result.
             (Step::Create | Step::Grow { .. }, _) if !context.coordinates() => {
                 effects.push(Effect::Retry)
             }
-            (step, _) => self.queue(Work::Prepare(partitions, step), effects),
+            (step, _) => self.queue(Work::Prepare { partitions, step }, effects),
         }
     }
 
@@ -300,6 +334,7 @@ impl Topic {
                     PartitionState::Stopped | PartitionState::Unknown
                 )
             });
+
         let identity = sight(self.entry.source_topic_id, None, self.missed_at_source);
         self.missed_at_source = self.missed_at_source.saturating_add(1);
         if self.failed_for_good() || is_stopped {
@@ -314,7 +349,10 @@ impl Topic {
                 true,
             );
         } else {
-            debug!(mirror = %context.mirror, topic = %self.name, "topic missing in the source's listing");
+            debug!(
+                mirror = %context.mirror, topic = %self.name,
+                "topic missing in the source's listing"
+            );
             effects.push(Effect::Retry);
         }
     }
@@ -328,33 +366,36 @@ impl Topic {
         destination: &Metadata,
         effects: &mut Effects,
     ) {
-        let there = destination.topics.get(&self.name);
-        let Some(there) = there.filter(|there| !self.busy && there.error.is_none()) else {
+        let copy = destination.topics.get(&self.name);
+        let Some(copy) = copy.filter(|copy| !self.busy && copy.error.is_none()) else {
             return;
         };
         if self.ready {
-            self.follow_widened(context, source.is_some(), there);
-        } else if source.map_or_else(
-            || self.is_begun(context),
-            |source| self.needs_no_source(context, source),
-        ) {
-            self.prepared(ready(there, count(there)), effects);
+            return self.follow_widened(context, source.is_some(), copy);
+        }
+
+        let is_due = match source {
+            Some(source) => self.needs_no_source(context, source),
+            None => self.is_begun(context),
+        };
+        if is_due {
+            self.prepared(ready(copy, count(copy)), effects);
         }
     }
 
     /// Takes the partitions that another process has added to the copy, if no listing of the source
     /// will bring them. A partition gets an owner only if the leader of the group knows it, and a
     /// stop waits for every partition.
-    fn follow_widened(&mut self, context: &Context, has_source: bool, there: &TopicMetadata) {
+    fn follow_widened(&mut self, context: &Context, has_source: bool, copy: &TopicMetadata) {
         let is_ours = |record: TopicValue| {
             let is_stopping = record.is_to_be_given_back() && !record.last_round_made;
             is_stopping || (!has_source && record.is_held())
         };
-        if count(there) > self.entry.partitions
-            && there.topic_id == self.entry.destination_topic_id
+        if count(copy) > self.entry.partitions
+            && copy.topic_id == self.entry.destination_topic_id
             && context.record(&self.name).is_some_and(is_ours)
         {
-            self.entry.partitions = count(there);
+            self.entry.partitions = count(copy);
         }
     }
 
@@ -368,8 +409,8 @@ impl Topic {
     /// is stopped, and only has to be restored.
     fn needs_no_source(&self, context: &Context, source: &Metadata) -> bool {
         let entry = &self.entry;
-        let found = source.topics.get(&self.name).map(|found| found.topic_id);
-        let is_gone = !entry.source_topic_id.is_zero() && found != Some(entry.source_topic_id);
+        let listed = source.topics.get(&self.name).map(|listed| listed.topic_id);
+        let is_gone = !entry.source_topic_id.is_zero() && listed != Some(entry.source_topic_id);
         let is_as_seeded = entry.partitions == 0 && entry.gate == TopicGate::Unheld;
         context.record(&self.name).is_some_and(|record| {
             (is_gone && is_as_seeded && record.recreating.is_none()) || record.is_to_be_given_back()
@@ -377,9 +418,9 @@ impl Topic {
     }
 }
 
-fn ready(there: &TopicMetadata, partitions: i32) -> Ready {
+fn ready(copy: &TopicMetadata, partitions: i32) -> Ready {
     Ready {
-        destination_topic_id: there.topic_id,
+        destination_topic_id: copy.topic_id,
         partitions,
     }
 }

@@ -36,7 +36,9 @@ pub(super) struct Topic {
     busy: bool,
     /// The mirror begins with this topic: another mirror may want it at the same time.
     new_claim: bool,
+    /// Listings of the source in a row that lacked the topic.
     missed_at_source: u32,
+    /// Like `missed_at_source`, for the destination.
     missed_at_destination: u32,
     /// The last listing of the destination had another topic of this name. A lagging broker may
     /// show an earlier one.
@@ -145,6 +147,7 @@ impl Topic {
         if self.failed_for_good() {
             return;
         }
+
         self.entry.destination_topic_id = ready.destination_topic_id;
         self.entry.partitions = ready.partitions;
         if !self.ready {
@@ -152,6 +155,7 @@ impl Topic {
             self.entry.gate = TopicGate::Unheld;
         }
         self.logged = None;
+
         if self.hold_wanted && !self.is_held() {
             self.queue(Work::Hold, effects);
         }
@@ -169,6 +173,7 @@ impl Topic {
         self.missed_at_destination = 0;
         self.logged = None;
         self.hold_wanted = true;
+
         if context.desired(&self.name) == DesiredState::Mirroring && !self.busy {
             self.queue(Work::Hold, effects);
         }
@@ -208,7 +213,7 @@ impl Topic {
     fn fail(&mut self, context: &Context, reason: &Reason, permanent: bool) {
         let reason = reason.clone().with_command(&context.mirror, &self.name);
         self.log_failure(context, &reason, permanent);
-        self.close(context, &reason, permanent);
+        self.close_gate(context, &reason, permanent);
     }
 
     /// Like `fail`, but logs nothing for a topic that is to be stopped: it does not need its source
@@ -218,10 +223,10 @@ impl Topic {
         if context.desired(&self.name) != DesiredState::Stopped {
             self.log_failure(context, &reason, permanent);
         }
-        self.close(context, &reason, permanent);
+        self.close_gate(context, &reason, permanent);
     }
 
-    fn close(&mut self, context: &Context, reason: &Reason, permanent: bool) {
+    fn close_gate(&mut self, context: &Context, reason: &Reason, permanent: bool) {
         if permanent && !self.failed_for_good() {
             self.entry.failed_at = self
                 .states(context)
@@ -243,6 +248,7 @@ impl Topic {
         if !self.is_new_text(&reason_text::encode(reason)) {
             return;
         }
+
         let mirror = &context.mirror;
         let topic = &self.name;
         let code = reason_text::code_name(reason);
@@ -250,7 +256,10 @@ impl Topic {
         if permanent {
             error!(%mirror, %topic, code, %reason, "topic is not mirrored any more");
         } else {
-            warn!(%mirror, %topic, code, %reason, "topic cannot be mirrored now: truemirror retries");
+            warn!(
+                %mirror, %topic, code, %reason,
+                "topic cannot be mirrored now: truemirror retries"
+            );
         }
     }
 }

@@ -17,6 +17,7 @@ impl Topic {
         if !self.failed_for_good() {
             return false;
         }
+
         let states: Vec<_> = self.states(context).collect();
         if states
             .iter()
@@ -25,6 +26,7 @@ impl Topic {
             self.failure_recorded = true;
             return false;
         }
+
         // A recovery counts only if the state topic had the failure before. If the operator is
         // quick, this process sees both at once.
         let mut states = (0..).zip(&states);
@@ -100,15 +102,18 @@ impl Topic {
             let is_outdated =
                 || reasons::changed_reason(context, name, value, Repair::Unhindered).is_some();
             !id.is_zero()
-                && divergence(value).is_some_and(|found| found.differs_in(id))
+                && divergence(value).is_some_and(|divergence| divergence.differs_in(id))
                 && (is_wanted() || is_outdated())
         };
-        let has_work = match self.failed_for_good() {
+
+        let has_work = if self.failed_for_good() {
             // A stop or a pause waits until the mark of the repair is withdrawn, also if the source
             // has lost the topic.
-            true => is_recreating && context.desired(name) != DesiredState::Mirroring,
-            false => is_recreating || states.any(is_due),
+            is_recreating && context.desired(name) != DesiredState::Mirroring
+        } else {
+            is_recreating || states.any(is_due)
         };
+
         if !self.busy && has_work {
             self.queue(Work::Recreate, effects);
         }
@@ -144,6 +149,7 @@ impl Topic {
                 .is_some_and(|record| record.is_to_be_given_back())
                 && !self.is_stopped(context)
         };
+
         let is_copied =
             context.prepared_for(&self.name) == DesiredState::Mirroring || is_stopping();
         let is_wanted = !is_deleted && is_copied && !context.is_recreating(&self.name);
@@ -168,6 +174,7 @@ impl Topic {
         {
             return;
         }
+
         let is_stopped = if self.ready {
             self.is_stopped(context)
         } else {
@@ -176,6 +183,7 @@ impl Topic {
                 && record.destination_topic_id.is_zero()
                 && context.partition(&self.name, 0).is_none()
         };
+
         if is_stopped {
             self.restored_by = Some(record.state_epoch);
             self.queue(Work::Restore, effects);

@@ -22,7 +22,7 @@ impl Topic {
     /// Marks the topic as new if this step can write its first record: another mirror may begin
     /// with it at the same time.
     pub(crate) fn step_started(&mut self, context: &Context, work: &Work) {
-        let claims = matches!(work, Work::Prepare(..) | Work::Hold);
+        let claims = matches!(work, Work::Prepare { .. } | Work::Hold);
         self.new_claim |= claims && context.record(&self.name).is_none();
     }
 
@@ -34,11 +34,17 @@ impl Topic {
         effects: &mut Effects,
     ) {
         self.busy = false;
+
         match result {
-            StepResult::Prepared(..) | StepResult::Held(_) if self.failed_for_good() => {}
-            StepResult::Prepared(_, Ok(ready)) => self.prepared(ready, effects),
+            StepResult::Prepared { .. } | StepResult::Held(_) if self.failed_for_good() => {}
+            StepResult::Prepared {
+                result: Ok(ready), ..
+            } => self.prepared(ready, effects),
             // The topic cannot grow: mirror on with the partitions that it has.
-            StepResult::Prepared(partitions, Err(StepError::Refused(reason))) if self.ready => {
+            StepResult::Prepared {
+                partitions,
+                result: Err(StepError::Refused(reason)),
+            } if self.ready => {
                 effects.push(Effect::Retry);
                 self.log_failure(context, &reason, false);
                 let partitions = self.entry.partitions..partitions;
@@ -50,7 +56,10 @@ impl Topic {
             StepResult::Held(Err(StepError::Refused(reason))) if self.is_held() => {
                 self.log_failure(context, &reason, false);
             }
-            StepResult::Prepared(_, Err(error)) | StepResult::Held(Err(error)) => {
+            StepResult::Prepared {
+                result: Err(error), ..
+            }
+            | StepResult::Held(Err(error)) => {
                 effects.push(Effect::Retry);
                 self.step_failed(context, error);
             }
@@ -107,12 +116,15 @@ impl Topic {
         if self.failed_for_good() {
             return;
         }
+
         self.new_claim = false;
         if let Some(mirror) = context.rival(&self.name) {
             self.refuse_rival(context, &mirror, effects);
         } else {
             self.entry.gate = TopicGate::Held(hold);
-            effects.extend(context.must_note_hold(&self.name).then_some(Effect::Retry));
+            if context.must_note_hold(&self.name) {
+                effects.push(Effect::Retry);
+            }
             self.logged = None;
         }
     }
@@ -120,16 +132,19 @@ impl Topic {
     fn restored(&mut self, context: &Context, result: Result<(), StepError>) {
         self.hold_wanted = false;
         self.entry.gate = TopicGate::Unheld;
+
         let Err(error) = result else { return };
         self.restored_by = None;
         let StepError::Refused(reason) = error else {
             return self.step_failed(context, error);
         };
+
         let reason = reason_text::encode(&reason);
         if self.is_new_text(&reason) {
             warn!(
                 mirror = %context.mirror, topic = %self.name, %reason,
-                "cannot restore the configs or the write access of a stopped topic: truemirror retries"
+                "cannot restore the configs or the write access of a stopped topic: truemirror \
+                 retries"
             );
         }
     }
