@@ -12,6 +12,7 @@ use tracing::{error, info};
 use truemirror_domain::fill::{FillStage, Method};
 use truemirror_domain::partition::{Beginning, Cause, Event, Prefix, Trim};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::offsets::{OffsetKind, PartitionError, delete_records};
@@ -79,12 +80,18 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
             offsets,
             end_offset: start,
         } if !is_gap && !jumps && offsets > limit => {
-            let reason = Code::PrefixLimit.with(format!(
-                "the source's log starts at offset {start}: truemirror would have to fill \
-                 {offsets} offsets in front of it, more than mirror.fill.prefix_limit allows \
-                 ({limit}); raise this limit or set mirror.fill.method = \"takeover\", then run \
-                 truemirror recover, or exclude the topic",
-            ));
+            let reason = Reason::new(
+                Code::PrefixLimit,
+                format!(
+                    "the source's log starts at offset {start}: truemirror would have to fill \
+                     {offsets} offsets in front of it, more than mirror.fill.prefix_limit \
+                     allows ({limit})"
+                ),
+            )
+            .with_remedy(
+                "raise this limit or set mirror.fill.method = \"takeover\", then run \
+                     truemirror recover, or exclude the topic",
+            );
             return partition.fail("prefix", reason, Cause::Permanent, cx, effects);
         }
         Beginning::Prefix {

@@ -4,7 +4,6 @@
 use futures::{StreamExt, stream};
 use truemirror_domain::failback::history::behind_stop;
 use truemirror_domain::failback::transactions::RecordedFailure;
-use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_takeover::Cut;
 use truemirror_verify::Surplus;
@@ -62,7 +61,7 @@ impl Subject<'_> {
             Alignment::InUse { reason, .. } => Verdict::Differs(of(&reason)),
             Alignment::Stop(failure) => {
                 let recorded = RecordedFailure::of(&failure, policy);
-                let message = of(&Reason::read(&recorded.reason).text);
+                let message = of(&recorded.reason.message());
                 match recorded.diverged_at {
                     Some(_) => Verdict::Differs(message),
                     None => Verdict::Fails(message),

@@ -17,6 +17,7 @@ use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorJob, DescribedMirrorPartition,
     DescribedMirrorTopic, HeldConfig, LastMirrorEpochPartition, LastMirrorEpochResult,
 };
+use truemirror_wire::reason_text;
 use truemirror_wire::switch_record::SwitchFields;
 
 use super::mirror_service::MirrorService;
@@ -308,7 +309,7 @@ fn describe_recorded_partition(
         retry_attempt: value.retry_attempt,
         error_message: wait_reason
             .or_else(|| value.error_message.clone())
-            .or_else(|| value.doubts.reason().map(Arc::from)),
+            .or_else(|| Some(reason_text::encode(&value.doubts.reason()?).into())),
         state_epoch: value.state_epoch,
         ..DescribedMirrorPartition::default()
     }

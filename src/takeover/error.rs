@@ -1,8 +1,10 @@
 //! The error of a takeover.
 
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_wire::reason_text;
 
 /// Why a takeover could not be done. Every partition has its real brokers again, or `heal` gives it
 /// back to them.
@@ -24,16 +26,18 @@ impl TakeoverError {
 
     /// Another process has the broker id.
     pub(super) fn busy(id: BrokerId) -> Self {
-        Self::Passing(Code::BrokerIdBusy.with(format!(
+        let facts = format!(
             "broker {id} (destination.takeover.broker_id) is registered: another truemirror \
              process works as this broker, or has ended a moment ago"
-        )))
+        );
+        // This enum is released, so the code travels in its text.
+        Self::Passing(reason_text::encode(&Reason::new(Code::BrokerIdBusy, facts)))
     }
 
     /// True if another process has the broker id.
     #[doc(hidden)]
     pub fn is_busy(&self) -> bool {
-        matches!(self, Self::Passing(message) if Reason::read(message).is(Code::BrokerIdBusy))
+        matches!(self, Self::Passing(text) if reason_text::decode(text).is(Code::BrokerIdBusy))
     }
 
     /// A partition keeps our id until this broker is in sync.

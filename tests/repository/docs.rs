@@ -471,7 +471,8 @@ fn without_numbers(text: &str) -> String {
 #[test]
 fn every_reason_is_one_that_the_program_gives() {
     let mut sources = files("src", &[".rs"]);
-    sources.retain(|name| !name.ends_with("domain/reasons.rs"));
+    // These files name every code, whether or not a reason has it.
+    sources.retain(|name| !name.ends_with("reasons/code.rs") && !name.ends_with("reason_text.rs"));
     let source: String = sources.iter().map(|name| read(name)).collect();
     // A text that goes on in the next line.
     let joined = Regex::new(r"\\\n\s*").unwrap().replace_all(&source, "");
@@ -482,7 +483,7 @@ fn every_reason_is_one_that_the_program_gives() {
     let owners: String = owners.map(|name| read(&name)).collect();
     // The label is the first argument of `fail` or `block`, or stands in front of its reason.
     let kind = Regex::new(
-        r#"(?:\bfail\(|\bblock\()\s*"([a-z_]+)"|\(\s*"([a-z_]+)",\s+(?:reason,|Code::)"#,
+        r#"(?:\bfail\(|\bblock\()\s*"([a-z_]+)"|\(\s*"([a-z_]+)",\s+(?:reason,|Reason::)"#,
     )
     .unwrap();
     let kinds: BTreeSet<&str> = kind

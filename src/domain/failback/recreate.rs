@@ -42,16 +42,6 @@ pub enum OnDivergence {
 }
 
 impl OnDivergence {
-    /// The reason for a `difference` under this policy. A repair has its own code in front.
-    pub(crate) fn reason(self, difference: &str) -> String {
-        let reason = format!("{difference}; {}", self.remedy());
-        match self {
-            Self::Fail => reason,
-            Self::Recreate => Code::Recreating.with(reason),
-            Self::Truncate => Code::Truncating.with(reason),
-        }
-    }
-
     /// Gives a `difference` the remedy of this policy, and the code of its repair.
     pub(crate) fn explain(self, difference: Reason) -> Reason {
         let reason = difference.with_remedy(self.remedy());

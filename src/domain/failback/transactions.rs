@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::recreate::OnDivergence;
 use crate::reasons::Code;
+use crate::reasons::value::Reason;
 use crate::records::align::AlignFailure;
 use crate::types::{ProducerId, TopicPartition};
 
@@ -74,8 +75,7 @@ pub fn judge(
 /// A failed comparison, as a mirror records it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedFailure {
-    /// With its code.
-    pub reason: String,
+    pub reason: Reason,
     /// The first different offset. Without it no repair begins, and an operator has to act.
     pub diverged_at: Option<i64>,
 }
@@ -87,10 +87,13 @@ impl RecordedFailure {
         match *failure {
             AlignFailure::Undecided { last_stable_offset } if policy != OnDivergence::Fail => {
                 Self {
-                    reason: Code::OpenTransaction.with(format!(
-                        "the destination holds an open transaction from offset \
+                    reason: Reason::new(
+                        Code::OpenTransaction,
+                        format!(
+                            "the destination holds an open transaction from offset \
                          {last_stable_offset} on, or did at the last comparison"
-                    )),
+                        ),
+                    ),
                     diverged_at: Some(last_stable_offset),
                 }
             }
@@ -137,6 +140,7 @@ mod tests {
                 diverged_at,
             } = RecordedFailure::of(&undecided, policy);
             assert_eq!(diverged_at, offset, "{policy:?}");
+            let reason = reason.message();
             assert_eq!(reason.contains("recover"), offset.is_none(), "{reason}");
         }
     }

@@ -23,6 +23,7 @@ use super::stop::TimePoint;
 use crate::append::Span;
 use crate::fill::{FillStage, progress};
 use crate::reasons::Code;
+use crate::reasons::value::Reason;
 use crate::types::BrokerId;
 
 /// The pause between two requests for the configs. It is shorter than a tick.
@@ -381,7 +382,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     }
 
     /// The progress of the fill, or its wait.
-    pub fn reason(&self, now: T) -> Option<String> {
+    pub fn reason(&self, now: T) -> Option<Reason> {
         if !self.is_wanted {
             return None;
         }
@@ -390,10 +391,14 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         let wait = match (run.stage, run.goal, run.work) {
             (FillStage::Cleaning, _, _) if run.scans.is_some() => {
                 let absent = run.absent.map(|(broker, _)| {
-                    Code::ReplicaHasFillers.with(format!(
-                        "waits for broker {broker}, which is not in sync and can have fillers; \
-                         start it, or move its replica with kafka-reassign-partitions.sh"
-                    ))
+                    Reason::new(
+                        Code::ReplicaHasFillers,
+                        format!(
+                            "waits for broker {broker}, which is not in sync and can have \
+                             fillers"
+                        ),
+                    )
+                    .with_remedy("start it, or move its replica with kafka-reassign-partitions.sh")
                 });
                 return run.scans.as_ref()?.reason(now).or(absent);
             }
@@ -408,13 +413,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
                     ..
                 } = goal;
                 let what = "filling holes in bulk";
-                return Some(progress(
-                    what,
-                    first_offset,
-                    run.copied,
-                    end_offset,
-                    now - since,
-                ));
+                let facts = progress(what, first_offset, run.copied, end_offset, now - since);
+                return Some(Reason::without_code(facts));
             }
             (FillStage::Filling, _, Work::Copies) if !run.is_confirmed => {
                 "waits for cleanup.policy=delete at the destination, to fill the holes"
@@ -428,7 +428,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
 
         let error = run.error.as_ref();
         let error = error.map_or_else(String::new, |error| format!(" ({error})"));
-        Some(format!("{wait}{error}"))
+        Some(Reason::without_code(format!("{wait}{error}")))
     }
 }
 
@@ -794,7 +794,7 @@ mod tests {
             });
             assert_eq!(step(&mut bulk, &inputs(Filling, copied)), (Wait, gate));
         }
-        let reason = bulk.reason(at(0)).unwrap();
+        let reason = bulk.reason(at(0)).unwrap().message();
         assert!(
             reason.starts_with("filling holes in bulk, 0 to 999: 988 left"),
             "{reason}"
@@ -1018,11 +1018,9 @@ mod tests {
             bulk.scanned(BROKER, Ok(6), || false, at(30));
             bulk.next(&down(Cleaning, 30));
             assert_eq!(step(&mut bulk, &down(Cleaning, 31)), (last, gate));
-            assert!(
-                bulk.reason(at(31))
-                    .unwrap()
-                    .starts_with("[replica-has-fillers] waits for broker 2")
-            );
+            let reason = bulk.reason(at(31)).unwrap();
+            assert!(reason.is(Code::ReplicaHasFillers));
+            assert!(reason.facts.starts_with("waits for broker 2"));
         }
     }
 }

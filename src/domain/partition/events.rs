@@ -12,6 +12,7 @@ use super::undecided::Undecided;
 use super::waits::{HeldBack, Incomparable, Trim};
 use crate::append::AppendMachine;
 use crate::failback::recreate::OnDivergence;
+use crate::reasons::value::{Reason, ReasonCodec};
 use crate::shard::PartitionWrite;
 use crate::topics::desired::TopicEntry;
 use crate::types::{TopicId, TopicPartition};
@@ -35,7 +36,7 @@ pub enum Event<T> {
     /// `kind` is the label of the error in the metrics.
     Error {
         kind: &'static str,
-        reason: String,
+        reason: Reason,
         cause: Cause,
     },
     /// The timer of a retry has fired.
@@ -103,6 +104,8 @@ pub struct Now<'a, T> {
     pub may_start: bool,
     /// The log may have fillers that consumers can see, or may soon get them.
     pub fills_in_bulk: bool,
+    /// For the reasons in the state topic, in [`Failure`] and in the gate of the topic.
+    pub reasons: ReasonCodec,
 }
 
 /// The work that follows an event, in order.

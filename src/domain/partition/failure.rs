@@ -42,7 +42,7 @@ impl Cause {
 /// Why a partition is FAILED. `T` is a point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure<T> {
-    /// The reason, in words.
+    /// The reason, as the state topic stores it.
     pub reason: String,
     /// How the failure ends.
     pub way_out: Recovery<T>,

@@ -11,10 +11,11 @@ use crate::failback::recreate::{OnDivergence, divergence};
 use crate::failover::source_liveness;
 use crate::fill::FillStage;
 use crate::reasons::Code;
+use crate::reasons::value::Reason;
 use crate::shard::PartitionWrite;
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::Divergence;
-use crate::status::with_command;
+
 use crate::topics::desired::TopicGate;
 
 /// The reason of a partition whose topic truemirror recreates because another partition of the
@@ -423,7 +424,7 @@ impl<T: TimePoint> Lifecycle<T> {
 
         self.fail(
             "topic",
-            reason.to_owned(),
+            (now.reasons.decode)(reason),
             Cause::Topic { is_permanent },
             now,
         )
@@ -438,7 +439,7 @@ impl<T: TimePoint> Lifecycle<T> {
     fn fail(
         &mut self,
         kind: &'static str,
-        mut reason: String,
+        mut reason: Reason,
         cause: Cause,
         now: &Now<'_, T>,
     ) -> Effects<T> {
@@ -454,7 +455,9 @@ impl<T: TimePoint> Lifecycle<T> {
 
         match &self.state {
             State::Stopping { stop, .. } if stop.is_last() => return Vec::new(),
-            State::Stopping { .. } => return self.stop_after_error(reason),
+            State::Stopping { .. } => {
+                return self.stop_after_error((now.reasons.encode)(&reason));
+            }
             // The next owner, or the next topic, shows whether the failure is still there.
             State::Draining { after, .. } if *after != After::Pause => {
                 return vec![Effect::Advance];
@@ -469,9 +472,10 @@ impl<T: TimePoint> Lifecycle<T> {
             now.on_divergence
         };
         if divergence.is_some() {
-            reason = on_divergence.reason(&reason);
+            reason = on_divergence.explain(reason);
         }
-        let reason = with_command(&reason, now.mirror, &now.name.topic);
+        let reason = reason.with_command(now.mirror, &now.name.topic);
+        let reason = (now.reasons.encode)(&reason);
 
         let attempt = self.attempts;
         if !matches!(cause, Cause::Topic { .. }) {
@@ -559,12 +563,11 @@ impl<T: TimePoint> Lifecycle<T> {
         let written = divergence(recorded)
             .is_some_and(|divergence| divergence.destination_topic_id == destination_topic_id);
 
-        let waiting_reason = match now.on_divergence {
-            OnDivergence::Truncate => Code::AwaitsRepair.with(WAITS_FOR_TRUNCATION),
-            OnDivergence::Fail | OnDivergence::Recreate => {
-                Code::AwaitsRepair.with(WAITS_FOR_RECREATION)
-            }
+        let facts = match now.on_divergence {
+            OnDivergence::Truncate => WAITS_FOR_TRUNCATION,
+            OnDivergence::Fail | OnDivergence::Recreate => WAITS_FOR_RECREATION,
         };
+        let waiting_reason = (now.reasons.encode)(&Reason::new(Code::AwaitsRepair, facts));
         let reason = match recorded.error_message.as_deref() {
             Some(recorded_reason) if written => recorded_reason,
             _ => &waiting_reason,
@@ -732,6 +735,7 @@ mod tests {
     use crate::append::{AppendConfig, AppendMachine};
     use crate::partition::Recorded;
     use crate::partition::retry::RetryPolicy;
+    use crate::reasons::value::ReasonCodec;
     use crate::state_topic::values::PartitionValue;
     use crate::topics::desired::TopicEntry;
     use crate::types::{ProducerId, TopicId, TopicPartition};
@@ -759,6 +763,10 @@ mod tests {
         };
         let second = Duration::from_secs(1);
         let now = Now {
+            reasons: ReasonCodec {
+                encode: Reason::message,
+                decode: |text| Reason::without_code(text),
+            },
             time: second * 10,
             mirror: "m",
             name: &TopicPartition::new("t", 0),
@@ -797,7 +805,7 @@ mod tests {
     fn error(cause: Cause) -> Event<Duration> {
         Event::Error {
             kind: "refused",
-            reason: "broken".to_owned(),
+            reason: Reason::without_code("broken"),
             cause,
         }
     }

@@ -1,5 +1,6 @@
 //! The next offset to read at the source, and the problem there. Must not read.
 
+use crate::reasons::value::Reason;
 use crate::types::LeaderEpoch;
 
 /// From this many consecutive responses without a batch on, something is wrong. Fewer can happen
@@ -41,7 +42,7 @@ enum Problem {
     Batch {
         /// The kind of the failure, for metrics.
         kind: &'static str,
-        reason: String,
+        reason: Box<Reason>,
     },
 }
 
@@ -127,7 +128,8 @@ impl Reading {
 
     /// The batch there cannot be copied. The partition fails once everything in front of it is
     /// appended.
-    pub fn block(&mut self, kind: &'static str, reason: String) {
+    pub fn block(&mut self, kind: &'static str, reason: impl Into<Reason>) {
+        let reason = Box::new(reason.into());
         self.problem = Problem::Batch { kind, reason };
     }
 
@@ -141,8 +143,15 @@ impl Reading {
         self.problem == Problem::Fillers
     }
 
-    /// Why the batch there cannot be copied: the kind of the failure, and the reason.
+    /// The kind and the facts of the failure at the batch there, if it cannot be copied.
     pub fn blocked(&self) -> Option<(&'static str, &str)> {
+        self.blockage()
+            .map(|(kind, reason)| (kind, reason.facts.as_str()))
+    }
+
+    /// Why the batch there cannot be copied: the kind of the failure, and the reason.
+    #[doc(hidden)]
+    pub fn blockage(&self) -> Option<(&'static str, &Reason)> {
         match &self.problem {
             Problem::Batch { kind, reason } => Some((kind, reason)),
             _ => None,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::stop::TimePoint;
 use crate::fill::progress;
 use crate::reasons::Code;
+use crate::reasons::value::Reason;
 use crate::types::BrokerId;
 
 /// The pause after a scan without progress.
@@ -143,7 +144,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
             .min_by_key(|replica| (!replica.is_stuck, replica.position))
     }
 
-    pub(super) fn reason(&self, now: T) -> Option<String> {
+    pub(super) fn reason(&self, now: T) -> Option<Reason> {
         let replica = self.slowest()?;
         let broker = replica.broker;
         let position = replica.position;
@@ -152,17 +153,25 @@ impl<T: TimePoint + Sub<Output = Duration>> Scans<T> {
         let error = error.map_or_else(String::new, |error| format!(" ({error})"));
 
         if replica.is_stuck {
-            return Some(Code::CleanerStuck.with(format!(
-                "{what}, which is stuck: it has removed no filler at offset {position} for 10 \
-                 minutes or more{error}; repair the cleaner (see log-cleaner.log of the broker), \
-                 or set mirror.fill.method = \"control-records\" and mirror the topic again"
-            )));
+            return Some(
+                Reason::new(
+                    Code::CleanerStuck,
+                    format!(
+                        "{what}, which is stuck: it has removed no filler at offset {position} for \
+                     10 minutes or more{error}"
+                    ),
+                )
+                .with_remedy(
+                    "repair the cleaner (see log-cleaner.log of the broker), or set \
+                     mirror.fill.method = \"control-records\" and mirror the topic again",
+                ),
+            );
         }
 
         let first = self.range.start;
         let end = self.range.end;
         let progress = progress(&what, first, position, end, now - self.since);
-        Some(format!("{progress}{error}"))
+        Some(Reason::without_code(format!("{progress}{error}")))
     }
 }
 
@@ -191,7 +200,7 @@ mod tests {
         scans.scanned(TWO, Err("no response".to_owned()), || false, at(10));
         assert_eq!(scans.due(&[ONE, TWO], at(11)), []);
         assert_eq!(
-            scans.reason(at(11)).unwrap(),
+            scans.reason(at(11)).unwrap().message(),
             "waits for the cleaner of broker 2, 0 to 99: 100 left (no response)"
         );
         assert_eq!(scans.due(&[ONE, TWO], at(12)), [(TWO, 0..100)]);
@@ -224,7 +233,7 @@ mod tests {
         ] {
             let found = scans.scanned(ONE, Ok(filler), || is_off, at(second));
             assert_eq!((found, scans.is_stuck()), (is_new, is_stuck), "{second}");
-            let reason = scans.reason(at(second)).unwrap();
+            let reason = scans.reason(at(second)).unwrap().message();
             assert_eq!(reason.contains("repair the cleaner"), is_stuck);
         }
     }

@@ -53,6 +53,12 @@ impl Label {
     }
 }
 
+impl From<String> for Reason {
+    fn from(facts: String) -> Self {
+        Self::without_code(facts)
+    }
+}
+
 impl Reason {
     pub fn new(code: Code, facts: impl Into<String>) -> Self {
         Self {

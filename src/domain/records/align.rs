@@ -6,6 +6,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::reasons::Code;
+use crate::reasons::value::Reason;
 use crate::state_topic::turn::AuthoredTurn;
 use crate::types::ProducerId;
 
@@ -201,7 +202,7 @@ const REMOVED_AGAIN_WITHIN: Duration = Duration::from_secs(60);
 impl AlignFailure {
     /// The failure with its code.
     #[doc(hidden)]
-    pub fn reason(&self) -> String {
+    pub fn reason(&self) -> Reason {
         let code = match self {
             Self::NothingInCommon { .. } | Self::NotCopied { .. } | Self::TooManyKeys => {
                 Code::Incomparable
@@ -212,7 +213,7 @@ impl AlignFailure {
             Self::Differs { .. } => Code::RecordsDiffer,
             Self::ForeignWriter { .. } => Code::ForeignWriter,
         };
-        code.with(self)
+        Reason::new(code, self.to_string())
     }
 
     /// True if the failure may pass by itself: a new source leader shows records that the previous

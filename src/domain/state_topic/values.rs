@@ -10,6 +10,7 @@ use std::sync::Arc;
 use crate::access::acls::AclRule;
 use crate::fill::FillStage;
 use crate::reasons::Code;
+use crate::reasons::value::Reason;
 pub use crate::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
 pub use crate::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
 pub use crate::state_topic::source_watch::{
@@ -204,8 +205,9 @@ pub struct DataLoss {
 impl DataLoss {
     /// The words with their code.
     #[doc(hidden)]
-    pub fn reason(&self) -> Option<String> {
-        self.words().map(|words| Code::RecordsMissing.with(words))
+    pub fn reason(&self) -> Option<Reason> {
+        self.words()
+            .map(|words| Reason::new(Code::RecordsMissing, words))
     }
 
     /// True if there are no losses.

@@ -8,10 +8,12 @@ use tracing::warn;
 use truemirror_domain::append::AppendFailure;
 use truemirror_domain::partition::{Cause, Event};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::types::ProducerId;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::records::log::Log;
 use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::reason_text;
 
 use crate::context::Context;
 use crate::effects::Effects;
@@ -65,7 +67,7 @@ pub(crate) fn failed(
             let command = tools.grant(&["ClusterAction"], &["--cluster"]);
             (
                 "fill",
-                Code::ControlRecordsDenied.with(format!("{reason}: {command}")),
+                Reason::new(Code::ControlRecordsDenied, format!("{reason}: {command}")),
                 Cause::Passing,
             )
         }
@@ -78,29 +80,35 @@ pub(crate) fn failed(
             let message = message
                 .map(|message| format!(" ({message})"))
                 .unwrap_or_default();
-            let reason = Code::BatchRefused.with(format!(
-                "the destination refuses the batch at offset {offset}: {code}{message}; {}",
-                remedy(code, &cx.parts.destination.tools(), &name.topic)
-            ));
+            let reason = Reason::new(
+                Code::BatchRefused,
+                format!("the destination refuses the batch at offset {offset}: {code}{message}"),
+            )
+            .with_remedy(remedy(code, &cx.parts.destination.tools(), &name.topic));
             ("refused", reason, Cause::Passing)
         }
         AppendFailure::TooLarge { .. } => {
             // The source may have a higher limit by now, which must be held too. If the queue is
             // full, the next try repeats the request.
             cx.parts.hold.try_send(Arc::clone(&name.topic)).ok();
-            ("refused", Code::BatchTooLarge.with(reason), Cause::Passing)
+            (
+                "refused",
+                Reason::new(Code::BatchTooLarge, reason),
+                Cause::Passing,
+            )
         }
         AppendFailure::Differs { reason, offset } => {
-            ("diverged", reason.clone(), Cause::of_difference(*offset))
+            let reason = reason_text::decode(reason);
+            ("diverged", reason, Cause::of_difference(*offset))
         }
         AppendFailure::FillDenied { .. } if failure.is_permanent() => (
             "fill",
-            Code::ControlRecordsUnsupported.with(reason),
+            Reason::new(Code::ControlRecordsUnsupported, reason),
             Cause::Permanent,
         ),
         AppendFailure::FillDenied { .. } => (
             "fill",
-            Code::ControlRecordsDenied.with(reason),
+            Reason::new(Code::ControlRecordsDenied, reason),
             Cause::Passing,
         ),
     };
@@ -127,7 +135,7 @@ pub(crate) fn foreign_writer_read(
 
     partition.fail(
         "foreign_writer",
-        Code::ForeignWriter.with(format!("{reason} ({writer})")),
+        Reason::new(Code::ForeignWriter, format!("{reason} ({writer})")),
         Cause::Diverged { offset },
         cx,
         effects,

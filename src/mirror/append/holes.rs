@@ -91,7 +91,7 @@ pub(super) fn queue_prefix(
             Ok(batch) => queue.push(Queued::new(batch, Arc::new(memory.hold(broker, 0)))),
             Err(error) => {
                 let reason = format!("empty records cannot be encoded: {error}");
-                return partition.fail("prefix", reason, Cause::Permanent, cx, effects);
+                return partition.fail("prefix", reason.into(), Cause::Permanent, cx, effects);
             }
         }
     }

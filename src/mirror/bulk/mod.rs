@@ -18,6 +18,7 @@ use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{BulkTask, Checked};
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::records::cleaner::{Scan, first_filler, shows};
+use truemirror_wire::reason_text;
 
 pub(super) use self::batches::{Front, bulk_next, refused};
 use self::check::{Candidate, check, known_obstacle};
@@ -268,7 +269,7 @@ impl Bulks {
 
         if bulk.scanned(broker, clean_end, is_off, now) {
             self.stuck_brokers.insert(broker);
-            let reason = bulk.reason(now).unwrap_or_default();
+            let reason = reason_text::encode(&bulk.reason(now).unwrap_or_default());
             warn!(
                 mirror = %cx.name,
                 topic = %name.topic,

@@ -13,10 +13,12 @@ use truemirror_domain::append::{Comparison, producer_id};
 use truemirror_domain::failback::transactions::RecordedFailure;
 use truemirror_domain::partition::{Event, Incomparable};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_verify::alignment::{Alignment, Request, align};
 use truemirror_verify::bounds::read_bounds;
 use truemirror_verify::{BothTopics, PartitionHistory};
+use truemirror_wire::reason_text;
 
 use super::markers::{self, Coordinators, follows_clients};
 use crate::context::{Context, TimedCluster};
@@ -281,7 +283,7 @@ fn evaluate(
             if !failure.may_pass(!partition.recorded().is_new(), lasted) {
                 let recorded = RecordedFailure::of(&failure, cx.parts.config.policy.on_divergence);
                 return Comparison::Differs {
-                    reason: recorded.reason,
+                    reason: reason_text::encode(&recorded.reason),
                     offset: recorded.diverged_at,
                 };
             }
@@ -291,7 +293,7 @@ fn evaluate(
             )
         }
         Alignment::InUse { offset, reason } => {
-            let reason = Code::DestinationAhead.with(reason);
+            let reason = reason_text::encode(&Reason::new(Code::DestinationAhead, reason));
             let offset = Some(offset);
             return Comparison::Differs { reason, offset };
         }

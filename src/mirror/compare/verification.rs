@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 use truemirror_domain::partition::Cause;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::records::verification::Allowance;
 use truemirror_verify::{LogRange, Outcome, PartitionReport, Sample, VerifyOptions};
 
@@ -212,14 +213,20 @@ fn evaluate(
         );
     }
 
-    let reason = Code::VerificationFailed.with(format!(
-        "the copy is not equal to the source at offset {offset}: {}; source: {}; destination: {}; \
-         to mirror the topic again, first save the records that only the destination has, then \
-         delete the destination topic and run truemirror recover",
-        difference.reason,
-        difference.source.as_deref().unwrap_or("unknown"),
-        difference.destination.as_deref().unwrap_or("unknown"),
-    ));
+    let reason = Reason::new(
+        Code::VerificationFailed,
+        format!(
+            "the copy is not equal to the source at offset {offset}: {}; source: {}; \
+             destination: {}",
+            difference.reason,
+            difference.source.as_deref().unwrap_or("unknown"),
+            difference.destination.as_deref().unwrap_or("unknown")
+        ),
+    )
+    .with_remedy(
+        "to mirror the topic again, first save the records that only the destination has, \
+             then delete the destination topic and run truemirror recover",
+    );
     partition.fail("diverged", reason, Cause::Permanent, cx, effects);
 }
 

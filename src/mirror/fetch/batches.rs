@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tracing::warn;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::records::plan::{Action, Seen, plan};
 use truemirror_domain::types::{BrokerId, ProducerId};
 use truemirror_wire::batch::{BatchError, BatchErrorKind, RawBatch};
@@ -105,9 +106,13 @@ pub(super) fn damaged(
         return delay(partition, effects);
     }
 
-    let reason = code.with(format!(
-        "at source offset {offset} there is no whole batch: {}; {advice}",
-        chain(error)
-    ));
+    let reason = Reason::new(
+        code,
+        format!(
+            "at source offset {offset} there is no whole batch: {}",
+            chain(error)
+        ),
+    )
+    .with_remedy(advice);
     partition.queue_mut().reading_mut().block("corrupt", reason);
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::types::{BrokerId, LeaderEpoch};
 use truemirror_host::workers::{self, Pool};
 use truemirror_wire::batch::RawBatch;
@@ -311,7 +312,7 @@ fn entries(
     job: Recoding,
     results: Vec<Result<Vec<Piece>, RecodeError>>,
     memory: &mut Memory,
-) -> (Vec<Entry>, Option<String>) {
+) -> (Vec<Entry>, Option<Reason>) {
     let mut entries = Vec::new();
     let mut results = results.into_iter();
     let hole = |before: &[Entry], end_offset, epoch| {
@@ -354,7 +355,7 @@ fn entries(
 
 /// The reason why a batch cannot be encoded again, with advice. A worker that has panicked leaves
 /// no error.
-fn unreadable(error: Option<&RecodeError>) -> String {
+fn unreadable(error: Option<&RecodeError>) -> Reason {
     let advice = match error {
         Some(RecodeError::Read(RecordsError::TooLarge { .. })) => {
             "raise limits.memory, which limits the size of a decompressed batch, and restart the \
@@ -363,14 +364,16 @@ fn unreadable(error: Option<&RecodeError>) -> String {
         Some(RecodeError::Read(_)) => "is the source log damaged?",
         Some(RecodeError::Write { .. }) | None => "exclude the topic",
     };
-    Code::RecodeFailed.with(format!(
+    let cause = match error {
+        Some(error) => chain(error).to_string(),
+        None => "the codec panicked".to_owned(),
+    };
+
+    let facts = format!(
         "truemirror must encode a batch again, because the batch lacks offsets or the source \
-         broker set its timestamps: {}; {advice}",
-        error.map_or_else(
-            || "the codec panicked".to_owned(),
-            |error| chain(error).to_string()
-        )
-    ))
+         broker set its timestamps: {cause}"
+    );
+    Reason::new(Code::RecodeFailed, facts).with_remedy(advice)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use tracing::debug;
 use truemirror_domain::append::AppendMachine;
 use truemirror_domain::partition::{Cause, Event, SourceEnds};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::types::LeaderEpoch;
 use truemirror_kafka::records::fetcher::Fetched;
 use truemirror_kafka::records::log::Log;
@@ -105,7 +106,7 @@ pub(super) fn take(
         partition
             .queue_mut()
             .reading_mut()
-            .block("unfaithful", Code::SourceDamaged.with(reason));
+            .block("unfaithful", Reason::new(Code::SourceDamaged, reason));
     } else if fillers.is_some() {
         partition.queue_mut().reading_mut().found_fillers();
         delay_by(FILLERS_PAUSE, partition, effects);
@@ -165,8 +166,11 @@ fn refused(
         (ErrorCode::TOPIC_AUTHORIZATION_FAILED, _) => {
             let tools = cx.parts.source.tools();
             let remedy = tools.remedy(&["Read"], &["--topic", &name.topic]);
-            let reason =
-                Code::FetchRefused.with(format!("the source refuses Fetch with {code}; {remedy}"));
+            let reason = Reason::new(
+                Code::FetchRefused,
+                format!("the source refuses Fetch with {code}"),
+            )
+            .with_remedy(remedy);
             partition.fail("refused", reason, Cause::Passing, cx, effects);
         }
         _ => {
@@ -196,12 +200,15 @@ fn diverged(
         return partition.drive(effects, AppendMachine::leader_moved);
     }
 
-    let reason = Code::SourceLogReplaced.with(format!(
-        "the source's log was replaced from offset {end} on: epoch {epoch} ends there at the \
+    let reason = Reason::new(
+        Code::SourceLogReplaced,
+        format!(
+            "the source's log was replaced from offset {end} on: epoch {epoch} ends there at the \
          source, but truemirror copied records up to offset {} of epoch {}",
-        offset.saturating_sub(1),
-        partition.queue().reading().epoch
-    ));
+            offset.saturating_sub(1),
+            partition.queue().reading().epoch
+        ),
+    );
     partition.fail(
         "diverged",
         reason,
@@ -237,11 +244,14 @@ pub(crate) fn source_log_read(
         partition.source_end_listed(end);
         partition.bridge_gap(start, cx, effects);
     } else if end < offset && !fetch_queue_again(partition, effects) {
-        let reason = Code::SourceLogReplaced.with(format!(
-            "the source's log ends at offset {end}, but truemirror copied records up to offset \
+        let reason = Reason::new(
+            Code::SourceLogReplaced,
+            format!(
+                "the source's log ends at offset {end}, but truemirror copied records up to offset \
              {}: the log was replaced or lost its tail",
-            offset.saturating_sub(1)
-        ));
+                offset.saturating_sub(1)
+            ),
+        );
         partition.fail(
             "diverged",
             reason,

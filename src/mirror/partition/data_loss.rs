@@ -6,6 +6,7 @@ use std::time::Duration;
 use tracing::warn;
 use truemirror_domain::partition::Cause;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::records::align::OnGap;
 use truemirror_domain::state_topic::values::DataLoss;
 use truemirror_domain::types::LeaderEpoch;
@@ -30,18 +31,26 @@ impl Partition {
         // Brokers list offsets by the name of a topic. The start of a new topic must not remove the
         // copy of the deleted one.
         if !self.has_same_topics(cx) {
-            let reason = Code::SourceTopicRecreated
-                .with("the topic was deleted and created again on the source; its copy is kept");
+            let reason = Reason::new(
+                Code::SourceTopicRecreated,
+                "the topic was deleted and created again on the source; its copy is kept",
+            );
             self.fail("topic", reason, Cause::Passing, cx, effects);
             return false;
         }
 
         if cx.parts.config.policy.on_gap == OnGap::Fail {
-            let reason = Code::Gap.with(format!(
-                "the source removed offsets {from} to {last} before truemirror copied them (the \
-                 source's log starts at {start}); to go on without these records, set \
-                 mirror.policy.on_gap = \"fill\", then run truemirror recover"
-            ));
+            let reason = Reason::new(
+                Code::Gap,
+                format!(
+                    "the source removed offsets {from} to {last} before truemirror copied them \
+                     (the source's log starts at {start})"
+                ),
+            )
+            .with_remedy(
+                "to go on without these records, set mirror.policy.on_gap = \"fill\", then \
+                     run truemirror recover",
+            );
             self.fail("gap", reason, Cause::Permanent, cx, effects);
             return false;
         }
@@ -108,12 +117,17 @@ impl Partition {
         let kept = whole_seconds(kept);
         let from = self.machine.acknowledged_end();
         if cx.parts.config.policy.on_gap == OnGap::Fail {
-            let reason = Code::MissedDeletions.with(format!(
-                "the copy lagged by {behind} at offset {from}, but the source keeps deletions for \
-                 only {kept} (delete.retention.ms): some may have been missed; to go on, set \
-                 mirror.policy.on_gap = \"fill\", then run truemirror recover, or mirror the \
-                 topic again"
-            ));
+            let reason = Reason::new(
+                Code::MissedDeletions,
+                format!(
+                    "the copy lagged by {behind} at offset {from}, but the source keeps \
+                     deletions for only {kept} (delete.retention.ms): some may have been missed"
+                ),
+            )
+            .with_remedy(
+                "to go on, set mirror.policy.on_gap = \"fill\", then run truemirror \
+                     recover, or mirror the topic again",
+            );
             return self.fail("uncertain", reason, Cause::Permanent, cx, effects);
         }
 

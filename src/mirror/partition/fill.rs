@@ -7,8 +7,10 @@ use tokio::time::Instant;
 use tracing::warn;
 use truemirror_domain::fill::{FillStage, Kind, Means, Method, Stretch, Way, choose};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::throughput::hole_pace::Rates;
+use truemirror_wire::reason_text;
 
 use super::Partition;
 use crate::context::Context;
@@ -113,24 +115,20 @@ impl Partition {
                 mirror = %cx.name,
                 topic = %self.name.topic,
                 partition = self.name.partition,
-                reason,
-                "partition falls behind"
+                reason = reason_text::encode(&reason), "partition falls behind"
             );
         }
     }
 
     /// The reason of a lag that grows because of transactions.
-    pub(crate) fn slow_transactions(&self, cx: &Context) -> Option<String> {
+    pub(crate) fn slow_transactions(&self, cx: &Context) -> Option<Reason> {
         let end = self.shown_logs().source_ends?.last_stable_offset;
         let holes = self.queue.holes_up_to(end)?;
         let lag_records = self.lag_records()?.try_into().ok()?;
         let rates = self.hole_pace.behind(holes, lag_records)?;
 
-        Some(Code::SlowTransactions.with(format!(
-            "{}; {}",
-            rates.found(),
-            Rates::remedy(cx.parts.config.fill.method)
-        )))
+        let remedy = Rates::remedy(cx.parts.config.fill.method);
+        Some(Reason::new(Code::SlowTransactions, rates.found()).with_remedy(remedy))
     }
 
     /// The way for the [stretch](Self::stretch) ahead.

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use truemirror_domain::fill::{FillStage, Kind, progress};
 use truemirror_domain::partition::{Stop, Trim};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 
 use super::Partition;
 
@@ -94,16 +95,19 @@ impl Partition {
     }
 
     /// Why a gap is slow, or keeps a stop waiting.
-    pub(crate) fn gap_reason(&self, now: Instant) -> Option<String> {
+    pub(crate) fn gap_reason(&self, now: Instant) -> Option<Reason> {
         let is_refused = matches!(self.state().trim(), Trim::Refused { .. });
         if self.stopped_in_gap().is_some() {
             if !is_refused {
-                return Some("removes the empty records of a gap".to_owned());
+                return Some(Reason::without_code("removes the empty records of a gap"));
             }
-            return Some(Code::GapNotRemoved.with(format!(
-                "cannot remove the empty records of a gap, because {REFUSED}; grant Delete on \
-                 the topic"
-            )));
+            return Some(
+                Reason::new(
+                    Code::GapNotRemoved,
+                    format!("cannot remove the empty records of a gap, because {REFUSED}"),
+                )
+                .with_remedy("grant Delete on the topic"),
+            );
         }
 
         let reader = self.gap.reader()?;
@@ -122,7 +126,8 @@ impl Partition {
             Reader::Nobody if is_refused => (REFUSED.to_owned(), "grant Delete on the topic"),
             Reader::Nobody => {
                 let waits = "waits for the destination to remove the records in front of a gap";
-                return (self.state().trim() == Trim::InFlight).then(|| waits.to_owned());
+                return (self.state().trim() == Trim::InFlight)
+                    .then(|| Reason::without_code(waits));
             }
         };
 
@@ -135,9 +140,16 @@ impl Partition {
             hole.end_offset,
             now.saturating_duration_since(since),
         );
-        Some(Code::SlowGap.with(format!(
-            "{filling}; this gap takes control records, which are slow, because {cause}; to fill \
-             it faster, {remedy}, or set mirror.fill.method = \"takeover\""
-        )))
+        Some(
+            Reason::new(
+                Code::SlowGap,
+                format!(
+                    "{filling}; this gap takes control records, which are slow, because {cause}"
+                ),
+            )
+            .with_remedy(format!(
+                "to fill it faster, {remedy}, or set mirror.fill.method = \"takeover\""
+            )),
+        )
     }
 }

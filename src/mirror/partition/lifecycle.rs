@@ -8,12 +8,13 @@ use truemirror_domain::failback::recreate::begins_anew;
 use truemirror_domain::partition::{
     Cause, Effect, Event, FailureReport, LogAtStop, Now, Recovery, Report, write_state,
 };
-use truemirror_domain::reasons::Reason;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::LastMirrorEpochsValue;
 use truemirror_domain::types::LeaderEpoch;
 use truemirror_kafka::offsets::epoch_ends::EpochQuery;
+use truemirror_wire::reason_text;
 
 use super::shortfall::{LeftBehind, StoppedCopy};
 use super::{Partition, append_config};
@@ -39,6 +40,7 @@ impl Partition {
             is_failure_outdated: self.is_failure_outdated(cx),
             may_start: cx.producer_expiration.is_some() && !cx.is_ending,
             fills_in_bulk: self.bulk.is_wanted(),
+            reasons: reason_text::CODEC,
         };
         for effect in self.lifecycle.on(event, &now) {
             self.carry_out(effect, cx, effects);
@@ -49,7 +51,7 @@ impl Partition {
     pub(crate) fn fail(
         &mut self,
         kind: &'static str,
-        reason: String,
+        reason: Reason,
         cause: Cause,
         cx: &Context,
         effects: &mut Effects,
@@ -65,12 +67,12 @@ impl Partition {
     /// Fails a partition whose next batch cannot be copied, once everything in front of the batch
     /// is appended.
     pub(crate) fn fail_if_blocked(&mut self, cx: &Context, effects: &mut Effects) {
-        if let Some((kind, reason)) = self.queue.reading().blocked()
+        if let Some((kind, reason)) = self.queue.reading().blockage()
             && self.queue.is_empty()
             && self.machine.in_flight() == 0
             && !self.machine.is_filling()
         {
-            self.fail(kind, reason.to_owned(), Cause::Passing, cx, effects);
+            self.fail(kind, reason.clone(), Cause::Passing, cx, effects);
         }
     }
 
@@ -358,9 +360,9 @@ impl Partition {
         let mirror = &cx.name;
         let topic = &self.name.topic;
         let partition = self.name.partition;
-        let stored = Reason::read(&report.failure.reason);
-        let code = stored.name();
-        let reason = stored.text;
+        let stored = reason_text::decode(&report.failure.reason);
+        let code = stored.code_name();
+        let reason = stored.message();
 
         let retry_in = match report.failure.way_out {
             _ if report.is_repaired => {

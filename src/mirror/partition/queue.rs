@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use truemirror_domain::append::Span;
 use truemirror_domain::fill::{Kind, Sample, Stretch};
 use truemirror_domain::partition::{Hidden, Reading};
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::types::LeaderEpoch;
 use truemirror_wire::batch::RawBatch;
 
@@ -442,7 +443,7 @@ impl Queue {
         &mut self,
         id: u64,
         entries: Vec<Entry>,
-        failure: Option<String>,
+        failure: Option<Reason>,
         is_filling: bool,
     ) {
         let Some(index) = self.later.iter().position(|later| later.is_job(id)) else {

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use truemirror_domain::fill::{Means, progress, rough_time};
 use truemirror_domain::partition::{Event, Reading, TakeoverFailures, TakeoverResult};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerEpoch};
 use truemirror_takeover::TakeoverError;
 
@@ -98,20 +99,23 @@ impl Leading {
         Some(&led.order)
     }
 
-    pub(crate) fn reason(&self, now: Instant) -> Option<String> {
+    pub(crate) fn reason(&self, now: Instant) -> Option<Reason> {
         let Some(led) = &self.led else {
             let until = self.failures.paused_until(now)?;
             let error = self.error.as_ref()?;
             let pause = rough_time(until.saturating_duration_since(now));
-            return Some(Code::TakeoverFailed.with(format!(
-                "cannot lead the partition as a broker, and tries again in {pause}: {error}"
-            )));
+            return Some(Reason::new(
+                Code::TakeoverFailed,
+                format!(
+                    "cannot lead the partition as a broker, and tries again in {pause}: {error}"
+                ),
+            ));
         };
 
         let Order {
             broker, end, goal, ..
         } = led.order;
-        Some(match (led.begun_at, &led.permits) {
+        let facts = match (led.begun_at, &led.permits) {
             (None, _) => format!("waits for a takeover as broker {broker}"),
             (Some(_), None) => {
                 format!("waits until truemirror has given the partition back as broker {broker}")
@@ -122,7 +126,8 @@ impl Leading {
                 let reached = led.reached.load(Ordering::Relaxed);
                 progress(&activity, end, reached, goal.max(reached), spent)
             }
-        })
+        };
+        Some(Reason::without_code(facts))
     }
 
     /// A waiting partition is free at once. In a running takeover, it gets nothing more, and stays

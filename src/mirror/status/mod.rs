@@ -279,7 +279,7 @@ mod tests {
             let mut harness = Harness::new();
             let key = harness.mirroring(10);
             harness.with(key, |partition, cx, effects| {
-                partition.fail("diverged", "broken".to_owned(), cause, cx, effects)
+                partition.fail("diverged", "broken".to_owned().into(), cause, cx, effects)
             });
             let ends = SourceEnds {
                 last_stable_offset: 500,

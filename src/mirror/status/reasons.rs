@@ -10,12 +10,14 @@ use truemirror_domain::append::ResumeCause;
 use truemirror_domain::failback::history::behind_stop;
 use truemirror_domain::fill::progress;
 use truemirror_domain::partition::{Failure, Gate, State};
-use truemirror_domain::reasons::{Code, join};
+use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::PartitionStatus;
 use truemirror_domain::throughput::memory_need::memory_need;
 use truemirror_domain::topics::read_only::LIFTING;
 use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::reason_text;
 
 use crate::context::Context;
 use crate::keys::{FetcherKey, LaneKey};
@@ -61,11 +63,11 @@ pub(super) fn status(
     let reason = waits_for(partition, now, cx).or_else(|| {
         let remark = remark(partition, limits, now, cx);
         let blocker = partition.stands_still().then(|| blocker(partition, cx));
-        join([blocker, remark])
+        Reason::join(blocker.map(Reason::without_code).into_iter().chain(remark))
     });
 
     PartitionStatus {
-        reason,
+        reason: reason.as_ref().map(reason_text::encode),
         retry_attempt: partition.lifecycle().attempts(),
         next_retry_seconds: retry_at.map(|at| at.saturating_duration_since(now).as_secs_f64()),
         permanent: match state {
@@ -98,48 +100,49 @@ pub(super) fn status(
 }
 
 /// Why the partition is FAILED, or waits.
-fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<String> {
+fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason> {
     let failure = partition
         .state()
         .failure()
-        .map(|failure| failure.reason.clone());
+        .map(|failure| reason_text::decode(&failure.reason));
     failure
         .or_else(|| takeover(partition, now))
         .or_else(|| bulk_fill(partition, now, cx))
         .or_else(|| partition.gap_reason(now))
-        .or_else(|| filling(partition, now))
+        .or_else(|| filling(partition, now).map(Reason::without_code))
         .or_else(|| reason_of_state(partition, cx))
 }
 
-fn reason_of_state(partition: &Partition, cx: &Context) -> Option<String> {
-    match partition.shown_state() {
-        PartitionState::Unknown => Some(
+fn reason_of_state(partition: &Partition, cx: &Context) -> Option<Reason> {
+    let facts = match partition.shown_state() {
+        PartitionState::Failed => {
+            let recorded = partition.recorded().value().error_message.as_deref();
+            return recorded.map(reason_text::decode);
+        }
+        PartitionState::Unknown => {
             "waits for the state topic at the destination: truemirror is loading it or cannot \
              read it"
-                .to_owned(),
-        ),
-        PartitionState::Stopping if partition.is_only_denied() => Some(LIFTING.to_owned()),
-        PartitionState::EpochFencing => Some(
+                .to_owned()
+        }
+        PartitionState::Stopping if partition.is_only_denied() => LIFTING.to_owned(),
+        PartitionState::EpochFencing => {
             "waits for the new leader at the source to confirm that it has the copied records"
-                .to_owned(),
-        ),
-        PartitionState::Failed => {
-            let message = partition.recorded().value().error_message.as_deref();
-            message.map(str::to_owned)
+                .to_owned()
         }
         _ => {
             let incomparable = partition.state().incomparable();
             incomparable
                 .map(|incomparable| incomparable.reason.clone())
                 .or_else(|| missing_batch(partition))
-                .or_else(|| open_transaction(partition, cx))
+                .or_else(|| open_transaction(partition, cx))?
         }
-    }
+    };
+    Some(Reason::without_code(facts))
 }
 
 /// The partition waits for its takeover, has this takeover, or needs a takeover and may not have
 /// it.
-fn takeover(partition: &Partition, now: Instant) -> Option<String> {
+fn takeover(partition: &Partition, now: Instant) -> Option<Reason> {
     let reason = partition.takeover().reason(now)?;
     if partition.takeover().is_led() {
         return Some(reason);
@@ -147,20 +150,22 @@ fn takeover(partition: &Partition, now: Instant) -> Option<String> {
     if partition.stretch().is_none() || !partition.state().works() {
         return None;
     }
-    join([Some(reason), filling(partition, now)])
+    let filling = filling(partition, now).map(Reason::without_code);
+    Reason::join([reason].into_iter().chain(filling))
 }
 
 /// The progress of a bulk fill, or the reason why control records do its work.
-fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<String> {
+fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason> {
     if partition.state().incomparable().is_some() {
         return None;
     }
 
     let obstacle = partition.bulk_obstacle(cx);
     let obstacle = obstacle.map(|text| {
-        Code::SlowHoles.with(format!(
-            "control records fill the holes, which is slow: {text}"
-        ))
+        Reason::new(
+            Code::SlowHoles,
+            format!("control records fill the holes, which is slow: {text}"),
+        )
     });
     let progress = partition.bulk().reason(now);
     if progress.is_none() && obstacle.is_none() {
@@ -171,13 +176,13 @@ fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         && partition.bulk().gate() != Gate::Shut
         && partition.state().copies()
         && partition.lag_records() > Some(0);
-    let blocker = is_blocked.then(|| blocker(partition, cx));
-    let progress = progress.or_else(|| filling(partition, now));
-    join([progress, blocker, obstacle])
+    let blocker = is_blocked.then(|| Reason::without_code(blocker(partition, cx)));
+    let progress = progress.or_else(|| filling(partition, now).map(Reason::without_code));
+    Reason::join([progress, blocker, obstacle].into_iter().flatten())
 }
 
 /// A loss of the copy, or the cause of a lag.
-fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) -> Option<String> {
+fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) -> Option<Reason> {
     let state = partition.state();
     if let Some(loss) = partition.recorded().value().doubts.reason() {
         return Some(loss);
@@ -185,20 +190,23 @@ fn remark(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) ->
     if state.copies()
         && let Some(offset) = partition.source_ends_at()
     {
-        return Some(behind_stop(offset));
+        return Some(Reason::without_code(behind_stop(offset)));
     }
 
     let lags = state.has_work() && partition.lag_records() > Some(0);
     if !lags {
         return None;
     }
-    limits
-        .rate
-        .clone()
-        .or_else(|| partition.slow_transactions(cx))
-        .or_else(|| back_off(partition, limits, now, cx))
-        .or_else(|| distant_source(partition, limits, now, cx))
-        .or_else(|| slow_side(partition, now, cx))
+    if let Some(rate_limit) = &limits.rate {
+        return Some(Reason::without_code(rate_limit));
+    }
+
+    partition.slow_transactions(cx).or_else(|| {
+        let facts = back_off(partition, limits, now, cx)
+            .or_else(|| distant_source(partition, limits, now, cx))
+            .or_else(|| slow_side(partition, now, cx));
+        facts.map(Reason::without_code)
+    })
 }
 
 /// The partition's lane slows its backlog down.
@@ -387,6 +395,7 @@ mod tests {
                     remark(partition, &limits, Instant::now(), cx)
                 })
                 .unwrap_or_default();
+            let found = found.message();
             assert!(found.contains(wanted), "{wanted}: {found}");
         };
         assert_names(

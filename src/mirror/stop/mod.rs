@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{Cause, Event, Shortfall, SourceEnds, Stop, StopInputs};
+use truemirror_domain::reasons::value::Reason;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::topics::desired::{TopicIdentity, sight};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
@@ -158,7 +159,7 @@ fn take_source_ends(
                           an earlier stop";
             Event::Error {
                 kind: "diverged",
-                reason: reason.to_owned(),
+                reason: Reason::without_code(reason),
                 cause: Cause::Diverged { offset },
             }
         }

@@ -249,7 +249,7 @@ async fn a_fence_waits_for_the_right_to_write_it() {
         if failed {
             let reason = "refused".to_owned();
             harness.with(key, |partition, cx, effects| {
-                partition.fail("refused", reason, Cause::Passing, cx, effects)
+                partition.fail("refused", reason.into(), Cause::Passing, cx, effects)
             });
         }
         harness.partition(key).set_state(stopping(Stop::Drain));
