@@ -7,5 +7,4 @@ pub mod listing;
 pub mod removals;
 pub mod source_watch;
 pub mod switch;
-mod unmatched;
 pub mod write_fence;

@@ -30,15 +30,19 @@ pub struct Lister {
 impl Lister {
     pub async fn list(&self) -> Listing {
         let contact = self.context.source_contact.view();
-        let unheard = contact.since_last_answer;
-        let was_gone = contact.error.is_some() && unheard.is_none_or(|since| since > UNHEARD);
-        let patience = if was_gone { LAST_CHANCE } else { TIMEOUT };
-        match timeout(patience, self.context.source.refresh(Topics::All)).await {
+        let is_long_silent = contact
+            .since_last_answer
+            .is_none_or(|since| since > UNHEARD);
+        let was_gone = contact.error.is_some() && is_long_silent;
+
+        let time_limit = if was_gone { LAST_CHANCE } else { TIMEOUT };
+        let response = timeout(time_limit, self.context.source.refresh(Topics::All)).await;
+        match response {
             Ok(Ok(source)) if self.is_another_cluster(&source) => Listing::Gone,
             Ok(Ok(source)) => {
                 self.context.source_contact.answered();
                 self.selector.catch_up(&self.context.source).await;
-                Listing::Topics(self.selected(&source))
+                Listing::Topics(self.selected_topics(&source))
             }
             _ if was_gone => Listing::Gone,
             _ => Listing::Unknown,
@@ -46,44 +50,49 @@ impl Lister {
     }
 
     fn is_another_cluster(&self, source: &Metadata) -> bool {
+        let Some(cluster_id) = source.cluster_id.as_deref() else {
+            return false;
+        };
+
         let context = &self.context;
-        let begun = context.states.model().mirror(&context.mirror);
-        let begun_with = begun.map(|mirror| mirror.source_cluster_id);
-        let begun_with = begun_with.as_deref().filter(|id| !id.is_empty());
-        let configured = context.source_cluster_id.as_deref();
-        let found = source.cluster_id.as_deref();
-        found.is_some_and(|found| another_source(found, configured, begun_with).is_some())
+        let record = context.states.model().mirror(&context.mirror);
+        let recorded_id = record.map(|record| record.source_cluster_id);
+        let recorded_id = recorded_id.as_deref().filter(|id| !id.is_empty());
+        let configured_id = context.source_cluster_id.as_deref();
+        another_source(cluster_id, configured_id, recorded_id).is_some()
     }
 
     /// The topics that the mirror has or would begin with, with their numbers of partitions.
-    pub(crate) fn selected(&self, source: &Metadata) -> BTreeMap<Arc<str>, i32> {
-        let model = self.context.states.model();
+    pub(crate) fn selected_topics(&self, source: &Metadata) -> BTreeMap<Arc<str>, i32> {
+        let states = &self.context.states;
+        let model = states.model();
         let mirror = &self.context.mirror;
         let prepared = Arc::clone(&self.context.topics.borrow());
-        let plan = self
-            .context
-            .states
-            .pairing(mirror)
-            .map(|pairing| pairing.plan());
+        let plan = states.pairing(mirror).map(|pairing| pairing.plan());
+
         let is_refused = |name: &Arc<str>| {
             let gate = prepared.topics.get(name).map(|entry| &entry.gate);
-            let is_left = || model.left_by(mirror, name, None).is_some();
+            let may_remove = self.on_divergence != OnDivergence::Fail;
             matches!(gate, Some(TopicGate::Failed { .. }))
                 || plan.as_ref().is_some_and(|plan| !plan.would_begin(name))
                 || model.rival(mirror, name).is_some()
                 || model.stopped_by(mirror, name).is_some()
-                || (self.on_divergence != OnDivergence::Fail && is_left())
+                || (may_remove && model.left_by(mirror, name, None).is_some())
         };
-        let selected = source.topics.iter().filter(|(name, topic)| {
-            let would_begin =
-                || self.selector.selection(name, source).is_selected() && !is_refused(name);
-            !topic.partitions.is_empty() && (model.topic(mirror, name).is_some() || would_begin())
-        });
-        selected
-            .map(|(name, topic)| {
-                let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-                (Arc::clone(name), partitions)
-            })
-            .collect()
+        let would_begin = |name: &Arc<str>| {
+            self.selector.selection(name, source).is_selected() && !is_refused(name)
+        };
+
+        let mut partition_counts = BTreeMap::new();
+        for (name, topic) in &source.topics {
+            if topic.partitions.is_empty() {
+                continue;
+            }
+            if model.topic(mirror, name).is_some() || would_begin(name) {
+                let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+                partition_counts.insert(Arc::clone(name), count);
+            }
+        }
+        partition_counts
     }
 }

@@ -9,9 +9,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use truemirror_coordinator::{Earlier, ReadModel, read_elsewhere};
 use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
-use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
+use truemirror_kafka::cluster::{Cluster, Metadata, TopicMetadata, Topics};
 use truemirror_removal::{Preview, Removal, Settings, Subject, Unknown};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_takeover::Takeover;
@@ -33,12 +34,18 @@ pub struct Previews {
     pub takeover: Option<Takeover>,
 }
 
-/// Both clusters for one query. Their connections are its own, because the mirror's forget the
-/// topics that it does not copy.
+/// A cluster with the topics of one query. It has its own connections, because those of the mirror
+/// forget the topics that it does not copy.
+struct QueriedCluster {
+    cluster: Cluster,
+    metadata: Arc<Metadata>,
+}
+
+/// What the previews of all topics of one query share.
 struct Clusters {
-    source: (Cluster, Arc<Metadata>),
-    destination: (Cluster, Arc<Metadata>),
-    /// The state topic of the source.
+    source: QueriedCluster,
+    destination: QueriedCluster,
+    /// The state topic of the source, if it could be read in time.
     source_states: Option<ReadModel>,
 }
 
@@ -48,48 +55,51 @@ impl Previews {
         let may_remove = self.settings.on_divergence != OnDivergence::Fail;
         let model = self.context.states.model();
         let mirror = &self.context.mirror;
-        let is_mirrored = |name: &&Arc<str>| {
-            let known = model.topic(mirror, name).unwrap_or_default();
-            may_remove && (query.starts || known.desired == DesiredState::Mirroring)
+
+        let mut names = query.topic_names.clone();
+        names.retain(|name| {
+            let record = model.topic(mirror, name).unwrap_or_default();
+            query.starts || record.desired == DesiredState::Mirroring
+        });
+
+        let topics = if may_remove && !names.is_empty() {
+            let time_limit = Duration::from_millis(query.timeout_ms.try_into().unwrap_or(0));
+            self.preview_topics(names, time_limit).await
+        } else {
+            Vec::new()
         };
-        let names: Vec<Arc<str>> = query
-            .topic_names
-            .iter()
-            .filter(is_mirrored)
-            .cloned()
-            .collect();
-        let limit = Duration::from_millis(query.timeout_ms.try_into().unwrap_or(0));
         MirrorRemovals {
             mirror_name: Arc::clone(mirror),
             may_remove,
             rescue: self.settings.rescue,
-            topics: match names.is_empty() {
-                true => Vec::new(),
-                false => self.topics(names, limit).await,
-            },
+            topics,
         }
     }
 
-    async fn topics(&self, names: Vec<Arc<str>>, limit: Duration) -> Vec<TopicRemoval> {
-        let deadline = Instant::now() + limit;
-        let late = || {
-            Unknown(format!(
-                "it has not ended within {}",
-                humantime::format_duration(limit)
-            ))
+    /// Leaves out the topics that lose no record. A topic whose preview fails has only a reason.
+    async fn preview_topics(
+        &self,
+        names: Vec<Arc<str>>,
+        time_limit: Duration,
+    ) -> Vec<TopicRemoval> {
+        let deadline = Instant::now() + time_limit;
+        let timed_out = || {
+            let time_limit = humantime::format_duration(time_limit);
+            Unknown(format!("it has not ended within {time_limit}"))
         };
         let clusters = timeout_at(deadline, self.connect(&names)).await;
-        let clusters = clusters.unwrap_or_else(|_| Err(late()));
+        let clusters = clusters.unwrap_or_else(|_| Err(timed_out()));
+
         let preview = |name: Arc<str>| {
             let clusters = clusters.as_ref();
             async move {
-                let removal =
-                    async { Box::pin(self.removal(clusters.map_err(Clone::clone)?, &name)).await };
-                match timeout_at(deadline, removal)
-                    .await
-                    .unwrap_or_else(|_| Err(late()))
-                {
-                    Ok(removal) => removal.map(|removal| described(&self.context, name, removal)),
+                let finding = async {
+                    let clusters = clusters.map_err(Clone::clone)?;
+                    Box::pin(self.find_removal(clusters, &name)).await
+                };
+                let outcome = timeout_at(deadline, finding).await;
+                match outcome.unwrap_or_else(|_| Err(timed_out())) {
+                    Ok(removal) => removal.map(|removal| to_response(&self.context, name, removal)),
                     Err(Unknown(reason)) => Some(TopicRemoval {
                         topic_name: name,
                         reason: reason.into(),
@@ -99,44 +109,54 @@ impl Previews {
             }
         };
         let previews = stream::iter(names).map(preview).buffered(COMPARED_AT_ONCE);
-        let found: Vec<_> = previews.collect().await;
-        if let Ok(clusters) = clusters {
-            tokio::join!(clusters.source.0.close(), clusters.destination.0.close());
+        let removals: Vec<_> = previews.collect().await;
+
+        if let Ok(Clusters {
+            source,
+            destination,
+            ..
+        }) = clusters
+        {
+            tokio::join!(source.cluster.close(), destination.cluster.close());
         }
-        found.into_iter().flatten().collect()
+        removals.into_iter().flatten().collect()
     }
 
     async fn connect(&self, names: &[Arc<str>]) -> Result<Clusters, Unknown> {
         let mut names = names.to_vec();
         names.push(Arc::clone(&self.state_topic));
-        let connect = async |of: &Cluster| {
-            let cluster = of.anew().map_err(Unknown::of)?;
+
+        let connect = async |of_mirror: &Cluster| {
+            let cluster = of_mirror.anew().map_err(Unknown::of)?;
             cluster.set_topics(names.clone());
             let metadata = cluster.refresh(Topics::Named(names.clone())).await;
-            Ok::<_, Unknown>((cluster, metadata.map_err(Unknown::of)?))
+            let metadata = metadata.map_err(Unknown::of)?;
+            Ok::<_, Unknown>(QueriedCluster { cluster, metadata })
         };
         let (source, destination) = tokio::try_join!(
             connect(&self.context.source),
             connect(&self.context.destination)
         )?;
+
         Ok(Clusters {
-            source_states: self.read_source_states(&source.0, &source.1).await,
+            source_states: self.read_source_states(&source).await,
             source,
             destination,
         })
     }
 
-    async fn read_source_states(&self, source: &Cluster, metadata: &Metadata) -> Option<ReadModel> {
-        let found = metadata.topics.get(&self.state_topic);
-        let found = found.filter(|found| found.error.is_none())?;
+    async fn read_source_states(&self, source: &QueriedCluster) -> Option<ReadModel> {
+        let state_topic = source.metadata.topics.get(&self.state_topic);
+        let state_topic = state_topic.filter(|topic| topic.error.is_none())?;
         let (model, reading) = read_elsewhere(
-            source.clone(),
+            source.cluster.clone(),
             Arc::clone(&self.state_topic),
-            i32::try_from(found.partitions.len()).ok()?,
+            i32::try_from(state_topic.partitions.len()).ok()?,
             self.settings.request_timeout,
             // The end of this function drops the reader.
             CancellationToken::new(),
         );
+
         let mut changes = model.watch();
         let loaded = async { while !model.is_loaded() && changes.changed().await.is_ok() {} };
         tokio::select! {
@@ -146,102 +166,176 @@ impl Previews {
         model.is_loaded().then_some(model)
     }
 
-    async fn removal(
+    async fn find_removal(
         &self,
         clusters: &Clusters,
         name: &Arc<str>,
     ) -> Result<Option<Removal>, Unknown> {
-        let [at_source, at_destination] =
-            [&clusters.source, &clusters.destination].map(|(cluster, metadata)| {
-                match metadata.topics.get(name) {
-                    Some(found) if found.error.is_none() => Ok(Some(found)),
-                    Some(found) if found.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
-                        Err(Unknown(format!(
-                            "the {} answers {} for the topic",
-                            cluster.side(),
-                            found.error
-                        )))
-                    }
-                    _ => Ok(None),
-                }
-            });
-        let (Some(at_source), Some(at_destination)) = (at_source?, at_destination?) else {
+        let metadata = BySide {
+            source: &*clusters.source.metadata,
+            destination: &*clusters.destination.metadata,
+        };
+        let Some(topics) = topics_to_compare(metadata, name)? else {
             return Ok(None);
         };
-        // The mirror refuses such a topic before it compares anything.
-        if at_destination.partitions.len() > at_source.partitions.len() {
-            return Ok(None);
-        }
+
         let model = self.context.states.model();
         let mirror = &self.context.mirror;
+        let record = model.topic(mirror, name).unwrap_or_default();
+        let partitions = i32::try_from(topics.destination.partitions.len()).unwrap_or(i32::MAX);
+        let states: Vec<_> = (0..partitions)
+            .filter_map(|index| {
+                let value = model.partition(&MirrorPartition::new(mirror, name, index))?;
+                Some((index, value))
+            })
+            .collect();
+
+        let destination_id = metadata.destination.cluster_id.as_ref();
         let earlier = Earlier {
             mirror,
             here: model,
-            there: clusters
-                .source_states
-                .as_ref()
-                .zip(clusters.destination.1.cluster_id.as_ref()),
+            there: clusters.source_states.as_ref().zip(destination_id),
         };
-        let partitions = i32::try_from(at_destination.partitions.len()).unwrap_or(i32::MAX);
-        let state = |index| {
-            Some((
-                index,
-                model.partition(&MirrorPartition::new(mirror, name, index))?,
-            ))
-        };
+        let topic_ids = topics.map(|topic| topic.topic_id);
+        let shared = earlier.shared(name, topic_ids.source, topic_ids.destination, partitions);
+        let compaction = earlier.compaction_notes(name, [topic_ids.source, topic_ids.destination]);
+
         let subject = Subject {
             settings: &self.settings,
-            source: &clusters.source.0,
-            destination: &clusters.destination.0,
+            source: &clusters.source.cluster,
+            destination: &clusters.destination.cluster,
             name,
-            at_source,
-            at_destination,
-            states: &(0..partitions).filter_map(state).collect::<Vec<_>>(),
-            shared: &earlier.shared(
-                name,
-                at_source.topic_id,
-                at_destination.topic_id,
-                partitions,
-            ),
-            compaction: &earlier
-                .compaction_notes(name, [at_source.topic_id, at_destination.topic_id]),
+            at_source: topics.source,
+            at_destination: topics.destination,
+            states: &states,
+            shared: &shared,
+            compaction: &compaction,
             has_write_fence: earlier.has_write_fence(name),
-            restored_configs: &model
-                .topic(mirror, name)
-                .unwrap_or_default()
-                .restored_configs,
+            restored_configs: &record.restored_configs,
         };
-        let takeover = self
-            .takeover
-            .as_ref()
-            .map(|takeover| takeover.of(subject.destination.clone()));
-        Ok(match subject.preview(takeover.as_ref()).await? {
-            Preview::Removes(removal) => Some(removal),
-            Preview::Continues(_) | Preview::Fails(_) => None,
-        })
+        let takeover = self.takeover.as_ref();
+        let takeover = takeover.map(|takeover| takeover.of(clusters.destination.cluster.clone()));
+        match subject.preview(takeover.as_ref()).await? {
+            Preview::Removes(removal) => Ok(Some(removal)),
+            Preview::Continues(_) | Preview::Fails(_) => Ok(None),
+        }
     }
 }
 
-fn described(context: &MirrorContext, topic_name: Arc<str>, removal: Removal) -> TopicRemoval {
-    let number = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+/// The topic at both clusters; `None` if the mirror would not compare them, and so removes nothing.
+fn topics_to_compare<'m>(
+    metadata: BySide<&'m Metadata>,
+    name: &str,
+) -> Result<Option<BySide<&'m TopicMetadata>>, Unknown> {
+    let topic_at = |side: Side| match metadata[side].topics.get(name) {
+        None => Ok(None),
+        Some(topic) if topic.error.is_none() => Ok(Some(topic)),
+        Some(topic) if topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => Ok(None),
+        Some(topic) => Err(Unknown(format!(
+            "the {side} answers {} for the topic",
+            topic.error
+        ))),
+    };
+    let source = topic_at(Side::Source)?;
+    let destination = topic_at(Side::Destination)?;
+    let Some((source, destination)) = source.zip(destination) else {
+        return Ok(None);
+    };
+
+    // The mirror refuses a copy with more partitions before it compares anything.
+    if destination.partitions.len() > source.partitions.len() {
+        return Ok(None);
+    }
+    Ok(Some(BySide {
+        source,
+        destination,
+    }))
+}
+
+fn to_response(context: &MirrorContext, topic_name: Arc<str>, removal: Removal) -> TopicRemoval {
+    let to_i64 = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
     let cuts = removal.cuts.iter().map(|(index, cut)| PartitionCut {
         partition_index: *index,
         from_offset: cut.from,
         end_offset: cut.end,
-        records: number(cut.records),
+        records: to_i64(cut.records),
     });
-    let obstacles = removal.obstacles.iter();
-    let source = &context.source;
-    let destination = &context.destination;
+    let obstacles = removal.obstacles.iter().map(|obstacle| {
+        obstacle
+            .message(&context.source, &context.destination)
+            .into()
+    });
+
     TopicRemoval {
         topic_name,
         reason: removal.reason.into(),
-        records: number(removal.amount.records),
+        records: to_i64(removal.amount.records),
         is_exact: removal.amount.is_exact,
-        only_at_destination: number(removal.amount.only_at_destination),
+        only_at_destination: to_i64(removal.amount.only_at_destination),
         cuts: cuts.collect(),
-        obstacles: obstacles
-            .map(|one| one.message(source, destination).into())
-            .collect(),
+        obstacles: obstacles.collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::types::{LeaderEpoch, TopicId};
+    use truemirror_kafka::cluster::PartitionMetadata;
+
+    use super::*;
+
+    fn orders(error: ErrorCode, partitions: i32) -> Metadata {
+        let partition = PartitionMetadata {
+            leader: None,
+            leader_epoch: LeaderEpoch(0),
+            replicas: Vec::new(),
+            isr: Vec::new(),
+            error: ErrorCode::NONE,
+        };
+        let topic = TopicMetadata {
+            topic_id: TopicId::default(),
+            is_internal: false,
+            error,
+            partitions: (0..partitions)
+                .map(|index| (index, partition.clone()))
+                .collect(),
+        };
+        Metadata {
+            topics: [("orders".into(), topic)].into(),
+            ..Metadata::default()
+        }
+    }
+
+    #[test]
+    fn only_a_topic_that_the_mirror_would_compare_can_lose_records() {
+        let two = &orders(ErrorCode::NONE, 2);
+        let three = &orders(ErrorCode::NONE, 3);
+        let absent = &orders(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, 0);
+        let unlisted = &Metadata::default();
+        let denied = &orders(ErrorCode::TOPIC_AUTHORIZATION_FAILED, 0);
+
+        let cases = [
+            (two, two, "compares"),
+            (three, two, "compares"),
+            (two, three, "removes nothing"),
+            (two, absent, "removes nothing"),
+            (unlisted, two, "removes nothing"),
+            (denied, two, "unknown"),
+            (absent, denied, "unknown"),
+        ];
+        for (source, destination, expected) in cases {
+            let outcome = match topics_to_compare(
+                BySide {
+                    source,
+                    destination,
+                },
+                "orders",
+            ) {
+                Ok(Some(_)) => "compares",
+                Ok(None) => "removes nothing",
+                Err(_) => "unknown",
+            };
+            assert_eq!(outcome, expected, "{source:?} {destination:?}");
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Holds the elections of many partitions in rounds, and sets their replica order back. Must not
+//! Holds the elections of many partitions together, and sets their replica order back. Must not
 //! write the state topic.
 
 use std::collections::BTreeMap;
@@ -15,14 +15,14 @@ use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_takeover::{Election as ElectionType, TakeoverError};
 
-use super::survey::{Surveyed, controller, leadership, replicas};
+use super::survey::{PartitionEpochs, controller, leadership, replicas};
 
 /// Entries of one request. A KRaft controller refuses a request that makes more than 10,000
 /// records.
-const AT_ONCE: usize = 5_000;
+const ENTRIES_PER_REQUEST: usize = 5_000;
 
-/// The time limit of one round, and of the requests that set the order back.
-const ROUND_LIMIT: Duration = Duration::from_secs(8);
+/// The time limit of one batch of elections, and of the requests that set the order back.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The brokers should show the result of an election within this time.
 const SHOWN_WITHIN: Duration = Duration::from_secs(3);
@@ -30,68 +30,60 @@ const SHOWN_WITHIN: Duration = Duration::from_secs(3);
 /// The pause between two looks at the brokers.
 const POLL_PAUSE: Duration = Duration::from_millis(25);
 
-/// The pause after a round that failed.
+/// The pause after a batch of elections that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// A partition whose origin is in the state topic.
+/// A partition that takes part in elections.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct Participant {
+    /// Its leader and replica order before the first election. The state topic has them too.
     pub(super) origin: Origin,
-    pub(super) surveyed: Surveyed,
+    pub(super) epochs: PartitionEpochs,
+}
+
+pub(super) type Participants = BTreeMap<TopicPartition, Participant>;
+
+/// When the elections of a partition end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Goal {
+    /// It has the needed epoch, and its first leader again.
+    NeededEpoch,
+    /// It has its first leader again, with any epoch.
+    FirstLeader,
 }
 
 /// The partitions that have elections together.
 #[derive(Debug)]
 pub(super) struct Elections<'c> {
     pub(super) context: &'c MirrorContext,
-    pub(super) parts: BTreeMap<TopicPartition, Part>,
-    /// The error of the last round that failed.
-    pub(super) error: Option<String>,
+    pub(super) participants: Participants,
+    /// The error of the last batch that failed.
+    pub(super) last_error: Option<String>,
 }
 
-type Round = Vec<(TopicPartition, Election)>;
+/// The next election of each partition that needs one.
+type ElectionBatch = Vec<(TopicPartition, Election)>;
 
 impl Elections<'_> {
-    fn topics(&self) -> Vec<Arc<str>> {
-        let mut topics: Vec<_> = self
-            .parts
-            .keys()
-            .map(|one| Arc::clone(&one.topic))
-            .collect();
-        topics.dedup();
-        topics
-    }
-
-    /// Holds rounds until each partition has its first leader again, with the needed epoch if
-    /// `raises`. No round begins after `until`.
-    pub(super) async fn hold(&mut self, raises: bool, until: Instant) -> Result<(), Unavailable> {
-        let MirrorContext { states, mirror, .. } = self.context;
-        while Instant::now() < until {
-            // A start ends the raise of its topic.
-            let (_, records) = states.records_here(mirror).await?;
-            let mut round = Round::new();
-            for (partition, Part { origin, surveyed }) in &self.parts {
-                let record = records.get(&partition.topic);
-                let is_due = record.is_some_and(|one| one.leader_epochs.raise == Raise::Due);
-                let needed = (raises && is_due).then_some(surveyed.needed);
-                if let (Some(next), None) = (surveyed.now.next(origin, needed), &surveyed.barrier) {
-                    round.push((partition.clone(), next));
-                }
-            }
-            if round.is_empty() {
+    /// Holds elections until each partition has reached the goal. None begins after the deadline.
+    pub(super) async fn hold(&mut self, goal: Goal, deadline: Instant) -> Result<(), Unavailable> {
+        while Instant::now() < deadline {
+            let batch = self.next_batch(goal).await?;
+            if batch.is_empty() {
                 break;
             }
-            let held = timeout(ROUND_LIMIT, self.round(round)).await;
-            match held.unwrap_or_else(|_| Err(silent())) {
+
+            let outcome = timeout(BATCH_TIMEOUT, self.hold_batch(batch)).await;
+            match outcome.unwrap_or_else(|_| Err(no_answer())) {
                 Ok(()) => {}
                 Err(TakeoverError::Passing(error)) => {
-                    self.error = Some(error);
+                    self.last_error = Some(error);
                     sleep(RETRY_PAUSE).await;
                     // The election may have taken place.
-                    timeout(SHOWN_WITHIN, self.look()).await.ok();
+                    timeout(SHOWN_WITHIN, self.refresh_leaders()).await.ok();
                 }
                 Err(TakeoverError::Refused(error)) => {
-                    self.error = Some(error);
+                    self.last_error = Some(error);
                     break;
                 }
             }
@@ -99,75 +91,103 @@ impl Elections<'_> {
         Ok(())
     }
 
-    async fn round(&mut self, mut round: Round) -> Result<(), TakeoverError> {
-        let mut orders = Vec::new();
-        for (partition, election) in &round {
-            orders.push((partition.clone(), Some(election.order.clone())));
-        }
-        let refused = self.order(&orders).await?;
-        round.retain(|(partition, _)| !refused.contains_key(partition));
-        for (partition, refusal) in refused {
-            if let Some(part) = self.parts.get_mut(&partition) {
-                part.surveyed.barrier = Some(refusal);
+    async fn next_batch(&self, goal: Goal) -> Result<ElectionBatch, Unavailable> {
+        // The records are read for each batch, because `start` ends the raise of its topic.
+        let MirrorContext { states, mirror, .. } = self.context;
+        let (_, records) = states.records_here(mirror).await?;
+
+        let mut batch = ElectionBatch::new();
+        for (partition, Participant { origin, epochs }) in &self.participants {
+            if epochs.barrier.is_some() {
+                continue;
+            }
+            let record = records.get(&partition.topic);
+            let is_due = record.is_some_and(|record| record.leader_epochs.raise == Raise::Due);
+            let needed = (goal == Goal::NeededEpoch && is_due).then_some(epochs.needed);
+            if let Some(election) = epochs.copy.next(origin, needed) {
+                batch.push((partition.clone(), election));
             }
         }
-        // All entries of a partition go into one request: its leader is elected after that.
-        let mut requests: Vec<Vec<TopicPartition>> = Vec::new();
-        for (partition, election) in &round {
-            let entries = vec![partition.clone(); election.entries(round.len())];
-            match requests.last_mut() {
-                Some(last) if last.len().saturating_add(entries.len()) <= AT_ONCE => {
-                    last.extend(entries)
-                }
-                _ => requests.push(entries),
+        Ok(batch)
+    }
+
+    /// Puts each next leader first in its replica order, and has it elected.
+    async fn hold_batch(&mut self, mut batch: ElectionBatch) -> Result<(), TakeoverError> {
+        let orders: Vec<_> = batch
+            .iter()
+            .map(|(partition, election)| (partition.clone(), Some(election.order.clone())))
+            .collect();
+        let refusals = self.set_orders(&orders).await?;
+        batch.retain(|(partition, _)| !refusals.contains_key(partition));
+        for (partition, refusal) in refusals {
+            if let Some(participant) = self.participants.get_mut(&partition) {
+                participant.epochs.barrier = Some(refusal);
             }
         }
+
         let connection = controller(self.context).await;
         let calls = replicas(self.context, connection.map_err(TakeoverError::Passing)?);
-        for request in requests {
+        for request in election_requests(&batch) {
             calls.elect(ElectionType::Preferred, &request).await?;
         }
-        let until = Instant::now() + SHOWN_WITHIN;
-        while !round.is_empty() && Instant::now() < until {
-            sleep(POLL_PAUSE).await;
-            self.look().await;
-            round.retain(|(partition, election)| {
-                let part = self.parts.get(partition);
-                part.is_some_and(|part| part.surveyed.now.leader != election.order.first().copied())
-            });
-        }
+
+        self.wait_until_shown(batch).await;
         Ok(())
     }
 
+    async fn wait_until_shown(&mut self, mut pending: ElectionBatch) {
+        let deadline = Instant::now() + SHOWN_WITHIN;
+        while !pending.is_empty() && Instant::now() < deadline {
+            sleep(POLL_PAUSE).await;
+            self.refresh_leaders().await;
+            pending.retain(|(partition, election)| {
+                let elected = election.order.first().copied();
+                let participant = self.participants.get(partition);
+                participant.is_some_and(|participant| participant.epochs.copy.leader != elected)
+            });
+        }
+    }
+
     /// Gives partitions these replica orders. Returns the refusals.
-    async fn order(
+    async fn set_orders(
         &self,
         orders: &[(TopicPartition, Option<Vec<BrokerId>>)],
     ) -> Result<BTreeMap<TopicPartition, String>, TakeoverError> {
         let connection = controller(self.context).await;
         let calls = replicas(self.context, connection.map_err(TakeoverError::Passing)?);
-        let mut refused = BTreeMap::new();
-        for some in orders.chunks(AT_ONCE) {
-            for (partition, refusal) in calls.assign(some.to_vec()).await? {
+
+        let mut refusals = BTreeMap::new();
+        for chunk in orders.chunks(ENTRIES_PER_REQUEST) {
+            for (partition, refusal) in calls.assign(chunk.to_vec()).await? {
                 let message = format!("the destination refuses the replica order: {refusal}");
-                refused.insert(partition, message);
+                refusals.insert(partition, message);
             }
         }
-        Ok(refused)
+        Ok(refusals)
     }
 
     /// Reads the metadata. A lagging broker does not bring an earlier epoch back.
-    async fn look(&mut self) {
-        let topics = Topics::Named(self.topics());
-        let Ok(metadata) = self.context.destination.refresh(topics).await else {
+    async fn refresh_leaders(&mut self) {
+        let partitions = self.participants.keys();
+        let mut topics: Vec<_> = partitions
+            .map(|partition| Arc::clone(&partition.topic))
+            .collect();
+        topics.dedup();
+        let Ok(metadata) = self
+            .context
+            .destination
+            .refresh(Topics::Named(topics))
+            .await
+        else {
             return;
         };
-        for (partition, part) in &mut self.parts {
+
+        for (partition, Participant { epochs, .. }) in &mut self.participants {
             let topic = metadata.topics.get(&partition.topic);
             if let Some(shown) = topic.and_then(|topic| topic.partitions.get(&partition.partition))
-                && shown.leader_epoch >= part.surveyed.now.epoch
+                && shown.leader_epoch >= epochs.copy.epoch
             {
-                part.surveyed.now = leadership(shown);
+                epochs.copy = leadership(shown);
             }
         }
     }
@@ -175,51 +195,63 @@ impl Elections<'_> {
     /// Sets the replica order back, whatever the metadata shows: a new order has no new epoch, so
     /// old metadata looks like new. Returns the partitions that may still have another order, each
     /// with the reason.
-    pub(super) async fn set_back(&self) -> Result<BTreeMap<TopicPartition, String>, Unavailable> {
+    pub(super) async fn restore_orders(
+        &self,
+    ) -> Result<BTreeMap<TopicPartition, String>, Unavailable> {
         let mut orders = Vec::new();
-        for (partition, Part { origin, surveyed }) in &self.parts {
-            if surveyed.now.has_brokers_of(origin) {
+        for (partition, Participant { origin, epochs }) in &self.participants {
+            // If somebody has moved the partition to other brokers, the order is theirs.
+            if epochs.copy.has_brokers_of(origin) {
                 orders.push((partition.clone(), Some(origin.replicas.clone())));
             }
         }
+
+        // Only the coordinator may change replicas, and only the coordinator gets this response.
         let MirrorContext { states, mirror, .. } = self.context;
-        // Only the coordinator changes replicas.
         states.records_here(mirror).await?;
-        let ordered = timeout(ROUND_LIMIT, self.order(&orders)).await;
-        let ordered = ordered.unwrap_or_else(|_| Err(silent()));
-        let is_unknown = matches!(ordered, Err(TakeoverError::Passing(_)));
-        let mut left = ordered.unwrap_or_else(|error| {
-            let all = orders.into_iter();
-            all.map(|(partition, _)| (partition, error.to_string()))
+
+        let outcome = timeout(BATCH_TIMEOUT, self.set_orders(&orders)).await;
+        let outcome = outcome.unwrap_or_else(|_| Err(no_answer()));
+        let is_unknown = matches!(outcome, Err(TakeoverError::Passing(_)));
+        let mut failures = outcome.unwrap_or_else(|error| {
+            orders
+                .into_iter()
+                .map(|(partition, _)| (partition, error.to_string()))
                 .collect()
         });
+
         // A destination that refuses now has usually refused the first change, too.
-        left.retain(|partition, _| {
-            let part = self.parts.get(partition);
-            is_unknown
-                || part.is_some_and(|part| part.surveyed.now.replicas != part.origin.replicas)
-        });
-        Ok(left)
+        if !is_unknown {
+            failures.retain(|partition, _| {
+                self.participants
+                    .get(partition)
+                    .is_some_and(|Participant { origin, epochs }| {
+                        epochs.copy.replicas != origin.replicas
+                    })
+            });
+        }
+        Ok(failures)
     }
 
     /// Waits until the leaders have begun their epochs. Until then a leader could append a client's
     /// record under an earlier epoch.
     pub(super) async fn await_leaders(&self) {
-        let mut queries = Vec::new();
-        for (partition, part) in &self.parts {
-            let now = &part.surveyed.now;
-            queries.extend(now.leader.map(|leader| EpochQuery {
+        let mut pending = Vec::new();
+        for (partition, participant) in &self.participants {
+            let copy = &participant.epochs.copy;
+            pending.extend(copy.leader.map(|leader| EpochQuery {
                 partition: partition.clone(),
-                leader: (leader, now.epoch),
-                epoch: now.epoch,
+                leader: (leader, copy.epoch),
+                epoch: copy.epoch,
             }));
         }
-        let until = Instant::now() + SHOWN_WITHIN;
+
+        let deadline = Instant::now() + SHOWN_WITHIN;
         loop {
-            let left = until.saturating_duration_since(Instant::now());
-            let begun = epoch_ends(&self.context.destination, &queries, left).await;
-            queries.retain(|query| !begun.contains_key(&query.partition));
-            if queries.is_empty() || Instant::now() + POLL_PAUSE >= until {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let begun = epoch_ends(&self.context.destination, &pending, time_left).await;
+            pending.retain(|query| !begun.contains_key(&query.partition));
+            if pending.is_empty() || Instant::now() + POLL_PAUSE >= deadline {
                 return;
             }
             sleep(POLL_PAUSE).await;
@@ -227,6 +259,51 @@ impl Elections<'_> {
     }
 }
 
-fn silent() -> TakeoverError {
+/// The ElectLeaders requests of a batch. Each entry raises the epoch of its partition by one. All
+/// entries of a partition go into one request, because a later one would find its leader elected.
+fn election_requests(batch: &ElectionBatch) -> Vec<Vec<TopicPartition>> {
+    let mut requests: Vec<Vec<TopicPartition>> = Vec::new();
+    for (partition, election) in batch {
+        let entries = vec![partition.clone(); election.entries(batch.len())];
+        match requests.last_mut() {
+            Some(last) if last.len().saturating_add(entries.len()) <= ENTRIES_PER_REQUEST => {
+                last.extend(entries);
+            }
+            _ => requests.push(entries),
+        }
+    }
+    requests
+}
+
+fn no_answer() -> TakeoverError {
     TakeoverError::Passing("the destination does not answer".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_entries_of_a_partition_stay_in_one_request_below_the_limit() {
+        let cases: [(&[i32], &[usize]); 4] = [
+            (&[], &[]),
+            (&[1, 3], &[4]),
+            (&[1_000; 5], &[5_000]),
+            (&[900; 6], &[4_500, 900]),
+        ];
+        for (steps, expected) in cases {
+            let batch = (0..).zip(steps).map(|(index, steps)| {
+                let election = Election {
+                    order: Vec::new(),
+                    steps: *steps,
+                };
+                (TopicPartition::of(&"orders".into(), index), election)
+            });
+
+            let requests = election_requests(&batch.collect());
+
+            let sizes: Vec<_> = requests.iter().map(Vec::len).collect();
+            assert_eq!(sizes, expected);
+        }
+    }
 }

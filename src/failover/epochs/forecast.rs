@@ -11,7 +11,7 @@ use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_wire::mirror_rpc::{EpochForecast, EpochForecastPartition};
 
-use super::survey::{Surveyed, TIMEOUT, survey};
+use super::survey::{Survey, TIMEOUT, survey};
 
 /// The forecast for the topics that still belong to the mirror.
 pub async fn forecast(context: &MirrorContext) -> EpochForecast {
@@ -19,82 +19,98 @@ pub async fn forecast(context: &MirrorContext) -> EpochForecast {
         mirror_name: Arc::clone(&context.mirror),
         ..EpochForecast::default()
     };
-    let mut records = context.states.model().topics(&context.mirror);
+    match forecast_partitions(context).await {
+        Ok(partitions) => forecast.partitions = partitions,
+        Err(reason) => forecast.error_message = Some(reason.into()),
+    }
+    forecast
+}
+
+async fn forecast_partitions(
+    context: &MirrorContext,
+) -> Result<Vec<EpochForecastPartition>, String> {
+    let model = context.states.model();
+    let mut records = model.topics(&context.mirror);
     records.retain(|_, record| record.is_unfinished());
-    let surveyed = match context.states.model().is_loaded() {
-        true => survey(context, &records).await,
-        false => Err("the state topic is not loaded yet".to_owned()),
-    };
-    let surveyed = match surveyed {
-        Ok(surveyed) => surveyed,
-        Err(reason) => {
-            forecast.error_message = Some(reason.into());
-            return forecast;
-        }
-    };
-    let mut repeats = repeats(context, &surveyed).await;
-    for (partition, one) in surveyed {
-        let obstacle = one.obstacle();
-        forecast.partitions.push(EpochForecastPartition {
-            steps: match obstacle {
-                None => one.now.steps_to(one.needed),
-                Some(_) => 0,
+    if !model.is_loaded() {
+        return Err("the state topic is not loaded yet".to_owned());
+    }
+
+    let survey = survey(context, &records).await?;
+    let mut repeats = repeated_offsets(context, &survey).await;
+
+    let partitions = survey.into_iter().map(|(partition, epochs)| {
+        let obstacle = epochs.obstacle();
+        EpochForecastPartition {
+            steps: if obstacle.is_none() {
+                epochs.missing_steps()
+            } else {
+                0
             },
             obstacle: obstacle.map(Arc::from),
             repeated_offsets: repeats.remove(&partition).unwrap_or(-1),
             topic_name: partition.topic,
             partition_index: partition.partition,
-        });
-    }
-    forecast
+        }
+    });
+    Ok(partitions.collect())
 }
 
 /// How far the destination would send a consumer back that has read the whole copy at the source.
 /// Leaves out unknown partitions.
-async fn repeats(
+async fn repeated_offsets(
     context: &MirrorContext,
-    surveyed: &BTreeMap<TopicPartition, Surveyed>,
+    survey: &Survey,
 ) -> BTreeMap<TopicPartition, i64> {
-    let names: Vec<TopicPartition> = surveyed.keys().cloned().collect();
-    let mut queries = Vec::new();
-    for (partition, one) in surveyed {
-        if let Some(leader) = one.source_leader.filter(|(_, epoch)| epoch.0 > 0) {
-            queries.push(EpochQuery {
-                partition: partition.clone(),
-                leader,
-                epoch: LeaderEpoch(leader.1.0.saturating_sub(1)),
-            });
-        }
-    }
-    let ((copies, _), before) = tokio::join!(
-        logs(&context.destination, names, TIMEOUT),
-        epoch_ends(&context.source, &queries, TIMEOUT),
+    let partitions: Vec<TopicPartition> = survey.keys().cloned().collect();
+    let source_queries = previous_epoch_queries(survey);
+    let ((copies, _), previous_epochs) = tokio::join!(
+        logs(&context.destination, partitions, TIMEOUT),
+        epoch_ends(&context.source, &source_queries, TIMEOUT),
     );
-    queries.clear();
+
+    // A consumer whose epoch is below that of the copy asks the destination where its epoch ends.
     let mut repeats = BTreeMap::new();
-    for (partition, one) in surveyed {
-        let (Some(copy), Some(leader)) = (copies.get(partition), one.now.leader) else {
+    let mut consumer_queries = Vec::new();
+    for (partition, epochs) in survey {
+        let (Some(copy), Some(leader)) = (copies.get(partition), epochs.copy.leader) else {
             continue;
         };
-        let epoch = of_consumer(
-            one.source_epoch,
-            before.get(partition).copied(),
-            *copy.end(),
-        );
-        if epoch >= one.now.epoch {
+        let previous_epoch = previous_epochs.get(partition).copied();
+        let consumer_epoch = of_consumer(epochs.source_epoch, previous_epoch, *copy.end());
+        if consumer_epoch >= epochs.copy.epoch {
             repeats.insert(partition.clone(), 0);
         } else {
-            queries.push(EpochQuery {
+            consumer_queries.push(EpochQuery {
                 partition: partition.clone(),
-                leader: (leader, one.now.epoch),
-                epoch,
+                leader: (leader, epochs.copy.epoch),
+                epoch: consumer_epoch,
             });
         }
     }
-    for (partition, (_, end)) in epoch_ends(&context.destination, &queries, TIMEOUT).await {
+
+    let responses = epoch_ends(&context.destination, &consumer_queries, TIMEOUT).await;
+    for (partition, (_, epoch_end)) in responses {
         if let Some(copy) = copies.get(&partition) {
-            repeats.insert(partition, copy.end().saturating_sub(end).max(0));
+            repeats.insert(partition, copy.end().saturating_sub(epoch_end).max(0));
         }
     }
     repeats
+}
+
+/// Asks the source where the epoch before its current one ends.
+fn previous_epoch_queries(survey: &Survey) -> Vec<EpochQuery> {
+    let mut queries = Vec::new();
+    for (partition, epochs) in survey {
+        if let Some((leader, epoch)) = epochs.source_leader
+            && epoch.0 > 0
+        {
+            queries.push(EpochQuery {
+                partition: partition.clone(),
+                leader: (leader, epoch),
+                epoch: LeaderEpoch(epoch.0.saturating_sub(1)),
+            });
+        }
+    }
+    queries
 }

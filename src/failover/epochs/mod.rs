@@ -27,53 +27,72 @@ const GATHERING: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between two attempts to set a replica order back.
-const SET_BACK_PAUSE: Duration = Duration::from_secs(30);
+const RESTORE_PAUSE: Duration = Duration::from_secs(30);
 
 /// Runs until the mirror stops. Works while this process coordinates the mirror.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext) {
-    let raising = repeat(&context, Raising(&context, Instant::now()));
-    let recording = repeat(
+    let raising = repeat(
         &context,
-        source::Recording(&context, context.source.watch()),
+        RaiseJob {
+            context: &context,
+            next_restore: Instant::now(),
+        },
     );
+    let recording = repeat(&context, source::RecordJob::new(&context));
     tokio::join!(raising, recording);
 }
 
-/// True if the epochs of a topic are due. With `with_origins` also if a topic waits for its replica
-/// order.
-fn has_work(context: &MirrorContext, with_origins: bool) -> bool {
-    if !context.states.coordinates(&context.mirror) {
-        return false;
-    }
-    let waiting = context
-        .states
-        .model()
-        .pick_topics(&context.mirror, |record| {
-            let epochs = &record.leader_epochs;
-            let is_due = epochs.raise == Raise::Due;
-            (is_due || !epochs.origins.is_empty()).then_some(is_due)
-        });
-    waiting.into_values().any(|is_due| is_due || with_origins)
+/// What a topic waits for.
+enum Work {
+    Raise,
+    RestoreOrder,
 }
 
-/// With the time of the next attempt to set replica orders back.
-struct Raising<'c>(&'c MirrorContext, Instant);
+/// Raises the epochs of stopped topics, and sets their replica orders back.
+struct RaiseJob<'c> {
+    context: &'c MirrorContext,
+    /// The earliest time of the next attempt to set replica orders back.
+    next_restore: Instant,
+}
 
-impl Periodic for Raising<'_> {
+impl RaiseJob<'_> {
+    fn has_work(&self, now: Instant) -> bool {
+        let MirrorContext { states, mirror, .. } = self.context;
+        if !states.coordinates(mirror) {
+            return false;
+        }
+
+        let work_by_topic = states.model().pick_topics(mirror, |record| {
+            let epochs = &record.leader_epochs;
+            if epochs.raise == Raise::Due {
+                return Some(Work::Raise);
+            }
+            (!epochs.origins.is_empty()).then_some(Work::RestoreOrder)
+        });
+        work_by_topic.into_values().any(|work| match work {
+            Work::Raise => true,
+            Work::RestoreOrder => now >= self.next_restore,
+        })
+    }
+}
+
+impl Periodic for RaiseJob<'_> {
     async fn round(&mut self) -> Pause {
-        let Self(context, set_back_at) = self;
         sleep(GATHERING).await;
-        let mut waits = Instant::now() < *set_back_at;
-        if has_work(context, !waits) {
-            if let Err(error) = raise::raise(context).await {
-                debug!(mirror = %context.mirror, %error, "leader epochs wait for the state topic");
-                *set_back_at = Instant::now();
+
+        let now = Instant::now();
+        if self.has_work(now) {
+            if let Err(error) = raise::raise_due_topics(self.context).await {
+                let mirror = &self.context.mirror;
+                debug!(%mirror, %error, "leader epochs wait for the state topic");
+                self.next_restore = Instant::now();
                 return Pause::For(RETRY_PAUSE);
             }
-            waits = true;
-            *set_back_at = Instant::now() + SET_BACK_PAUSE;
+            self.next_restore = Instant::now() + RESTORE_PAUSE;
         }
-        Pause::UntilChange(Duration::ZERO, waits.then_some(*set_back_at))
+
+        let wake_at = (now < self.next_restore).then_some(self.next_restore);
+        Pause::UntilChange(Duration::ZERO, wake_at)
     }
 }

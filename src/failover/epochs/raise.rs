@@ -15,8 +15,8 @@ use truemirror_domain::state_topic::values::{Origin, Raise, TopicValue};
 use truemirror_domain::types::TopicPartition;
 use truemirror_sync::jobs::context::MirrorContext;
 
-use super::elections::{Elections, Part};
-use super::survey::{Records, Surveyed, survey};
+use super::elections::{Elections, Goal, Participant, Participants};
+use super::survey::{PartitionEpochs, Survey, TopicRecords, survey};
 
 /// No election gives a partition back to its first leader later than this after the raise.
 const RETURN_LIMIT: Duration = Duration::from_secs(5);
@@ -28,6 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const NOT_RAISED: &str = "leader epochs are not raised, and the stop goes on: restart the \
                           consumers, or they may skip or repeat records";
 
+/// By topic: the leaders and replica orders that its partitions had before the elections.
 type Origins = BTreeMap<Arc<str>, Vec<Origin>>;
 
 fn is_due(record: &TopicValue) -> bool {
@@ -36,165 +37,292 @@ fn is_due(record: &TopicValue) -> bool {
 
 /// Raises the epochs of the topics that are due, and sets back the partitions that an earlier
 /// attempt has left.
-pub(super) async fn raise(context: &MirrorContext) -> Result<(), Unavailable> {
+pub(super) async fn raise_due_topics(context: &MirrorContext) -> Result<(), Unavailable> {
     let MirrorContext { states, mirror, .. } = context;
     let (_, mut records) = states.records_here(mirror).await?;
     records.retain(|_, record| is_due(record) || !record.leader_epochs.origins.is_empty());
     if records.is_empty() {
         return Ok(());
     }
-    let until = Instant::now() + RAISING_LIMIT;
-    let mut left = loop {
+
+    let deadline = Instant::now() + RAISING_LIMIT;
+    let mut unrestored = loop {
         match survey(context, &records).await {
-            Ok(surveyed) => break Box::pin(elect(context, &records, surveyed, until)).await?,
-            Err(_) if Instant::now() < until => sleep(RETRY_PAUSE).await,
-            Err(reason) => {
-                let mut left = Origins::new();
-                for (topic, record) in &records {
-                    if is_due(record) {
-                        warn!(%mirror, %topic, %reason, "{NOT_RAISED}");
-                    }
-                    left.insert(Arc::clone(topic), record.leader_epochs.origins.to_vec());
-                }
-                break left;
-            }
+            Ok(survey) => break Box::pin(elect(context, &records, survey, deadline)).await?,
+            Err(_) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
+            Err(reason) => break give_up(mirror, &records, &reason),
         }
     };
+
     let mut changes = Vec::new();
     for (topic, record) in records {
-        let left = left.remove(&topic).unwrap_or_default();
-        let was_due = is_due(&record);
-        changes.push((topic, EpochChange::End { left, was_due }));
+        let end = EpochChange::End {
+            left: unrestored.remove(&topic).unwrap_or_default(),
+            was_due: is_due(&record),
+        };
+        changes.push((topic, end));
     }
     states.change_epochs(mirror, changes).await
+}
+
+/// Warns that no election takes place. Returns the recorded origins, which stay for a later attempt.
+fn give_up(mirror: &str, records: &TopicRecords, reason: &str) -> Origins {
+    let mut origins = Origins::new();
+    for (topic, record) in records {
+        if is_due(record) {
+            warn!(%mirror, %topic, %reason, "{NOT_RAISED}");
+        }
+        origins.insert(Arc::clone(topic), record.leader_epochs.origins.to_vec());
+    }
+    origins
 }
 
 /// Holds the elections. Returns the partitions that are not set back.
 async fn elect(
     context: &MirrorContext,
-    records: &Records,
-    surveyed: BTreeMap<TopicPartition, Surveyed>,
-    until: Instant,
+    records: &TopicRecords,
+    survey: Survey,
+    deadline: Instant,
 ) -> Result<Origins, Unavailable> {
+    let MirrorContext { states, mirror, .. } = context;
     let begun = Instant::now();
-    let mut report = Report::default();
-    let parts = choose(records, surveyed, &mut report);
+    let mut report = RaiseReport::default();
     let mut elections = Elections {
         context,
-        parts,
-        error: None,
+        participants: choose_participants(records, survey, &mut report),
+        last_error: None,
     };
-    let mut unordered = BTreeMap::new();
-    if !elections.parts.is_empty() {
-        let mut changes = Vec::new();
-        for (topic, origins) in origins(&elections.parts, |_| true) {
-            changes.push((topic, EpochChange::Begin(origins)));
-        }
-        context
-            .states
-            .change_epochs(&context.mirror, changes)
+
+    let mut unrestored = BTreeMap::new();
+    if !elections.participants.is_empty() {
+        // The origins are recorded first, so that the next coordinator can set them back.
+        let changes: Vec<_> = origins_by_topic(&elections.participants)
+            .into_iter()
+            .map(|(topic, origins)| (topic, EpochChange::Begin(origins)))
+            .collect();
+        states.change_epochs(mirror, changes).await?;
+
+        elections.hold(Goal::NeededEpoch, deadline).await?;
+        elections
+            .hold(Goal::FirstLeader, Instant::now() + RETURN_LIMIT)
             .await?;
-        elections.hold(true, until).await?;
-        elections.hold(false, Instant::now() + RETURN_LIMIT).await?;
-        unordered = elections.set_back().await?;
+        unrestored = elections.restore_orders().await?;
         elections.await_leaders().await;
     }
-    let late = format!("the elections took longer than {RAISING_LIMIT:?}");
-    for (partition, Part { origin, surveyed }) in &elections.parts {
+
+    for (partition, Participant { origin, epochs }) in &elections.participants {
         if records.get(&partition.topic).is_some_and(is_due) {
-            let is_low = surveyed.now.steps_to(surveyed.needed) > 0;
-            let reason = surveyed.obstacle().or_else(|| elections.error.clone());
             report.add(
                 partition,
-                is_low.then(|| reason.unwrap_or_else(|| late.clone())),
+                why_not_raised(epochs, elections.last_error.as_deref()),
             );
         }
-        if let Some(reason) = unordered.get(partition) {
+        if let Some(reason) = unrestored.get(partition) {
             let replicas: Vec<i32> = origin.replicas.iter().map(|id| id.0).collect();
             warn!(
-                mirror = %context.mirror, topic = %partition.topic, partition = partition.partition, ?replicas, %reason,
+                %mirror,
+                topic = %partition.topic,
+                partition = partition.partition,
+                ?replicas,
+                %reason,
                 "cannot set the replica order back after the elections: truemirror retries"
             );
         }
     }
-    report.log(&context.mirror, begun);
-    Ok(origins(&elections.parts, |partition| {
-        unordered.contains_key(partition)
-    }))
+    report.log(mirror, begun);
+
+    elections
+        .participants
+        .retain(|partition, _| unrestored.contains_key(partition));
+    Ok(origins_by_topic(&elections.participants))
 }
 
 /// The partitions that need elections or have had some. The other partitions go into the `report`.
-fn choose(
-    records: &Records,
-    surveyed: BTreeMap<TopicPartition, Surveyed>,
-    report: &mut Report,
-) -> BTreeMap<TopicPartition, Part> {
-    let mut parts = BTreeMap::new();
-    for (partition, surveyed) in surveyed {
+fn choose_participants(
+    records: &TopicRecords,
+    survey: Survey,
+    report: &mut RaiseReport,
+) -> Participants {
+    let mut participants = Participants::new();
+    for (partition, epochs) in survey {
         let Some(record) = records.get(&partition.topic) else {
             continue;
         };
-        let mut recorded = record.leader_epochs.origins.iter();
-        let recorded = recorded.find(|origin| origin.partition == partition.partition);
-        let rises = is_due(record)
-            && surveyed.now.steps_to(surveyed.needed) > 0
-            && surveyed.obstacle().is_none();
-        let new = surveyed.now.leader.filter(|_| rises).map(|leader| Origin {
-            partition: partition.partition,
-            leader,
-            replicas: surveyed.now.replicas.clone(),
-        });
-        // An order that is set back would replace a reassignment in progress.
-        let recorded = recorded
-            .filter(|origin| !surveyed.is_reassigning && surveyed.now.has_brokers_of(origin));
-        if let Some(origin) = recorded.cloned().or(new) {
-            parts.insert(partition, Part { origin, surveyed });
-        } else if is_due(record) {
-            report.add(&partition, surveyed.obstacle());
+        match origin_for_elections(record, partition.partition, &epochs) {
+            Some(origin) => {
+                participants.insert(partition, Participant { origin, epochs });
+            }
+            None if is_due(record) => report.add(&partition, epochs.obstacle()),
+            None => {}
         }
     }
-    parts
+    participants
 }
 
-/// The origins of the partitions that fit, by topic.
-fn origins(
-    parts: &BTreeMap<TopicPartition, Part>,
-    fits: impl Fn(&TopicPartition) -> bool,
-) -> Origins {
+/// The leader and the replica order that the partition gets back after its elections; `None` if it
+/// has no elections.
+fn origin_for_elections(
+    record: &TopicValue,
+    index: i32,
+    epochs: &PartitionEpochs,
+) -> Option<Origin> {
+    // An earlier attempt has recorded this origin. It is dropped if somebody has moved the
+    // partition since: an order that is set back would undo their reassignment.
+    let origins = &record.leader_epochs.origins;
+    if let Some(origin) = origins.iter().find(|origin| origin.partition == index)
+        && !epochs.is_reassigning
+        && epochs.copy.has_brokers_of(origin)
+    {
+        return Some(origin.clone());
+    }
+
+    let rises = is_due(record) && epochs.missing_steps() > 0 && epochs.obstacle().is_none();
+    if !rises {
+        return None;
+    }
+    Some(Origin {
+        partition: index,
+        leader: epochs.copy.leader?,
+        replicas: epochs.copy.replicas.clone(),
+    })
+}
+
+/// Why a partition lacks the needed epoch after its elections; `None` if it has that epoch.
+fn why_not_raised(epochs: &PartitionEpochs, last_error: Option<&str>) -> Option<String> {
+    if epochs.missing_steps() == 0 {
+        return None;
+    }
+    let reason = epochs.obstacle().or_else(|| last_error.map(str::to_owned));
+    Some(reason.unwrap_or_else(|| format!("the elections took longer than {RAISING_LIMIT:?}")))
+}
+
+fn origins_by_topic(participants: &Participants) -> Origins {
     let mut origins = Origins::new();
-    for (partition, part) in parts.iter().filter(|(partition, _)| fits(partition)) {
+    for (partition, participant) in participants {
         let of_topic = origins.entry(Arc::clone(&partition.topic)).or_default();
-        of_topic.push(part.origin.clone());
+        of_topic.push(participant.origin.clone());
     }
     origins
 }
 
 /// The outcome for the log.
 #[derive(Debug, Default)]
-struct Report {
+struct RaiseReport {
     /// The number of partitions that have the needed epoch.
-    high: usize,
+    raised: usize,
     /// The other partitions, by topic and reason.
-    low: BTreeMap<(Arc<str>, String), Vec<i32>>,
+    not_raised: BTreeMap<(Arc<str>, String), Vec<i32>>,
 }
 
-impl Report {
+impl RaiseReport {
     fn add(&mut self, partition: &TopicPartition, failure: Option<String>) {
         match failure {
-            None => self.high = self.high.saturating_add(1),
+            None => self.raised = self.raised.saturating_add(1),
             Some(reason) => {
                 let key = (Arc::clone(&partition.topic), reason);
-                self.low.entry(key).or_default().push(partition.partition);
+                self.not_raised
+                    .entry(key)
+                    .or_default()
+                    .push(partition.partition);
             }
         }
     }
 
     fn log(&self, mirror: &str, begun: Instant) {
-        for ((topic, reason), partitions) in &self.low {
+        for ((topic, reason), partitions) in &self.not_raised {
             warn!(%mirror, %topic, ?partitions, %reason, "{NOT_RAISED}");
         }
-        if self.high > 0 {
-            info!(%mirror, partitions = self.high, took = ?begun.elapsed(), "leader epochs are above those of the source");
+        if self.raised > 0 {
+            info!(
+                %mirror,
+                partitions = self.raised,
+                took = ?begun.elapsed(),
+                "leader epochs are above those of the source"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::failover::epochs::Leadership;
+    use truemirror_domain::types::{BrokerId, LeaderEpoch};
+
+    use super::*;
+
+    /// A partition that needs epoch 8, and whose first replica leads.
+    fn partition(epoch: i32, replicas: &[i32]) -> PartitionEpochs {
+        let replicas: Vec<_> = replicas.iter().copied().map(BrokerId).collect();
+        let copy = Leadership {
+            leader: replicas.first().copied(),
+            epoch: LeaderEpoch(epoch),
+            isr: replicas.clone(),
+            replicas,
+        };
+        PartitionEpochs {
+            needed: LeaderEpoch(8),
+            ..PartitionEpochs::new(copy, None, [])
+        }
+    }
+
+    fn barred(epochs: PartitionEpochs) -> PartitionEpochs {
+        PartitionEpochs {
+            barrier: Some("barred".to_owned()),
+            ..epochs
+        }
+    }
+
+    #[test]
+    fn a_partition_gets_back_its_first_leader_unless_somebody_has_moved_it() {
+        let reassigning = PartitionEpochs {
+            is_reassigning: true,
+            ..barred(partition(3, &[2, 1]))
+        };
+        let recorded = Origin {
+            partition: 0,
+            leader: BrokerId(1),
+            replicas: vec![BrokerId(1), BrokerId(2)],
+        };
+
+        // The last column is the leader that the partition gets back.
+        let cases = [
+            (Raise::Due, None, partition(3, &[2, 1]), Some(2)),
+            (Raise::Due, None, partition(8, &[2, 1]), None),
+            (Raise::Due, None, partition(3, &[2]), None),
+            (Raise::Due, None, barred(partition(3, &[2, 1])), None),
+            (Raise::Done, None, partition(3, &[2, 1]), None),
+            (Raise::Due, Some(&recorded), partition(5, &[2, 1]), Some(1)),
+            (Raise::Done, Some(&recorded), partition(8, &[2, 1]), Some(1)),
+            (Raise::Done, Some(&recorded), partition(8, &[3, 1]), None),
+            (Raise::Due, Some(&recorded), partition(3, &[3, 1]), Some(3)),
+            (Raise::Due, Some(&recorded), reassigning, None),
+        ];
+        for (raise, recorded, epochs, expected) in cases {
+            let mut record = TopicValue::default();
+            record.leader_epochs.raise = raise;
+            record.leader_epochs.origins = recorded.cloned().into_iter().collect();
+
+            let origin = origin_for_elections(&record, 0, &epochs);
+
+            assert_eq!(
+                origin.map(|origin| origin.leader.0),
+                expected,
+                "{raise:?} {epochs:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_low_epoch_has_the_most_specific_reason() {
+        let late = "the elections took longer than 15s";
+        let cases = [
+            (partition(8, &[1, 2]), Some("error"), None),
+            (barred(partition(7, &[1, 2])), Some("error"), Some("barred")),
+            (partition(7, &[1, 2]), Some("error"), Some("error")),
+            (partition(7, &[1, 2]), None, Some(late)),
+        ];
+        for (epochs, last_error, expected) in cases {
+            assert_eq!(why_not_raised(&epochs, last_error).as_deref(), expected);
         }
     }
 }

@@ -17,41 +17,61 @@ use truemirror_sync::jobs::source_topics::is_same;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Follows the metadata of the source that the other parts request.
-pub(super) struct Recording<'c>(
-    pub(super) &'c MirrorContext,
-    pub(super) watch::Receiver<Arc<Leaders>>,
-);
+pub(super) struct RecordJob<'c> {
+    context: &'c MirrorContext,
+    source_leaders: watch::Receiver<Arc<Leaders>>,
+}
 
-impl Periodic for Recording<'_> {
-    async fn round(&mut self) -> Pause {
-        let changes = changes(self.0);
-        let MirrorContext { states, mirror, .. } = self.0;
-        match changes.is_empty() || states.change_epochs(mirror, changes).await.is_ok() {
-            true => Pause::UntilChange(PAUSE, None),
-            false => Pause::For(PAUSE),
+impl<'c> RecordJob<'c> {
+    pub(super) fn new(context: &'c MirrorContext) -> Self {
+        Self {
+            context,
+            source_leaders: context.source.watch(),
         }
+    }
+}
+
+impl Periodic for RecordJob<'_> {
+    async fn round(&mut self) -> Pause {
+        let MirrorContext { states, mirror, .. } = self.context;
+        let changes = changed_epochs(self.context);
+        if !changes.is_empty() && states.change_epochs(mirror, changes).await.is_err() {
+            return Pause::For(PAUSE);
+        }
+        Pause::UntilChange(PAUSE, None)
     }
 
     async fn changed(&mut self) {
-        self.1.changed().await.ok();
+        self.source_leaders.changed().await.ok();
     }
 }
 
 /// The held topics whose records have other epochs than the source.
-fn changes(context: &MirrorContext) -> Vec<(Arc<str>, EpochChange)> {
+fn changed_epochs(context: &MirrorContext) -> Vec<(Arc<str>, EpochChange)> {
     if !context.states.coordinates(&context.mirror) {
         return Vec::new();
     }
+
     let leaders = context.source.leaders();
-    let records = context.states.model().topics(&context.mirror).into_iter();
-    let changes = records.filter_map(|(topic, record)| {
+    let mut changes = Vec::new();
+    for (topic, record) in context.states.model().topics(&context.mirror) {
+        let Some(metadata) = leaders.topics.get(&topic) else {
+            continue;
+        };
         let is_held = record.desired != DesiredState::Stopped && !record.was_with_clients();
-        let found = leaders.topics.get(&topic);
-        let found = found.filter(|found| is_held && is_same(record.source_topic_id, found))?;
+        if !is_held || !is_same(record.source_topic_id, metadata) {
+            continue;
+        }
+
         let recorded = &*record.leader_epochs.source;
-        let seen = found.partitions.values().map(|one| one.leader_epoch);
+        let seen = metadata
+            .partitions
+            .values()
+            .map(|partition| partition.leader_epoch);
         let epochs = to_record(recorded, seen);
-        (epochs != recorded).then_some((topic, EpochChange::Source(epochs)))
-    });
-    changes.collect()
+        if epochs != recorded {
+            changes.push((topic, EpochChange::Source(epochs)));
+        }
+    }
+    changes
 }

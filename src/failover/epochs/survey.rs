@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::epochs::{Leadership, Obstacle, needed};
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_kafka::admin::describe_cluster;
@@ -25,37 +26,71 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 const SOURCE_WAIT: Duration = Duration::from_secs(1);
 
 /// The records of topics, by name.
-pub(super) type Records = BTreeMap<Arc<str>, TopicValue>;
+pub(super) type TopicRecords = BTreeMap<Arc<str>, TopicValue>;
 
-/// One mirrored partition.
-#[derive(Debug)]
-pub(super) struct Surveyed {
-    pub(super) now: Leadership,
+pub(super) type Survey = BTreeMap<TopicPartition, PartitionEpochs>;
+
+/// The leader epochs of one mirrored partition at both clusters.
+#[derive(Clone, Debug)]
+pub(super) struct PartitionEpochs {
+    /// The leader, the epoch and the replicas at the destination.
+    pub(super) copy: Leadership,
     /// The highest known epoch of the source.
     pub(super) source_epoch: LeaderEpoch,
     /// The source's leader and its epoch, if the source has just shown them.
     pub(super) source_leader: Option<(BrokerId, LeaderEpoch)>,
+    /// The lowest epoch of the copy with which running consumers skip no record.
     pub(super) needed: LeaderEpoch,
     /// Why truemirror must not change the replicas of the partition.
     pub(super) barrier: Option<String>,
     pub(super) is_reassigning: bool,
 }
 
-impl Surveyed {
-    /// Why the partition cannot get the needed epoch.
+impl PartitionEpochs {
+    pub(super) fn missing_steps(&self) -> i32 {
+        self.copy.steps_to(self.needed)
+    }
+
+    /// Why the partition cannot get the needed epoch. A partition that has it has no obstacle.
     pub(super) fn obstacle(&self) -> Option<String> {
-        let own = self.now.obstacle(self.needed).map(|one| one.to_string());
-        let is_low = self.now.steps_to(self.needed) > 0;
-        own.or_else(|| self.barrier.clone().filter(|_| is_low))
+        if self.missing_steps() == 0 {
+            return None;
+        }
+        match self.copy.obstacle(self.needed) {
+            Some(obstacle) => Some(obstacle.to_string()),
+            None => self.barrier.clone(),
+        }
+    }
+
+    /// `source` is what the source has just shown. `earlier_epochs` are its epochs from other
+    /// times. Any of them can be the latest, because a broker's metadata can lag.
+    pub(super) fn new(
+        copy: Leadership,
+        source: Option<&PartitionMetadata>,
+        earlier_epochs: impl IntoIterator<Item = LeaderEpoch>,
+    ) -> Self {
+        let current_epoch = source.map(|source| source.leader_epoch);
+        let known_epochs = earlier_epochs.into_iter().chain(current_epoch);
+        let source_epoch = known_epochs.fold(LeaderEpoch(0), Ord::max);
+        let source_leader = source.and_then(|source| Some((source.leader?, source.leader_epoch)));
+
+        Self {
+            copy,
+            source_epoch,
+            source_leader,
+            needed: needed(source_epoch, source_leader.is_some()),
+            barrier: None,
+            is_reassigning: false,
+        }
     }
 }
 
-pub(super) fn leadership(shown: &PartitionMetadata) -> Leadership {
+pub(super) fn leadership(partition: &PartitionMetadata) -> Leadership {
     Leadership {
-        leader: shown.leader,
-        epoch: shown.leader_epoch,
-        replicas: shown.replicas.clone(),
-        isr: shown.isr.clone(),
+        leader: partition.leader,
+        epoch: partition.leader_epoch,
+        replicas: partition.replicas.clone(),
+        isr: partition.isr.clone(),
     }
 }
 
@@ -93,16 +128,13 @@ async fn missing_right_at(context: &MirrorContext, controller: &Connection) -> O
 /// The mirrored partitions of these topics. Leaves out topics that the destination does not have.
 pub(super) async fn survey(
     context: &MirrorContext,
-    records: &Records,
-) -> Result<BTreeMap<TopicPartition, Surveyed>, String> {
-    let surveyed = timeout(TIMEOUT, Box::pin(read(context, records))).await;
-    surveyed.unwrap_or_else(|_| Err("the destination does not answer".to_owned()))
+    records: &TopicRecords,
+) -> Result<Survey, String> {
+    let survey = timeout(TIMEOUT, Box::pin(read_survey(context, records))).await;
+    survey.unwrap_or_else(|_| Err("the destination does not answer".to_owned()))
 }
 
-async fn read(
-    context: &MirrorContext,
-    records: &Records,
-) -> Result<BTreeMap<TopicPartition, Surveyed>, String> {
+async fn read_survey(context: &MirrorContext, records: &TopicRecords) -> Result<Survey, String> {
     let names: Vec<Arc<str>> = records.keys().cloned().collect();
     let (source, destination, controller) = tokio::join!(
         timeout(
@@ -114,69 +146,123 @@ async fn read(
     );
     let destination = destination.map_err(|error| chain(&error).to_string())?;
     let source = source.ok().and_then(Result::ok).unwrap_or_default();
-    let mut all = compare(context, records, &source.topics, &destination.topics);
     let controller = controller?;
-    if let Some(missing) = missing_right_at(context, &controller).await {
-        for one in all.values_mut() {
-            one.barrier = Some(missing.clone());
+
+    let topics = BySide {
+        source: &source.topics,
+        destination: &destination.topics,
+    };
+    let mut survey = compare_epochs(context, records, topics);
+
+    if let Some(missing_right) = missing_right_at(context, &controller).await {
+        for epochs in survey.values_mut() {
+            epochs.barrier = Some(missing_right.clone());
         }
-        return Ok(all);
+        return Ok(survey);
     }
-    let partitions: Vec<TopicPartition> = all.keys().cloned().collect();
-    let pending = replicas(context, controller).all_pending(&partitions).await;
-    for partition in pending.map_err(|error| error.to_string())? {
-        if let Some(one) = all.get_mut(&partition) {
-            one.barrier = Some(Obstacle::Reassigning.to_string());
-            one.is_reassigning = true;
+
+    let partitions: Vec<TopicPartition> = survey.keys().cloned().collect();
+    let reassigning = replicas(context, controller).all_pending(&partitions).await;
+    for partition in reassigning.map_err(|error| error.to_string())? {
+        if let Some(epochs) = survey.get_mut(&partition) {
+            epochs.barrier = Some(Obstacle::Reassigning.to_string());
+            epochs.is_reassigning = true;
         }
     }
-    Ok(all)
+    Ok(survey)
 }
 
-fn compare(
+fn compare_epochs(
     context: &MirrorContext,
-    records: &Records,
-    source: &BTreeMap<Arc<str>, TopicMetadata>,
-    destination: &BTreeMap<Arc<str>, TopicMetadata>,
-) -> BTreeMap<TopicPartition, Surveyed> {
+    records: &TopicRecords,
+    topics: BySide<&BTreeMap<Arc<str>, TopicMetadata>>,
+) -> Survey {
     let model = context.states.model();
-    let remembered = context.source.leaders();
-    let mut all = BTreeMap::new();
+    let cached_leaders = context.source.leaders();
+
+    let mut survey = Survey::new();
     for (topic, record) in records {
-        let copy = destination.get(topic);
+        let copy = topics.destination.get(topic);
         let Some(copy) = copy.filter(|copy| is_same(record.destination_topic_id, copy)) else {
             continue;
         };
-        let [current, remembered] = [source, &remembered.topics].map(|topics| {
-            let found = topics.get(topic);
-            found.filter(|found| is_same(record.source_topic_id, found))
-        });
-        for (index, shown) in &copy.partitions {
+        let is_original = |metadata: &&TopicMetadata| is_same(record.source_topic_id, metadata);
+        let current_topic = topics.source.get(topic).filter(is_original);
+        let cached_topic = cached_leaders.topics.get(topic).filter(is_original);
+
+        for (index, partition) in &copy.partitions {
             let key = MirrorPartition::new(&context.mirror, topic, *index);
             if model.partition(&key).is_none() {
                 continue;
             }
-            let current = current.and_then(|topic| topic.partitions.get(index));
-            let remembered = remembered.and_then(|topic| topic.partitions.get(index));
-            let at = usize::try_from(*index).unwrap_or(usize::MAX);
-            let known = [
-                current.map(|one| one.leader_epoch),
-                remembered.map(|one| one.leader_epoch),
-                record.leader_epochs.source.get(at).copied(),
+
+            let current = current_topic.and_then(|topic| topic.partitions.get(index));
+            let cached = cached_topic.and_then(|topic| topic.partitions.get(index));
+            let position = usize::try_from(*index).unwrap_or(usize::MAX);
+            let earlier_epochs = [
+                cached.map(|partition| partition.leader_epoch),
+                record.leader_epochs.source.get(position).copied(),
                 model.last_mirror(&key).map(|last| last.last_mirror_epoch),
             ];
-            let source_epoch = known.into_iter().flatten().fold(LeaderEpoch(0), Ord::max);
-            let source_leader = current.and_then(|one| Some((one.leader?, one.leader_epoch)));
-            let surveyed = Surveyed {
-                now: leadership(shown),
-                source_epoch,
-                source_leader,
-                needed: needed(source_epoch, source_leader.is_some()),
-                barrier: None,
-                is_reassigning: false,
-            };
-            all.insert(key.partition, surveyed);
+            let epochs = PartitionEpochs::new(
+                leadership(partition),
+                current,
+                earlier_epochs.into_iter().flatten(),
+            );
+            survey.insert(key.partition, epochs);
         }
     }
-    all
+    survey
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_wire::error_code::ErrorCode;
+
+    use super::*;
+
+    fn partition(leader: Option<i32>, epoch: i32, replicas: i32) -> PartitionMetadata {
+        PartitionMetadata {
+            leader: leader.map(BrokerId),
+            leader_epoch: LeaderEpoch(epoch),
+            replicas: (1..=replicas).map(BrokerId).collect(),
+            isr: (1..=replicas).map(BrokerId).collect(),
+            error: ErrorCode::NONE,
+        }
+    }
+
+    #[test]
+    fn a_copy_needs_an_epoch_above_the_source_and_four_more_if_the_source_is_silent() {
+        let cases: [(_, &[i32], _); 5] = [
+            (Some(partition(Some(1), 7, 2)), &[3], 8),
+            (Some(partition(Some(1), 2, 2)), &[3, 9], 10),
+            (Some(partition(None, 7, 2)), &[], 12),
+            (None, &[3, 7], 12),
+            (None, &[], 5),
+        ];
+        for (source, earlier, expected) in cases {
+            let copy = leadership(&partition(Some(1), 0, 2));
+            let earlier = earlier.iter().copied().map(LeaderEpoch);
+            let epochs = PartitionEpochs::new(copy, source.as_ref(), earlier);
+            assert_eq!(epochs.needed, LeaderEpoch(expected), "{source:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_partition_with_a_low_epoch_has_an_obstacle() {
+        let one_replica = Obstacle::OneReplica.to_string();
+        // The source has epoch 7. The copy has this epoch, these replicas and this barrier.
+        let cases = [
+            (7, 2, None, None),
+            (7, 2, Some("no right"), Some("no right")),
+            (7, 1, Some("no right"), Some(one_replica.as_str())),
+            (8, 1, Some("no right"), None),
+        ];
+        for (epoch, replicas, barrier, expected) in cases {
+            let copy = leadership(&partition(Some(1), epoch, replicas));
+            let mut epochs = PartitionEpochs::new(copy, Some(&partition(Some(1), 7, 2)), []);
+            epochs.barrier = barrier.map(str::to_owned);
+            assert_eq!(epochs.obstacle().as_deref(), expected, "{epochs:?}");
+        }
+    }
 }

@@ -29,7 +29,7 @@ use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 use truemirror_wire::error_code::ErrorCode;
 
-use self::reads::ends;
+use self::reads::{read_ends, read_sample};
 
 /// The least time between two passes over the read model.
 const SPACING: Duration = Duration::from_millis(200);
@@ -49,121 +49,136 @@ const NAME_CHARS: usize = 200;
 pub async fn run(context: MirrorContext, selector: TopicSelector, upstream: Upstream) {
     let job = WatchJob {
         context: context.clone(),
-        next: Instant::now(),
+        next_full_round: Instant::now(),
         selector,
         upstream,
-        since: BTreeMap::new(),
+        watched_since: BTreeMap::new(),
         missing: BTreeSet::new(),
-        first_read: None,
+        first_unread: None,
     };
     repeat(&context, job).await;
 }
 
 struct WatchJob {
     context: MirrorContext,
-    /// The next look at all topics.
-    next: Instant,
+    /// The time of the next round that reads all watched topics. Rounds before it only begin the
+    /// watches of new stops.
+    next_full_round: Instant,
     selector: TopicSelector,
     upstream: Upstream,
     /// Since when this process runs each watch.
-    since: BTreeMap<Arc<str>, Instant>,
+    watched_since: BTreeMap<Arc<str>, Instant>,
     /// The topics that the source did not have when it was last asked.
     missing: BTreeSet<Arc<str>>,
-    /// Where the time of a round last ran out.
-    first_read: Option<TopicPartition>,
+    /// The partition at which the time of a round last ran out. The next round begins with it.
+    first_unread: Option<TopicPartition>,
 }
 
 /// A topic in one round.
-struct Watched {
+struct WatchedTopic {
+    /// The record of the topic, with the watch as it was before this round.
     record: TopicValue,
     watch: SourceWatch,
     /// Records below a baseline that was taken in this round, and that the stop could not see.
     old_tail: i64,
 }
 
-type Round = BTreeMap<Arc<str>, Watched>;
+type WatchedTopics = BTreeMap<Arc<str>, WatchedTopic>;
 
 impl Periodic for WatchJob {
     async fn round(&mut self) -> Pause {
-        let is_due = Instant::now() >= self.next;
-        let mut round = self.topics(is_due);
-        if !round.is_empty() {
-            Box::pin(self.observe(&mut round)).await;
-            self.record(round).await;
+        let is_full_round = Instant::now() >= self.next_full_round;
+        let mut topics = self.topics_of_round(is_full_round);
+        if !topics.is_empty() {
+            Box::pin(self.observe(&mut topics)).await;
+            self.record(topics).await;
         }
-        if is_due {
-            self.next = Instant::now() + self.context.refresh_interval;
+
+        if is_full_round {
+            self.next_full_round = Instant::now() + self.context.refresh_interval;
         }
-        // A stop gets its baseline at once.
-        Pause::UntilChange(SPACING, Some(self.next))
+        // A change of the state topic starts a round too, so that a stop gets its baseline at once.
+        Pause::UntilChange(SPACING, Some(self.next_full_round))
     }
 }
 
 impl WatchJob {
-    /// The stopped topics that have no watch yet, and with `is_due` those with a running watch too.
-    fn topics(&mut self, is_due: bool) -> Round {
+    /// The stopped topics whose watch runs or has yet to begin. Only the coordinator has any.
+    fn records_to_watch(&self) -> BTreeMap<Arc<str>, TopicValue> {
         let MirrorContext { mirror, states, .. } = &self.context;
         let model = states.model();
-        let mut records = BTreeMap::new();
-        if states.coordinates(mirror) && model.is_loaded() {
-            records = model.pick_topics(mirror, |record| {
-                (!record.is_unfinished()).then(|| record.clone())
-            });
+        if !states.coordinates(mirror) || !model.is_loaded() {
+            return BTreeMap::new();
         }
+
+        let mut records = model.pick_topics(mirror, |record| {
+            (!record.is_unfinished()).then(|| record.clone())
+        });
         records.retain(|name, record| match &record.source_watch {
             Some(watch) => !watch.is_over,
             None => self.selector.selects_name(name) && !is_of_drill(name),
         });
-        self.since.retain(|name, _| {
-            records
-                .get(name)
-                .is_some_and(|record| record.source_watch.is_some())
+        records
+    }
+
+    /// The stopped topics that have no watch yet, and in a full round those with a running one too.
+    fn topics_of_round(&mut self, is_full_round: bool) -> WatchedTopics {
+        let records = self.records_to_watch();
+        self.watched_since.retain(|name, _| {
+            let record = records.get(name);
+            record.is_some_and(|record| record.source_watch.is_some())
         });
         self.missing.retain(|name| records.contains_key(name));
+
         let now_ms = (self.context.wall_clock_ms)();
-        let mut round = Round::new();
+        let mut topics = WatchedTopics::new();
         for (name, record) in records {
-            let is_ready = match record.source_watch {
-                Some(_) => is_due,
+            let is_due = match record.source_watch {
+                Some(_) => is_full_round,
                 None => is_stopped(&self.context, &name),
             };
-            if is_ready {
-                let since = self
-                    .since
-                    .entry(Arc::clone(&name))
-                    .or_insert_with(Instant::now);
-                let watch = aged(record.source_watch.as_ref(), now_ms, since.elapsed());
-                round.insert(
-                    name,
-                    Watched {
-                        record,
-                        watch,
-                        old_tail: 0,
-                    },
-                );
+            if !is_due {
+                continue;
             }
+
+            let since = self.watched_since.entry(Arc::clone(&name));
+            let watched_for = since.or_insert_with(Instant::now).elapsed();
+            let topic = WatchedTopic {
+                watch: aged(record.source_watch.as_ref(), now_ms, watched_for),
+                record,
+                old_tail: 0,
+            };
+            topics.insert(name, topic);
         }
-        round
+        topics
     }
 
     /// Brings the watches up to date. A partition without a response stays as it is.
-    async fn observe(&mut self, round: &mut Round) {
-        let Some(metadata) = self.list(round).await else {
+    async fn observe(&mut self, topics: &mut WatchedTopics) {
+        let Some(metadata) = self.list_source(topics).await else {
             return;
         };
-        let MirrorContext {
-            source,
-            request_timeout,
-            ..
-        } = &self.context;
-        let ends = ends(source, &metadata, *request_timeout).await;
-        // A way back records its stop before clients can write. So this view explains all of their
-        // records below the ends.
-        if has_news(round, &ends) {
+        let source = &self.context.source;
+        let ends = read_ends(source, &metadata, self.context.request_timeout).await;
+
+        // A way back records its stop before clients can write. So a state topic that is read after
+        // the ends explains all records of clients below these ends.
+        if has_news(topics, &ends) {
             self.upstream.catch_up(source).await;
         }
-        let mut looks = self.looks(round, &ends);
-        go_on_at(&mut looks, self.first_read.as_ref(), |(log, _)| {
+
+        let looks = self.plan_looks(topics, &ends);
+        let unnamed_producers = self.take_looks(topics, looks).await;
+        self.name_producers(topics, unnamed_producers).await;
+    }
+
+    /// Reads the logs until the time is over. Returns the producers whose name is not known yet.
+    async fn take_looks(
+        &mut self,
+        topics: &mut WatchedTopics,
+        mut looks: Vec<(Log, Look)>,
+    ) -> Vec<ProducerId> {
+        go_on_at(&mut looks, self.first_unread.as_ref(), |(log, _)| {
             &log.partition
         });
         let mut reads = Vec::new();
@@ -171,47 +186,54 @@ impl WatchJob {
         for (log, look) in looks {
             unread.push_back(log.partition.clone());
             reads.push(async move {
-                let sample = Box::pin(reads::sample(&log, &look)).await;
+                let sample = Box::pin(read_sample(&log, &look)).await;
                 (log.partition, look, sample)
             });
         }
+
         let mut reads = stream::iter(reads).buffer_unordered(READ_AT_ONCE);
         let deadline = Instant::now() + READ_TIMEOUT;
-        let mut unnamed = BTreeSet::new();
+        let mut unnamed_producers = BTreeSet::new();
         while let Ok(Some((partition, look, sample))) = timeout_at(deadline, reads.next()).await {
-            // Reads end in another order. By their number, a log that never responds cannot hold up
-            // the next round too.
+            // Reads end in any order, and the queue only counts them. So the next round does not
+            // begin with a log that never responds.
             unread.pop_front();
+
             let sample = match sample {
                 Ok(sample) => sample,
                 Err(error) => {
-                    debug!(%partition, error = %chain(&error), "new records of the source are not counted yet");
+                    debug!(
+                        %partition,
+                        error = %chain(&error),
+                        "new records of the source are not counted yet"
+                    );
                     continue;
                 }
             };
-            let Some(topic) = round.get_mut(&partition.topic) else {
+            let Some(topic) = topics.get_mut(&partition.topic) else {
                 continue;
             };
+
             let index = usize::try_from(partition.partition).ok();
-            if let Some(known) = index.and_then(|index| topic.watch.partitions.get_mut(index)) {
-                *known = look.result(&sample);
+            if let Some(watched) = index.and_then(|index| topic.watch.partitions.get_mut(index)) {
+                *watched = look.result(&sample);
             }
             if look.is_old_tail {
                 topic.old_tail = topic.old_tail.saturating_add(sample.records());
             } else {
-                unnamed.extend(add_producers(&mut topic.watch, &sample));
+                unnamed_producers.extend(add_producers(&mut topic.watch, &sample));
             }
         }
-        if let Some(next) = unread.pop_front() {
-            self.first_read = Some(next);
+
+        if let Some(partition) = unread.pop_front() {
+            self.first_unread = Some(partition);
         }
-        self.name_producers(round, unnamed.into_iter().collect())
-            .await;
+        unnamed_producers.into_iter().collect()
     }
 
     /// Requests the watched topics of a source that responds, and notes their ids and partitions.
-    async fn list(&mut self, round: &mut Round) -> Option<Arc<Metadata>> {
-        let running = round.iter().filter(|(_, topic)| !topic.watch.is_over);
+    async fn list_source(&mut self, topics: &mut WatchedTopics) -> Option<Arc<Metadata>> {
+        let running = topics.iter().filter(|(_, topic)| !topic.watch.is_over);
         let names: Vec<_> = running.map(|(name, _)| Arc::clone(name)).collect();
         let context = &self.context;
         if names.is_empty()
@@ -220,15 +242,20 @@ impl WatchJob {
         {
             return None;
         }
+
         let metadata = context.source.refresh(Topics::Named(names)).await.ok()?;
-        for (name, found) in &metadata.topics {
-            let Some(topic) = round.get_mut(name) else {
+        for (name, at_source) in &metadata.topics {
+            let Some(topic) = topics.get_mut(name) else {
                 continue;
             };
-            if found.error.is_none() {
+            if at_source.error.is_none() {
                 self.missing.remove(name);
-                listed(&mut topic.watch, found.topic_id, found.partitions.len());
-            } else if found.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                listed(
+                    &mut topic.watch,
+                    at_source.topic_id,
+                    at_source.partitions.len(),
+                );
+            } else if at_source.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
                 && !self.missing.insert(Arc::clone(name))
             {
                 // A single response can come from a broker that has just started.
@@ -240,7 +267,11 @@ impl WatchJob {
 
     /// The looks at all logs with a known end. Ends the watches of topics whose producers belong at
     /// the source again.
-    fn looks(&self, round: &mut Round, ends: &BTreeMap<TopicPartition, i64>) -> Vec<(Log, Look)> {
+    fn plan_looks(
+        &self,
+        topics: &mut WatchedTopics,
+        ends: &BTreeMap<TopicPartition, i64>,
+    ) -> Vec<(Log, Look)> {
         let MirrorContext {
             mirror,
             source,
@@ -251,8 +282,9 @@ impl WatchJob {
         } = &self.context;
         let model = states.model();
         let cluster_id = destination.cluster_id();
+
         let mut looks = Vec::new();
-        for (name, Watched { record, watch, .. }) in round {
+        for (name, WatchedTopic { record, watch, .. }) in topics {
             let ids = (watch.topic_id, record.destination_topic_id);
             let count = i32::try_from(watch.partitions.len()).unwrap_or(0);
             let here = (mirror, model, cluster_id.as_ref());
@@ -260,7 +292,8 @@ impl WatchJob {
             if successors.contains(&Successor::HasReturned) {
                 *watch = watch.ended();
             }
-            for ((index, known), successor) in (0..).zip(&watch.partitions).zip(successors) {
+
+            for ((index, watched), successor) in (0..).zip(&watch.partitions).zip(successors) {
                 let key = MirrorPartition::new(mirror, name, index);
                 let Some(end) = ends.get(&key.partition) else {
                     continue;
@@ -271,22 +304,23 @@ impl WatchJob {
                     copy.map_or(0, |copy| copy.copied_end)
                 });
                 let log = Log::new(source, &key.partition, watch.topic_id).within(*request_timeout);
-                looks.push((log, Look::new(*known, *end, successor, tail_start)));
+                looks.push((log, Look::new(*watched, *end, successor, tail_start)));
             }
         }
         looks
     }
 
-    async fn name_producers(&self, round: &mut Round, unnamed: Vec<ProducerId>) {
+    async fn name_producers(&self, topics: &mut WatchedTopics, unnamed: Vec<ProducerId>) {
         if unnamed.is_empty() {
             return;
         }
+
         let context = &self.context;
         let names = transactional_ids(&context.source, &unnamed, context.request_timeout).await;
-        for producer in round
+        let producers = topics
             .values_mut()
-            .flat_map(|topic| &mut topic.watch.producers)
-        {
+            .flat_map(|topic| &mut topic.watch.producers);
+        for producer in producers {
             if let Some(name) = names.get(&producer.producer_id) {
                 let name: String = name.chars().take(NAME_CHARS).collect();
                 producer.transactional_id = Some(name.into());
@@ -296,43 +330,54 @@ impl WatchJob {
 
     /// Writes the watches that have changed, and then logs their news. After a failure the next
     /// round finds the same again.
-    async fn record(&self, mut round: Round) {
+    async fn record(&self, mut topics: WatchedTopics) {
         let MirrorContext { mirror, states, .. } = &self.context;
         let mut changed = Vec::new();
-        round.retain(|name, Watched { record, watch, .. }| {
+        topics.retain(|name, WatchedTopic { record, watch, .. }| {
             if watch.late_writes().is_none() {
                 watch.producers.clear();
             }
-            let is_new = record.source_watch.as_ref() != Some(&*watch);
-            if is_new {
+            let has_changed = record.source_watch.as_ref() != Some(&*watch);
+            if has_changed {
                 changed.push((Arc::clone(name), record.state_epoch, watch.clone()));
             }
-            is_new
+            has_changed
         });
+
         if changed.is_empty() {
             return;
         }
+
         let written = states.record_watches(mirror, changed).await;
         let mut begun = 0_usize;
-        for ((name, topic), is_written) in round.iter().zip(written.unwrap_or_default()) {
+        for ((name, topic), is_written) in topics.iter().zip(written.unwrap_or_default()) {
             if is_written {
                 begun = begun.saturating_add(usize::from(topic.record.source_watch.is_none()));
                 log_news(mirror, name, topic);
             }
         }
         if begun > 0 {
-            info!(%mirror, topics = begun, "truemirror watches the source of stopped topics for a day");
+            info!(
+                %mirror,
+                topics = begun,
+                "truemirror watches the source of stopped topics for a day"
+            );
         }
     }
 }
 
 /// True if a log ends elsewhere than its watch knows.
-fn has_news(round: &Round, ends: &BTreeMap<TopicPartition, i64>) -> bool {
-    let known = |name: &TopicPartition| {
-        let partitions = &round.get(&name.topic)?.watch.partitions;
-        Some(partitions.get(usize::try_from(name.partition).ok()?)?.end)
+fn has_news(topics: &WatchedTopics, ends: &BTreeMap<TopicPartition, i64>) -> bool {
+    let watched_end = |partition: &TopicPartition| {
+        let partitions = &topics.get(&partition.topic)?.watch.partitions;
+        Some(
+            partitions
+                .get(usize::try_from(partition.partition).ok()?)?
+                .end,
+        )
     };
-    ends.iter().any(|(name, end)| known(name) != Some(*end))
+    ends.iter()
+        .any(|(partition, end)| watched_end(partition) != Some(*end))
 }
 
 /// True if the mirror has copied the topic, and all of its partitions are STOPPED.
@@ -343,7 +388,7 @@ fn is_stopped(context: &MirrorContext, topic: &Arc<str>) -> bool {
     states.peek().is_some() && states.all(|value| value.state == PartitionState::Stopped)
 }
 
-fn log_news(mirror: &str, topic: &str, watched: &Watched) {
+fn log_news(mirror: &str, topic: &str, watched: &WatchedTopic) {
     if watched.old_tail > 0 {
         warn!(
             mirror,
@@ -354,6 +399,7 @@ fn log_news(mirror: &str, topic: &str, watched: &Watched) {
              them"
         );
     }
+
     match (watched.record.late_writes(), watched.watch.late_writes()) {
         (Some(before), Some(now)) if before.producers.len() == now.producers.len() => {}
         (_, Some(now)) => {

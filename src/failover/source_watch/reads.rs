@@ -21,7 +21,7 @@ const HEAD_BYTES: usize = 64 * 1024;
 
 /// The high watermarks of all partitions in `metadata` whose leader responds. Sends one request to
 /// each leader.
-pub(super) async fn ends(
+pub(super) async fn read_ends(
     source: &Cluster,
     metadata: &Metadata,
     timeout: Duration,
@@ -30,61 +30,76 @@ pub(super) async fn ends(
     for (name, topic) in &metadata.topics {
         for (index, partition) in &topic.partitions {
             if let Some(leader) = partition.leader {
-                let part = (TopicPartition::of(name, *index), partition.leader_epoch);
-                by_leader.entry(leader).or_default().push(part);
+                let entry = (TopicPartition::of(name, *index), partition.leader_epoch);
+                by_leader.entry(leader).or_default().push(entry);
             }
         }
     }
-    let ends = LogEnds::new(source, Lane::Compare, timeout, [OffsetKind::HighWatermark]);
-    let found = join_all(by_leader.iter().map(|(id, parts)| ends.at(*id, parts))).await;
-    let listed = by_leader
-        .into_values()
-        .flatten()
-        .zip(found.into_iter().flatten());
-    let ends = listed.filter_map(|((name, _), end)| end.ok().map(|[end]| (name, end)));
-    ends.filter(|(_, end)| *end >= 0).collect()
+
+    let log_ends = LogEnds::new(source, Lane::Compare, timeout, [OffsetKind::HighWatermark]);
+    let requests = by_leader
+        .iter()
+        .map(|(leader, partitions)| log_ends.at(*leader, partitions));
+    let responses = join_all(requests).await;
+
+    // The responses have the order of the requested partitions.
+    let partitions = by_leader.into_values().flatten();
+    let mut ends = BTreeMap::new();
+    for ((partition, _), response) in partitions.zip(responses.into_iter().flatten()) {
+        if let Ok([end]) = response
+            && end >= 0
+        {
+            ends.insert(partition, end);
+        }
+    }
+    ends
 }
 
 /// Makes the reads of a look. A log that has not grown and has no alarm needs no request.
-pub(super) async fn sample(log: &Log, look: &Look) -> Result<Sample, ReadError> {
+pub(super) async fn read_sample(log: &Log, look: &Look) -> Result<Sample, ReadError> {
     let mut sample = Sample::default();
+
+    // If the way back has copied the last record, the new offsets need no further read.
     if look.expects_copies && !look.range.is_empty() {
         let end = look.range.end;
-        let (last, _) = head(log, end.saturating_sub(1)..end, 1).await?;
+        let (last, _) = read_head(log, end.saturating_sub(1)..end, 1).await?;
         if last.iter().any(|batch| is_of_truemirror(batch.producer_id)) {
             return Ok(sample);
         }
     }
+
     if let Some(counted) = look.counted() {
-        let (first, _) = head(log, counted, 1).await?;
+        let (first, _) = read_head(log, counted, 1).await?;
         sample.first_counted = first.first().map(|batch| batch.producer_id);
     }
-    let (head, position) = head(log, look.range.clone(), HEAD_BYTES).await?;
+
+    let (head, position) = read_head(log, look.range.clone(), HEAD_BYTES).await?;
     sample.head = head;
     if position < look.range.end {
         let rest = position..look.range.end;
         let last = tail(log, rest, 0, false).await?;
         sample.unread = last.from.saturating_sub(position);
-        sample.tail = last.batches.iter().map(written).collect();
+        sample.tail = last.batches.iter().map(to_written).collect();
     }
     Ok(sample)
 }
 
 /// The first batches of a range, until they have `bytes`, and the offset behind them. An open
 /// transaction shows its producer too.
-async fn head(
+async fn read_head(
     log: &Log,
     mut range: Range<i64>,
     bytes: usize,
 ) -> Result<(Vec<Written>, i64), ReadError> {
     let mut batches = Vec::new();
-    let mut left = bytes;
+    let mut bytes_left = bytes;
     let mut reader = log.read(range.clone(), false).sparing();
-    while left > 0 {
+
+    while bytes_left > 0 {
         match Box::pin(reader.next()).await {
             Ok(Some(batch)) => {
-                left = left.saturating_sub(batch.size_bytes);
-                batches.push(written(&batch));
+                bytes_left = bytes_left.saturating_sub(batch.size_bytes);
+                batches.push(to_written(&batch));
             }
             Ok(None) => break,
             // Retention has removed the start. The range shrinks each time, so the loop ends.
@@ -99,10 +114,11 @@ async fn head(
             Err(error) => return Err(error),
         }
     }
+
     Ok((batches, reader.position()))
 }
 
-fn written(batch: &VisibleBatch) -> Written {
+fn to_written(batch: &VisibleBatch) -> Written {
     let first = batch.records.first();
     Written {
         producer_id: batch.producer_id,

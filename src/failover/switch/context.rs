@@ -40,30 +40,40 @@ impl Switcher {
         if let Some(obstacle) = self.context().states.late_appender() {
             return Event::Obstacle(obstacle);
         }
+
         if options.fence
             && let Err(error) = self.fence.check(topics).await
         {
             return Event::Obstacle(chain(&error).to_string());
         }
+
         if options.raise_epochs
             && let Some(missing) = Box::pin(missing_right(self.context())).await
         {
             return Event::Obstacle(format!("--raise-epochs: {missing}"));
         }
+
+        // A retriable error is no missing right. The step that copies the last commits waits for it.
         match self.copy_commits(topics).await {
             Err(obstacle @ Event::Obstacle(_)) => obstacle,
-            Ok(_) | Err(_) => Event::Allowed,
+            Ok(()) | Err(_) => Event::Allowed,
         }
     }
 
+    /// Waits for the transactions that have added a partition of these sorted topics.
+    ///
     /// A transaction without a record, as after a write that the fence has refused, holds back no
     /// last stable offset. Its marker would land behind the stop, where the way back must copy a
-    /// record. `topics` is sorted.
+    /// record.
     pub(super) async fn check_transactions(&self, topics: &[Arc<str>]) -> Result<(), Event> {
         let context = self.context();
-        let open = open_transactions(&context.source, context.request_timeout).await;
-        let mut open = open.map_err(Event::Waiting)?.into_iter();
-        match open.find(|marker| topics.binary_search(&marker.partition.topic).is_ok()) {
+        let markers = open_transactions(&context.source, context.request_timeout).await;
+        let markers = markers.map_err(Event::Waiting)?;
+
+        let pending = markers
+            .into_iter()
+            .find(|marker| topics.binary_search(&marker.partition.topic).is_ok());
+        match pending {
             None => Ok(()),
             Some(marker) => Err(Event::Waiting(awaited(&context.source, &marker))),
         }
@@ -73,6 +83,7 @@ impl Switcher {
         let Some(groups) = &self.groups else {
             return Ok(());
         };
+
         let topics: BTreeSet<_> = topics.iter().cloned().collect();
         groups.copy(topics).await.map_err(|error| match error {
             RoundError::Unreached(what) => {

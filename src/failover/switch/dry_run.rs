@@ -8,34 +8,42 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failover::switch::{Event, Progress, Task};
+use truemirror_domain::failover::switch::{Event, Logs, Progress, Task};
 use truemirror_domain::names::abridged;
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep};
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, has_members, list_groups};
-use truemirror_kafka::offsets::{OffsetKind, transactions};
+use truemirror_kafka::offsets::OffsetKind::LogEnd;
+use truemirror_kafka::offsets::transactions;
 use truemirror_sync::groups::read_all;
 use truemirror_wire::switch_record::SwitchResult;
 
 use super::context::Switcher;
-use super::logs::offsets;
+use super::ends::{read_ends, read_offsets};
 
-/// Below the time limit of a forwarded call.
-const LIMIT: Duration = Duration::from_secs(8);
+/// The time limit of a dry run. It is below that of a forwarded call.
+const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The pause between two readings of the ends.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 /// Producers without an id show only in the ends, which are watched for this time.
-const WATCH: Duration = Duration::from_secs(1);
+const WATCH_TIME: Duration = Duration::from_secs(1);
 
 /// A producer is listed if the timestamp of its last record is younger.
 const RECENT_MS: i64 = 60_000;
 
-fn listed(names: &BTreeSet<Arc<str>>) -> String {
-    let names: Vec<&str> = names.iter().map(|name| &**name).collect();
+/// What one producer has lately done in the topics of a switch.
+#[derive(Default)]
+struct ProducerActivity {
+    topics: BTreeSet<Arc<str>>,
+    has_open_transaction: bool,
+}
+
+fn in_words(topics: &BTreeSet<Arc<str>>) -> String {
+    let names: Vec<&str> = topics.iter().map(|name| &**name).collect();
     abridged(&names, 5)
 }
 
@@ -44,14 +52,18 @@ impl Switcher {
     #[truemirror_host::boxed]
     pub async fn dry_run(&self, options: SwitchOptions, mut result: SwitchResult) -> SwitchResult {
         let options = SwitchOptions {
-            timeout: LIMIT,
+            timeout: TIMEOUT,
             ..options
         };
         let mut progress = Progress::new(SwitchStep::Check, &options, Duration::ZERO);
         let (checked, active) = tokio::join!(
-            timeout(LIMIT, self.check(&result.topics, &options, &mut progress)),
-            timeout(LIMIT, self.active(&result.topics, &options)),
+            timeout(
+                TIMEOUT,
+                self.run_check(&result.topics, &options, &mut progress)
+            ),
+            timeout(TIMEOUT, self.active_clients(&result.topics, &options)),
         );
+
         // The commits of thousands of busy groups can take longer.
         let (task, remedy) = match checked {
             Ok(task) => (task, ""),
@@ -63,6 +75,7 @@ impl Switcher {
         if let Task::GiveUp(reason) = task {
             result.obstacle = Some(format!("{reason}{remedy}").into());
         }
+
         let active = active.unwrap_or_else(|_| Err("the source responds too slowly".to_owned()));
         let active = active.unwrap_or_else(|reason| vec![format!("unknown: {reason}")]);
         result.active = active.into_iter().map(Arc::from).collect();
@@ -71,7 +84,7 @@ impl Switcher {
 
     /// Returns the first task behind the check. New partitions are no obstacle: a switch copies
     /// them first.
-    async fn check(
+    async fn run_check(
         &self,
         topics: &[Arc<str>],
         options: &SwitchOptions,
@@ -79,97 +92,126 @@ impl Switcher {
     ) -> Task {
         let begun = Instant::now();
         let mut task = Task::Read;
+
         while progress.step() == SwitchStep::Check && !matches!(task, Task::GiveUp(_)) {
             if task == Task::ReadLater {
-                sleep(PAUSE).await;
+                sleep(POLL_PAUSE).await;
             }
+
             let asked_at = begun.elapsed();
-            let read = async {
-                let listed = self.list(topics, &options.patterns).await?;
-                let logs = self.logs(&listed.partitions).await?;
-                Ok::<_, Event>(Event::Read { asked_at, logs })
-            };
-            let event = match task {
-                Task::CheckRights => self.check_rights(topics, options).await,
-                _ => read.await.unwrap_or_else(|event| event),
+            let event = if task == Task::CheckRights {
+                self.check_rights(topics, options).await
+            } else {
+                match self.read_logs(topics, options).await {
+                    Ok(logs) => Event::Read { asked_at, logs },
+                    Err(event) => event,
+                }
             };
             task = progress.on(event, begun.elapsed());
         }
         task
     }
 
-    async fn active(
+    async fn read_logs(&self, topics: &[Arc<str>], options: &SwitchOptions) -> Result<Logs, Event> {
+        let partitions = self.list_partitions(topics, &options.patterns).await?;
+        read_ends(self.context(), &partitions.mirroring).await
+    }
+
+    /// One line for each fact that an operator should know before the switch.
+    async fn active_clients(
         &self,
         topics: &[Arc<str>],
         options: &SwitchOptions,
     ) -> Result<Vec<String>, String> {
-        let found = self.list(topics, &options.patterns).await;
-        let found = found.map_err(|_| "not all partitions are MIRRORING".to_owned())?;
+        let partitions = self.list_partitions(topics, &options.patterns).await;
+        let partitions = partitions.map_err(|_| "not all partitions are MIRRORING".to_owned())?;
+
         let context = self.context();
-        let (losses, growing, producers, groups, moved) = tokio::join!(
+        let (losses, writes, producers, source_groups, destination_groups) = tokio::join!(
             self.losses(topics),
-            self.growing(&found.partitions),
-            self.producers(&found.partitions),
+            self.growing_topics(&partitions.mirroring),
+            self.active_producers(&partitions.mirroring),
             self.groups_with_members(&context.source, topics),
             self.groups_with_members(&context.destination, topics),
         );
-        let mut lines = Vec::new();
-        for (what, found) in [
-            ("writes", growing),
+
+        let sections = [
+            ("writes", writes),
             ("producers", producers),
-            ("groups at the source", groups),
-            ("groups at the destination", moved),
-        ] {
-            lines.extend(found.unwrap_or_else(|reason| vec![format!("{what} unknown: {reason}")]));
+            ("groups at the source", source_groups),
+            ("groups at the destination", destination_groups),
+        ];
+        let mut lines = Vec::new();
+        for (subject, section) in sections {
+            match section {
+                Ok(section) => lines.extend(section),
+                Err(reason) => lines.push(format!("{subject} unknown: {reason}")),
+            }
         }
-        let lacking = found.lacking.into_iter().map(|name| name.topic);
-        let new: BTreeSet<_> = lacking.chain(found.added).collect();
-        if !new.is_empty() {
+
+        let not_begun = partitions
+            .not_begun
+            .into_iter()
+            .map(|partition| partition.topic);
+        let new_topics: BTreeSet<_> = not_begun.chain(partitions.added_topics).collect();
+        if !new_topics.is_empty() {
             lines.push(format!(
                 "new partitions in {}; the switch copies them first",
-                listed(&new)
+                in_words(&new_topics)
             ));
         }
+
         lines.extend(losses.iter().map(|loss| format!("WARNING: {loss}")));
         Ok(lines)
     }
 
-    async fn growing(&self, names: &[TopicPartition]) -> Result<Vec<String>, String> {
+    async fn growing_topics(&self, partitions: &[TopicPartition]) -> Result<Vec<String>, String> {
         let context = self.context();
-        let limit = context.request_timeout;
-        let before = offsets(&context.source, names, OffsetKind::LogEnd, limit).await?;
-        sleep(WATCH).await;
-        let after = offsets(&context.source, names, OffsetKind::LogEnd, limit).await?;
-        let grown = after
+        let read_log_ends =
+            || read_offsets(&context.source, partitions, LogEnd, context.request_timeout);
+        let before = read_log_ends().await?;
+        sleep(WATCH_TIME).await;
+        let after = read_log_ends().await?;
+
+        let topics: BTreeSet<_> = after
             .iter()
-            .filter(|(name, end)| before.get(*name) != Some(*end));
-        let topics: BTreeSet<_> = grown.map(|(name, _)| Arc::clone(&name.topic)).collect();
-        let line = format!("records still arrive in {}", listed(&topics));
-        Ok((!topics.is_empty()).then_some(line).into_iter().collect())
+            .filter(|(partition, end)| before.get(*partition) != Some(*end))
+            .map(|(partition, _)| Arc::clone(&partition.topic))
+            .collect();
+        if topics.is_empty() {
+            return Ok(Vec::new());
+        }
+        Ok(vec![format!(
+            "records still arrive in {}",
+            in_words(&topics)
+        )])
     }
 
-    async fn producers(&self, names: &[TopicPartition]) -> Result<Vec<String>, String> {
+    async fn active_producers(&self, partitions: &[TopicPartition]) -> Result<Vec<String>, String> {
         let context = self.context();
-        let known =
-            transactions::producers(&context.source, names, context.request_timeout).await?;
+        let states_by_partition =
+            transactions::producers(&context.source, partitions, context.request_timeout).await?;
         let since_ms = (context.wall_clock_ms)().saturating_sub(RECENT_MS);
-        let mut producers: BTreeMap<i64, (BTreeSet<Arc<str>>, bool)> = BTreeMap::new();
-        for (name, states) in known {
+
+        let mut producers: BTreeMap<i64, ProducerActivity> = BTreeMap::new();
+        for (partition, states) in states_by_partition {
             for state in states {
-                let is_open = state.current_txn_start_offset >= 0;
-                if is_open || state.last_timestamp >= since_ms {
-                    let (topics, open) = producers.entry(state.producer_id.0).or_default();
-                    topics.insert(Arc::clone(&name.topic));
-                    *open |= is_open;
+                let has_open_transaction = state.current_txn_start_offset >= 0;
+                if has_open_transaction || state.last_timestamp >= since_ms {
+                    let activity = producers.entry(state.producer_id.0).or_default();
+                    activity.topics.insert(Arc::clone(&partition.topic));
+                    activity.has_open_transaction |= has_open_transaction;
                 }
             }
         }
-        let lines = producers.into_iter().map(|(id, (topics, is_open))| {
-            let does = match is_open {
-                true => "has an open transaction",
-                false => "has written within the last minute",
+
+        let lines = producers.into_iter().map(|(id, activity)| {
+            let does = if activity.has_open_transaction {
+                "has an open transaction"
+            } else {
+                "has written within the last minute"
             };
-            format!("producer {id} {does}: {}", listed(&topics))
+            format!("producer {id} {does}: {}", in_words(&activity.topics))
         });
         Ok(lines.collect())
     }
@@ -181,31 +223,35 @@ impl Switcher {
         topics: &[Arc<str>],
     ) -> Result<Vec<String>, String> {
         let side = cluster.side();
-        let limit = self.context().request_timeout;
-        let failed = |error: GroupCallError| chain(&error).to_string();
+        let request_timeout = self.context().request_timeout;
+        let error_text = |error: GroupCallError| chain(&error).to_string();
+
         let brokers: Vec<_> = cluster.leaders().brokers.keys().copied().collect();
         let requests = brokers.into_iter().map(|broker| async move {
             let connection = cluster.broker(broker, Lane::Groups).await?;
-            list_groups(&connection, limit).await
+            list_groups(&connection, request_timeout).await
         });
         let mut active: BTreeSet<String> = BTreeSet::new();
         for groups in join_all(requests).await {
-            let groups = groups.map_err(failed)?.into_iter().filter(has_members);
+            let groups = groups.map_err(error_text)?.into_iter().filter(has_members);
             active.extend(groups.map(|group| group.group_id.as_str().to_owned()));
         }
+
+        let responses = read_all(cluster, |group| active.contains(group), request_timeout).await;
         let mut lines = Vec::new();
-        for (_, found) in read_all(cluster, |group| active.contains(group), limit).await {
-            for (group, offsets) in found.map_err(failed)?.offsets {
-                let read = offsets.unwrap_or_default().into_keys();
-                let read = read.map(|name| name.topic);
-                let read: BTreeSet<_> = read
+        for (_, response) in responses {
+            for (group, offsets) in response.map_err(error_text)?.offsets {
+                let consumed_topics: BTreeSet<_> = offsets
+                    .unwrap_or_default()
+                    .into_keys()
+                    .map(|partition| partition.topic)
                     .filter(|topic| topics.binary_search(topic).is_ok())
                     .collect();
-                if !read.is_empty() {
+                if !consumed_topics.is_empty() {
                     let group = in_prose(&group);
                     lines.push(format!(
                         "group {group} has members at the {side}: {}",
-                        listed(&read)
+                        in_words(&consumed_topics)
                     ));
                 }
             }

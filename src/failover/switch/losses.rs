@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::names::abridged;
+use truemirror_domain::side::BySide;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::in_prose;
@@ -19,7 +20,7 @@ type Commits = BTreeMap<Arc<str>, BTreeSet<TopicPartition>>;
 impl Switcher {
     /// The warnings for a switch of these sorted topics.
     pub(super) async fn losses(&self, topics: &[Arc<str>]) -> Vec<String> {
-        let groups = match self.uncopied_groups(topics).await {
+        let group_warning = match self.uncopied_groups(topics).await {
             Ok(groups) if groups.is_empty() => None,
             Ok(groups) => Some(format!(
                 "[mirror.groups] leaves out {}, so the destination lacks offsets of these groups. \
@@ -31,25 +32,22 @@ impl Switcher {
                  out: {error}"
             )),
         };
-        self.recorded_loss(topics)
-            .into_iter()
-            .chain(groups)
-            .collect()
+
+        let record_warning = self.recorded_loss(topics);
+        record_warning.into_iter().chain(group_warning).collect()
     }
 
     /// The first gap or missed deletion that no operator has acknowledged.
     fn recorded_loss(&self, topics: &[Arc<str>]) -> Option<String> {
         let context = self.context();
-        let partitions = context
-            .states
-            .model()
-            .partitions_of(&context.mirror)
-            .into_iter();
+        let partitions = context.states.model().partitions_of(&context.mirror);
         let mut losses = partitions
+            .into_iter()
             .filter(|(key, _)| topics.binary_search(&key.partition.topic).is_ok())
             .filter_map(|(key, value)| {
                 Some(format!("{}: {}", key.partition, value.doubts.words()?))
             });
+
         let first = losses.next()?;
         Some(match losses.count() {
             0 => first,
@@ -62,41 +60,95 @@ impl Switcher {
     async fn uncopied_groups(&self, topics: &[Arc<str>]) -> Result<Vec<String>, String> {
         let context = self.context();
         let is_left_out = |group: &str| self.groups.is_none() || !self.group_filter.matches(group);
-        let mut there = self.commits(&context.source, &is_left_out, topics).await?;
-        if !there.is_empty() {
-            let here = self
-                .commits(
-                    &context.destination,
-                    &|group| there.contains_key(group),
-                    topics,
-                )
-                .await?;
-            there.retain(|group, read| here.get(group).is_none_or(|here| !read.is_subset(here)));
+        let source = self
+            .read_commits(&context.source, &is_left_out, topics)
+            .await?;
+        if source.is_empty() {
+            return Ok(Vec::new());
         }
-        Ok(there
-            .keys()
-            .map(|group| in_prose(group).to_string())
-            .collect())
+
+        let has_commits = |group: &str| source.contains_key(group);
+        let destination = self
+            .read_commits(&context.destination, &has_commits, topics)
+            .await?;
+        Ok(groups_lacking_commits(&BySide {
+            source,
+            destination,
+        }))
     }
 
-    async fn commits(
+    async fn read_commits(
         &self,
         cluster: &Cluster,
-        wanted: &(dyn Fn(&str) -> bool + Sync),
+        selects_group: &(dyn Fn(&str) -> bool + Sync),
         topics: &[Arc<str>],
     ) -> Result<Commits, String> {
+        let responses = read_all(cluster, selects_group, self.context().request_timeout).await;
+
         let mut commits = Commits::new();
-        for (_, found) in read_all(cluster, wanted, self.context().request_timeout).await {
-            for (group, offsets) in found.map_err(|error| chain(&error).to_string())?.offsets {
-                for name in offsets
-                    .unwrap_or_default()
-                    .into_keys()
-                    .filter(|name| topics.binary_search(&name.topic).is_ok())
-                {
-                    commits.entry(Arc::clone(&group)).or_default().insert(name);
+        for (_, response) in responses {
+            let groups = response.map_err(|error| chain(&error).to_string())?;
+            for (group, offsets) in groups.offsets {
+                for partition in offsets.unwrap_or_default().into_keys() {
+                    if topics.binary_search(&partition.topic).is_ok() {
+                        commits
+                            .entry(Arc::clone(&group))
+                            .or_default()
+                            .insert(partition);
+                    }
                 }
             }
         }
         Ok(commits)
+    }
+}
+
+/// The groups that have a commit in some partition at the source, and none in it at the
+/// destination.
+fn groups_lacking_commits(commits: &BySide<Commits>) -> Vec<String> {
+    let mut groups = Vec::new();
+    for (group, at_source) in &commits.source {
+        let at_destination = commits.destination.get(group);
+        if at_destination.is_none_or(|at_destination| !at_source.is_subset(at_destination)) {
+            groups.push(in_prose(group).to_string());
+        }
+    }
+    groups
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn commits(partitions: &[i32]) -> Commits {
+        let mut commits = Commits::new();
+        for index in partitions {
+            let partition = TopicPartition::of(&"orders".into(), *index);
+            commits
+                .entry("billing".into())
+                .or_default()
+                .insert(partition);
+        }
+        commits
+    }
+
+    #[test]
+    fn a_group_is_named_if_the_destination_lacks_one_of_its_partitions() {
+        let cases: [(&[i32], &[i32], &[&str]); 6] = [
+            (&[0, 1], &[], &["billing"]),
+            (&[0, 1], &[0], &["billing"]),
+            (&[0], &[1], &["billing"]),
+            (&[0, 1], &[0, 1], &[]),
+            (&[0], &[0, 1], &[]),
+            (&[], &[0], &[]),
+        ];
+        for (source, destination, expected) in cases {
+            let commits = BySide {
+                source,
+                destination,
+            }
+            .map(commits);
+            assert_eq!(groups_lacking_commits(&commits), expected, "{commits:?}");
+        }
     }
 }

@@ -3,18 +3,22 @@
 
 mod context;
 mod dry_run;
-mod logs;
+mod ends;
+mod last_rounds;
+mod late_records;
 mod losses;
+mod partitions;
 mod run;
+mod states;
 
 use std::time::Duration;
 
 use tracing::{debug, warn};
-use truemirror_domain::state_topic::switch::SwitchStep;
+use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 
 pub use self::context::Switcher;
-use self::run::{Clock, Interrupted, Run};
+use self::run::{Clock, Interrupted, SwitchRun};
 
 /// The pause before a switch begins again from its record.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -23,59 +27,87 @@ impl Switcher {
     /// Runs switches until the mirror stops.
     #[truemirror_host::boxed]
     pub async fn run(self) {
-        repeat(self.context(), Switching(&self, None, 0)).await;
-    }
-
-    /// `clock` outlives an interruption, so that its time counts too.
-    async fn resume(&self, clock: &mut Option<Clock>) -> Result<(), Interrupted> {
-        let context = self.context();
-        let Some(value) = context.states.switch_here(&context.mirror).await? else {
-            return Ok(());
+        let job = SwitchJob {
+            switcher: &self,
+            clock: None,
+            warned_switch_id: 0,
         };
-        let known = clock.filter(|known| known.id == value.id);
-        let mut run = Run {
-            losses: Vec::new(),
-            switcher: self,
-            clock: *clock.insert(known.unwrap_or_else(|| Clock::of(&value))),
-            value,
-        };
-        run.finish().await
+        repeat(self.context(), job).await;
     }
 }
 
-/// With the clock of the last switch, and the id of the last switch that has got a warning.
-struct Switching<'s>(&'s Switcher, Option<Clock>, i32);
+/// Runs the recorded switch of a mirror whenever this process coordinates the mirror.
+struct SwitchJob<'s> {
+    switcher: &'s Switcher,
+    /// The clock of the last switch. It outlives an interruption, so that this time counts too.
+    clock: Option<Clock>,
+    /// The last switch with a warning about its write fence. Ids begin at 1.
+    warned_switch_id: i32,
+}
 
-impl Periodic for Switching<'_> {
-    async fn round(&mut self) -> Pause {
-        let Self(switcher, clock, warned) = self;
-        let states = &switcher.context().states;
-        let mirror = &switcher.context().mirror;
-        let mut loaded = states.watch_loaded();
-        let may_run = states.coordinates(mirror) && states.model().is_loaded();
-        let switch = states.model().switch(mirror);
-        let Some(switch) = switch.filter(|switch| may_run && !switch.step.is_over()) else {
-            return Pause::UntilChange(Duration::ZERO, None);
+impl SwitchJob<'_> {
+    /// Goes on with the switch from its record, until it is over.
+    async fn resume(&mut self) -> Result<(), Interrupted> {
+        let context = self.switcher.context();
+        let Some(switch) = context.states.switch_here(&context.mirror).await? else {
+            return Ok(());
         };
-        let moved = async { while states.coordinates(mirror) && loaded.changed().await.is_ok() {} };
+
+        let clock = match self.clock {
+            Some(clock) if clock.switch_id == switch.id => clock,
+            _ => Clock::start(&switch),
+        };
+        self.clock = Some(clock);
+
+        SwitchRun::new(self.switcher, clock, switch).finish().await
+    }
+
+    /// Warns once for each switch. The fence must stay, because another coordinator may have
+    /// decided the stop.
+    fn warn_of_fence(&mut self, switch: &SwitchValue) {
+        let may_have_fence = switch.options.fence && switch.step != SwitchStep::Writable;
+        if !may_have_fence || self.warned_switch_id == switch.id {
+            return;
+        }
+        self.warned_switch_id = switch.id;
+
+        let context = self.switcher.context();
+        let mirror = &context.mirror;
+        warn!(
+            %mirror,
+            "this process cannot record the switch, and the source may deny writes. The next \
+             coordinator goes on with the switch, or lifts the write fence. If the destination is \
+             lost, remove the ACLs that deny Write by hand: {} --list shows them",
+            context.source.tools().command("kafka-acls.sh")
+        );
+    }
+}
+
+impl Periodic for SwitchJob<'_> {
+    async fn round(&mut self) -> Pause {
+        let context = self.switcher.context();
+        let states = &context.states;
+        let mirror = &context.mirror;
+        let mut loaded = states.watch_loaded();
+
+        let may_run = states.coordinates(mirror) && states.model().is_loaded();
+        let switch = match states.model().switch(mirror) {
+            Some(switch) if may_run && !switch.step.is_over() => switch,
+            _ => return Pause::UntilChange(Duration::ZERO, None),
+        };
+
+        let coordinator_moved =
+            async { while states.coordinates(mirror) && loaded.changed().await.is_ok() {} };
         let outcome = tokio::select! {
             biased;
-            () = moved => None,
-            outcome = switcher.resume(clock) => Some(outcome),
+            () = coordinator_moved => None,
+            outcome = self.resume() => Some(outcome),
         };
         debug!(%mirror, ?outcome, "a switch has left this process");
-        // Another coordinator may have decided the stop, so the fence must stay.
-        if matches!(outcome, None | Some(Err(Interrupted::Unavailable(_))))
-            && switch.options.fence
-            && switch.step != SwitchStep::Writable
-            && std::mem::replace(warned, switch.id) != switch.id
-        {
-            warn!(
-                %mirror,
-                "this process cannot record the switch, and the source may deny writes. The next coordinator goes on with the switch, \
-                 or lifts the write fence. If the destination is lost, remove the ACLs that deny Write by hand: {} --list shows them",
-                switcher.context().source.tools().command("kafka-acls.sh")
-            );
+
+        let cannot_record = matches!(outcome, None | Some(Err(Interrupted::Unavailable(_))));
+        if cannot_record {
+            self.warn_of_fence(&switch);
         }
         Pause::For(RETRY_PAUSE)
     }

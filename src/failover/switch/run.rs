@@ -1,69 +1,56 @@
 //! Carries out one switch from its record: does the tasks, and records each step before its effect.
 //! Must not decide when the copy is complete: `domain::failover::switch` does.
 
-use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 use truemirror_coordinator::Unavailable;
-use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::switch::{Event, Progress, Task};
 use truemirror_domain::shard::{Command, StopOptions};
 use truemirror_domain::state_topic::commands::Cause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
-use truemirror_domain::status::JobName;
-use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::offsets::OffsetKind;
-use truemirror_kafka::records::log::Log;
-use truemirror_sync::jobs::RoundError;
-use truemirror_verify::bounds::TIMEOUT;
 use truemirror_wire::mirror_rpc::is_for_all;
 
 use super::context::Switcher;
-use super::logs::offsets;
+use super::ends::read_ends;
+use super::last_rounds::check_failures;
+use super::late_records::late_records_warning;
+use super::states::Writability;
 
 /// The pause between two readings of ends or states.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_PAUSE: Duration = Duration::from_millis(50);
 
 /// A new reason for a wait is recorded this long after the last record.
 const REASON_PAUSE: Duration = Duration::from_secs(2);
 
 /// A comparison of the logs allows the stop for this long.
-const FRESH: Duration = Duration::from_secs(5);
+const COMPARISON_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The time limit of the attempt to lift the write fence. Its own job goes on after that.
-const LIFT: Duration = Duration::from_secs(10);
+const LIFT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time limit of the last reading of the source. The destination is writable, and the operator
 /// waits.
-const LAST_READING: Duration = Duration::from_secs(2);
-
-/// The logs that the last reading reads at the same time.
-const READ_AT_ONCE: usize = 8;
-
-/// The offsets that partitions of the source have got since the stop.
-type Grown = BTreeMap<TopicPartition, Range<i64>>;
+const LAST_READING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time since the start of a switch: the recorded time, and then the time on the clock of this
 /// process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
-    pub(super) id: i32,
+    pub(super) switch_id: i32,
     recorded: Duration,
     since: Instant,
 }
 
 impl Clock {
-    pub(super) fn of(value: &SwitchValue) -> Self {
+    pub(super) fn start(switch: &SwitchValue) -> Self {
         Self {
-            id: value.id,
-            recorded: value.time(),
+            switch_id: switch.id,
+            recorded: switch.time(),
             since: Instant::now(),
         }
     }
@@ -82,213 +69,311 @@ pub(super) enum Interrupted {
     Overtaken,
 }
 
-pub(super) struct Run<'s> {
-    pub(super) switcher: &'s Switcher,
-    pub(super) clock: Clock,
-    /// Its step is the recorded one.
-    pub(super) value: SwitchValue,
-    /// They become warnings if the switch reaches its stop.
-    pub(super) losses: Vec<String>,
+/// One attempt of this process to bring a switch to its end.
+pub(super) struct SwitchRun<'s> {
+    switcher: &'s Switcher,
+    clock: Clock,
+    /// The switch. Its step is always the recorded one.
+    switch: SwitchValue,
+    /// What applications can miss. These become warnings if the switch reaches its stop.
+    losses: Vec<String>,
 }
 
-impl Run<'_> {
+impl<'s> SwitchRun<'s> {
+    pub(super) fn new(switcher: &'s Switcher, clock: Clock, switch: SwitchValue) -> Self {
+        Self {
+            switcher,
+            clock,
+            switch,
+            losses: Vec::new(),
+        }
+    }
+
     pub(super) async fn finish(&mut self) -> Result<(), Interrupted> {
         loop {
-            match self.value.step {
+            match self.switch.step {
                 SwitchStep::Stop => self.stop(Instant::now()).await?,
-                SwitchStep::Writable => Box::pin(self.until_writable()).await?,
+                SwitchStep::Writable => Box::pin(self.wait_until_writable()).await?,
                 SwitchStep::GivingUp => Box::pin(self.give_up()).await?,
                 SwitchStep::Done | SwitchStep::GivenUp => return Ok(()),
-                _ => Box::pin(self.until_decided()).await?,
+                _ => Box::pin(self.run_until_decided()).await?,
             }
         }
     }
 
-    /// The time since the last record.
-    fn unrecorded(&self) -> Duration {
-        self.clock.now().saturating_sub(self.value.time())
+    fn time_since_last_record(&self) -> Duration {
+        self.clock.now().saturating_sub(self.switch.time())
     }
 
+    /// Writes the switch to the state topic, unless its recorded step has changed.
     async fn record(&mut self, step: SwitchStep, reason: Option<&str>) -> Result<(), Interrupted> {
+        let recorded_step = self.switch.step;
+        self.switch.spend(self.time_since_last_record());
+        self.switch.step = step;
+        self.switch.reason = reason.map(Arc::from);
+
         let context = self.switcher.context();
-        let from = self.value.step;
-        let time = self.unrecorded();
-        self.value.spend(time);
-        self.value.step = step;
-        self.value.reason = reason.map(Arc::from);
-        let value = self.value.clone();
-        let written = context.states.advance_switch(&context.mirror, from, value);
-        written.await?.then_some(()).ok_or(Interrupted::Overtaken)
+        let is_written = context
+            .states
+            .advance_switch(&context.mirror, recorded_step, self.switch.clone())
+            .await?;
+        if !is_written {
+            return Err(Interrupted::Overtaken);
+        }
+        Ok(())
     }
 
     /// Records a new step at once, and a new reason now and then.
-    async fn show(&mut self, step: SwitchStep, reason: Option<&str>) -> Result<(), Interrupted> {
-        if step != self.value.step {
-            self.record(step, None).await?;
-        } else if reason != self.value.reason.as_deref() && self.unrecorded() >= REASON_PAUSE {
+    async fn record_progress(
+        &mut self,
+        step: SwitchStep,
+        reason: Option<&str>,
+    ) -> Result<(), Interrupted> {
+        if step != self.switch.step {
+            return self.record(step, None).await;
+        }
+
+        let is_new_reason = reason != self.switch.reason.as_deref();
+        if is_new_reason && self.time_since_last_record() >= REASON_PAUSE {
             self.record(step, reason).await?;
         }
         Ok(())
     }
 
     /// Runs the steps before the stop, until the stop or the giving up is recorded.
-    async fn until_decided(&mut self) -> Result<(), Interrupted> {
-        let mut progress = Progress::new(self.value.step, &self.value.options, self.clock.now());
+    async fn run_until_decided(&mut self) -> Result<(), Interrupted> {
+        let mut progress = Progress::new(self.switch.step, &self.switch.options, self.clock.now());
         let mut task = Task::Read;
-        let mut asked = Instant::now();
+        let mut last_task_began = Instant::now();
+
         loop {
             match &task {
                 Task::Stop => {
                     if let Some(reason) = progress.reason() {
                         let mirror = &self.switcher.context().mirror;
-                        warn!(%mirror, reason, "the switch waits no longer; if the source fails during the stop, the way back can find a difference");
+                        warn!(
+                            %mirror,
+                            reason,
+                            "the switch waits no longer; if the source fails during the stop, the \
+                             way back can find a difference"
+                        );
                     }
-                    return self.stop(asked).await;
+                    return self.stop(last_task_began).await;
                 }
                 Task::GiveUp(reason) => {
                     return self.record(SwitchStep::GivingUp, Some(reason)).await;
                 }
-                Task::ReadLater => sleep(PAUSE).await,
+                Task::ReadLater => sleep(POLL_PAUSE).await,
                 Task::Read | Task::CheckRights | Task::Fence | Task::CopyCommits => {}
             }
-            self.show(progress.step(), progress.reason()).await?;
-            asked = Instant::now();
-            let left = self.value.options.timeout.saturating_sub(self.clock.now());
-            task = match timeout(left, Box::pin(self.work(&task))).await {
+            self.record_progress(progress.step(), progress.reason())
+                .await?;
+
+            last_task_began = Instant::now();
+            let time_left = self.switch.options.timeout.saturating_sub(self.clock.now());
+            let outcome = timeout(time_left, Box::pin(self.do_task(&task))).await;
+            task = match outcome {
                 Ok(event) => progress.on(event?, self.clock.now()),
                 Err(_) => progress.timed_out(),
             };
         }
     }
 
-    async fn work(&mut self, task: &Task) -> Result<Event, Interrupted> {
-        let switcher = self.switcher;
-        let topics = &self.value.topics;
-        Ok(match task {
-            Task::CheckRights => {
-                // The last copy of configs comes before the fence, so that producers do not wait
-                // for it.
-                let all = topics.iter().cloned().collect();
-                switcher.configs.clone().last_round(&all).await;
-                self.losses = Box::pin(switcher.losses(topics)).await;
-                switcher.check_rights(topics, &self.value.options).await
-            }
-            Task::Fence => match switcher.fence.set(topics).await {
-                Ok(()) => Event::Fenced,
-                Err(error) => Event::Obstacle(chain(&error).to_string()),
-            },
-            Task::CopyCommits => {
-                // The comparison follows, and sees the markers of all transactions that have ended
-                // by now.
-                let (ended, copied, failed) = tokio::join!(
-                    switcher.check_transactions(topics),
-                    switcher.copy_commits(topics),
-                    switcher.context().jobs.last_rounds()
-                );
-                for (job, error) in failed {
-                    let (RoundError::Failed(reason)
-                    | RoundError::Said(reason)
-                    | RoundError::Passing(reason)
-                    | RoundError::Unreached(reason)) = &error;
-                    let words = format!(
-                        "the last changes of {} are not copied: {reason}",
-                        job.words().0
-                    );
-                    match error {
-                        RoundError::Passing(_) | RoundError::Unreached(_) => {
-                            return Ok(Event::Waiting(words));
-                        }
-                        _ if job == JobName::Acls => {
-                            return Ok(Event::Obstacle(format!(
-                                "{words}; or leave these ACLs out of [mirror.acls]"
-                            )));
-                        }
-                        _ if self.losses.contains(&words) => {}
-                        _ => self.losses.push(words),
-                    }
-                }
-                ended.and(copied).err().unwrap_or(Event::Committed)
-            }
-            Task::Read | Task::ReadLater | Task::Stop | Task::GiveUp(_) => self.read().await?,
-        })
+    async fn do_task(&mut self, task: &Task) -> Result<Event, Interrupted> {
+        match task {
+            Task::CheckRights => Ok(self.prepare_and_check_rights().await),
+            Task::Fence => Ok(self.set_fence().await),
+            Task::CopyCommits => Ok(self.copy_last_changes().await),
+            Task::Read | Task::ReadLater | Task::Stop | Task::GiveUp(_) => self.read_logs().await,
+        }
     }
 
-    async fn read(&mut self) -> Result<Event, Interrupted> {
+    async fn prepare_and_check_rights(&mut self) -> Event {
+        let switcher = self.switcher;
+        let topics = &self.switch.topics;
+
+        // The last copy of configs comes before the fence, so that producers do not wait for it.
+        let topic_set = topics.iter().cloned().collect();
+        switcher.configs.clone().last_round(&topic_set).await;
+
+        self.losses = Box::pin(switcher.losses(topics)).await;
+        switcher.check_rights(topics, &self.switch.options).await
+    }
+
+    async fn set_fence(&self) -> Event {
+        match self.switcher.fence.set(&self.switch.topics).await {
+            Ok(()) => Event::Fenced,
+            Err(error) => Event::Obstacle(chain(&error).to_string()),
+        }
+    }
+
+    /// Copies the last commits, and has the other sync jobs make their last rounds.
+    async fn copy_last_changes(&mut self) -> Event {
+        let switcher = self.switcher;
+        let topics = &self.switch.topics;
+
+        // The comparison of the logs follows, and sees the markers of all transactions that have
+        // ended by now.
+        let (transactions, commits, failed_jobs) = tokio::join!(
+            switcher.check_transactions(topics),
+            switcher.copy_commits(topics),
+            switcher.context().jobs.last_rounds()
+        );
+
+        let jobs = check_failures(failed_jobs, &mut self.losses);
+        match jobs.and(transactions).and(commits) {
+            Ok(()) => Event::Committed,
+            Err(event) => event,
+        }
+    }
+
+    /// Takes up new topics and partitions of the source, and reads the ends of all logs.
+    async fn read_logs(&mut self) -> Result<Event, Interrupted> {
         let switcher = self.switcher;
         let asked_at = self.clock.now();
-        let step = self.value.step;
-        let listed = switcher.list(&self.value.topics, &self.value.options.patterns);
-        let listed = match listed.await {
-            Ok(listed) => listed,
+        let step = self.switch.step;
+
+        let listed = switcher
+            .list_partitions(&self.switch.topics, &self.switch.options.patterns)
+            .await;
+        let partitions = match listed {
+            Ok(partitions) => partitions,
             Err(event) => return Ok(event),
         };
-        if !listed.added.is_empty() {
-            self.value.topics.extend(listed.added);
-            self.value.topics.sort();
+
+        if !partitions.added_topics.is_empty() {
+            self.switch.topics.extend(partitions.added_topics);
+            self.switch.topics.sort();
             self.record(step, None).await?;
             return Ok(Event::Added);
         }
-        if self.value.lacks_partitions == listed.lacking.is_empty() {
-            self.value.lacks_partitions = !listed.lacking.is_empty();
+
+        let lacks_partitions = !partitions.not_begun.is_empty();
+        if self.switch.lacks_partitions != lacks_partitions {
+            self.switch.lacks_partitions = lacks_partitions;
             self.record(step, None).await?;
         }
-        if let Some(name) = listed.lacking.first() {
-            return Ok(Event::Waiting(format!("the copy of {name} has not begun")));
+        if let Some(partition) = partitions.not_begun.first() {
+            return Ok(Event::Waiting(format!(
+                "the copy of {partition} has not begun"
+            )));
         }
-        let logs = switcher.logs(&listed.partitions).await;
-        Ok(logs.map_or_else(|event| event, |logs| Event::Read { asked_at, logs }))
+
+        match read_ends(switcher.context(), &partitions.mirroring).await {
+            Ok(logs) => Ok(Event::Read { asked_at, logs }),
+            Err(event) => Ok(event),
+        }
     }
 
     fn warn(&mut self, warning: String) {
-        warn!(mirror = %self.switcher.context().mirror, warning, "the switch goes on with a warning");
-        self.value.warnings.push(warning.into());
+        let mirror = &self.switcher.context().mirror;
+        warn!(%mirror, warning, "the switch goes on with a warning");
+        self.switch.warnings.push(warning.into());
     }
 
-    /// The point of no return. `compared_at` is the start of the last comparison.
+    /// Records the stop of all topics. From then on the switch cannot be given up. `compared_at` is
+    /// the start of the last comparison of the logs.
     async fn stop(&mut self, compared_at: Instant) -> Result<(), Interrupted> {
         for loss in std::mem::take(&mut self.losses) {
             self.warn(loss);
         }
+        self.switch.spend(self.time_since_last_record());
+        self.switch.reason = None;
+
         let context = self.switcher.context();
-        let time = self.unrecorded();
-        self.value.spend(time);
-        self.value.reason = None;
+        let states = &context.states;
+        let mirror = &context.mirror;
         let options = StopOptions {
             seen_offset: None,
             dry_run: false,
-            is_for_all: is_for_all(&self.value.options.patterns),
-            raise_epochs: self.value.options.raise_epochs,
+            is_for_all: is_for_all(&self.switch.options.patterns),
+            raise_epochs: self.switch.options.raise_epochs,
         };
-        let command = context
-            .states
-            .pairing(&context.mirror)
-            .map(|pairing| Command {
-                is_for_all: options.is_for_all,
-                ..pairing.command(Cause::Switch, None)
-            });
-        let switch = (self.value.step, self.value.clone());
-        let until = compared_at + FRESH;
-        let stopped =
-            (context.states).stop_switch(&context.mirror, switch, options, command, until);
-        stopped.await?.then_some(()).ok_or(Interrupted::Overtaken)?;
-        info!(mirror = %context.mirror, topics = self.value.topics.len(), "the copy is complete: the switch stops its topics");
-        self.value.step = SwitchStep::Stop;
+        let command = states.pairing(mirror).map(|pairing| Command {
+            is_for_all: options.is_for_all,
+            ..pairing.command(Cause::Switch, None)
+        });
+
+        // The source can get records after the comparison, so an old one does not allow the stop.
+        let deadline = compared_at + COMPARISON_LIFETIME;
+        let switch = (self.switch.step, self.switch.clone());
+        let is_stopped = states
+            .stop_switch(mirror, switch, options, command, deadline)
+            .await?;
+        if !is_stopped {
+            return Err(Interrupted::Overtaken);
+        }
+
+        let topics = self.switch.topics.len();
+        info!(%mirror, topics, "the copy is complete: the switch stops its topics");
+        self.switch.step = SwitchStep::Stop;
         self.record(SwitchStep::Writable, None).await
     }
 
-    /// Has no time limit: a stop cannot be given up. The record says what it waits for.
-    async fn until_writable(&mut self) -> Result<(), Interrupted> {
-        let context = self.switcher.context();
+    /// Has no time limit, because a stop cannot be given up. The record says what it waits for.
+    async fn wait_until_writable(&mut self) -> Result<(), Interrupted> {
         loop {
-            match self.unwritable() {
-                Ok(None) => break,
-                Ok(Some(reason)) => self.show(SwitchStep::Writable, Some(&reason)).await?,
-                Err(reason) => return self.record(SwitchStep::GivingUp, Some(&reason)).await,
+            match self.writability() {
+                Writability::Writable => break,
+                Writability::NotYet(reason) => {
+                    self.record_progress(SwitchStep::Writable, Some(&reason))
+                        .await?;
+                }
+                Writability::Never(reason) => {
+                    return self.record(SwitchStep::GivingUp, Some(&reason)).await;
+                }
             }
-            sleep(PAUSE).await;
+            sleep(POLL_PAUSE).await;
         }
-        let late = timeout(LAST_READING, self.late_records()).await;
-        match late.unwrap_or_else(|_| Err("the source does not respond".to_owned())) {
+
+        self.warn_of_late_records().await;
+
+        self.record(SwitchStep::Done, None).await?;
+        let mirror = &self.switcher.context().mirror;
+        let took = self.switch.time();
+        info!(%mirror, ?took, "switch done: the destination is writable");
+        Ok(())
+    }
+
+    fn writability(&self) -> Writability {
+        let context = self.switcher.context();
+        let model = context.states.model();
+        let mirror = &context.mirror;
+
+        let has_read_stop = model.switch(mirror).is_some_and(|switch| {
+            switch.id == self.switch.id && switch.step == SwitchStep::Writable
+        });
+        if !has_read_stop {
+            return Writability::NotYet("this process has not read the stop yet".to_owned());
+        }
+
+        // A deleted topic has no record, and nothing to wait for.
+        let topics = self.switch.topics.iter();
+        let records: Vec<_> = topics
+            .filter_map(|topic| Some((topic, model.topic(mirror, topic)?)))
+            .collect();
+
+        let unstopped = model.pick_partitions(mirror, |value| {
+            (value.state != PartitionState::Stopped).then_some(value.state)
+        });
+        let mut unstopped = unstopped
+            .into_iter()
+            .map(|(key, state)| (key.partition, state));
+        // An earlier topic of the same name can have left the states of more partitions.
+        let first_unstopped = unstopped.find(|(partition, _)| {
+            self.switch.has(&partition.topic)
+                && context.destination.leaders().partition(partition).is_some()
+        });
+
+        Writability::of(&records, first_unstopped)
+    }
+
+    async fn warn_of_late_records(&mut self) {
+        let reading = late_records_warning(self.switcher.context(), &self.switch);
+        let outcome = timeout(LAST_READING_TIMEOUT, reading).await;
+        let outcome = outcome.unwrap_or_else(|_| Err("the source does not respond".to_owned()));
+
+        match outcome {
             Ok(None) => {}
             Ok(Some(warning)) => self.warn(warning),
             Err(reason) => self.warn(format!(
@@ -296,144 +381,48 @@ impl Run<'_> {
                  {reason}"
             )),
         }
-        self.record(SwitchStep::Done, None).await?;
-        info!(mirror = %context.mirror, took = ?self.value.time(), "switch done: the destination is writable");
-        Ok(())
     }
 
-    /// Why a topic is not writable yet. An error if it will not become writable.
-    fn unwritable(&self) -> Result<Option<String>, String> {
-        let context = self.switcher.context();
-        let model = context.states.model();
-        let mirror = &context.mirror;
-        let shown = model.switch(mirror).map(|shown| (shown.id, shown.step));
-        if shown != Some((self.value.id, SwitchStep::Writable)) {
-            return Ok(Some("this process has not read the stop yet".to_owned()));
-        }
-        let mut unfinished = None;
-        for topic in &self.value.topics {
-            // A deleted topic has nothing to wait for.
-            let Some(record) = model.topic(mirror, topic) else {
-                continue;
-            };
-            if record.desired != DesiredState::Stopped {
-                return Err(format!(
-                    "topic {topic} was started again after the stop; the other topics stay stopped"
-                ));
-            }
-            unfinished = unfinished.or_else(|| record.is_unfinished().then_some(topic));
-        }
-        let states = model.pick_partitions(mirror, |value| {
-            (value.state != PartitionState::Stopped).then_some(value.state)
-        });
-        let open = states.into_iter().find(|(key, _)| {
-            // An earlier topic of this name can have had more partitions.
-            self.value.has(&key.partition.topic)
-                && context
-                    .destination
-                    .leaders()
-                    .partition(&key.partition)
-                    .is_some()
-        });
-        let open = open.map(|(key, state)| format!("{} is {state}", key.partition));
-        Ok(open.or_else(|| Some(format!("topic {} is being restored", unfinished?))))
-    }
-
-    /// A producer that is not fenced can write at any time. Names the records that the source has
-    /// got behind the stop.
-    async fn late_records(&self) -> Result<Option<String>, String> {
-        let context = self.switcher.context();
-        let model = context.states.model();
-        let mut keys: Vec<_> = model.partitions_of(&context.mirror).into_keys().collect();
-        keys.retain(|key| self.value.has(&key.partition.topic));
-        let names: Vec<_> = keys.iter().map(|key| key.partition.clone()).collect();
-        let limit = context.request_timeout;
-        let ends = offsets(&context.source, &names, OffsetKind::LogEnd, limit).await?;
-        let grown = keys.iter().filter_map(|key| {
-            let stopped_at = model.last_mirror(key)?.last_mirror_offset;
-            let end = *ends.get(&key.partition)?;
-            let has_grown = (0..end).contains(&stopped_at);
-            has_grown.then(|| (key.partition.clone(), stopped_at..end))
-        });
-        let grown: Grown = grown.collect();
-        let late = Box::pin(self.without_copies(grown)).await?;
-        Ok(late.first().map(|(name, offset)| {
-            format!(
-                "the source has got records after the stop, in {name} from offset {offset} and in \
-                 {} more partitions. The destination does not have them; stop their producer",
-                late.len().saturating_sub(1)
-            )
-        }))
-    }
-
-    /// Clients can already write at the destination, and the pair copies their records to the
-    /// source. Returns the other partitions, each with its first new offset.
-    async fn without_copies(&self, grown: Grown) -> Result<Vec<(TopicPartition, i64)>, String> {
-        let context = self.switcher.context();
-        let names: Vec<_> = grown.keys().cloned().collect();
-        let kind = OffsetKind::LogEnd;
-        let limit = context.request_timeout;
-        let ends = offsets(&context.destination, &names, kind, limit).await;
-        let ends = ends.unwrap_or_default();
-        let mut reads = Vec::new();
-        for (name, new) in grown {
-            // A copy is never ahead of its original, so such a log needs no read.
-            let is_ahead = ends.get(&name).is_some_and(|end| *end < new.end);
-            let record = context.states.model().topic(&context.mirror, &name.topic);
-            let topic_id = record.unwrap_or_default().source_topic_id;
-            reads.push(async move {
-                let log = Log::new(&context.source, &name, topic_id).with_patience(TIMEOUT);
-                let writer = match is_ahead {
-                    true => Ok(None),
-                    false => log.writer_at(new.start).await,
-                };
-                (name, new.start, writer)
-            });
-        }
-        let mut reads = stream::iter(reads).buffered(READ_AT_ONCE);
-        let mut late = Vec::new();
-        while let Some((name, offset, writer)) = reads.next().await {
-            let writer = writer.map_err(|error| chain(&error).to_string())?;
-            if !writer.is_some_and(is_of_truemirror) {
-                late.push((name, offset));
-            }
-        }
-        Ok(late)
-    }
-
-    /// Lifts the write fence. It stays on stopped topics, whose copies are writable.
     async fn give_up(&mut self) -> Result<(), Interrupted> {
-        let switcher = self.switcher;
-        let reason = self.value.reason.clone();
-        let context = switcher.context();
-        if self.value.options.fence {
-            let mut mirrored = Vec::new();
-            for topic in &self.value.topics {
-                let record = context.states.model().topic(&context.mirror, topic);
-                if record.is_none_or(|record| record.desired != DesiredState::Stopped) {
-                    mirrored.push(Arc::clone(topic));
-                }
-            }
-            if mirrored.len() < self.value.topics.len() {
-                self.warn("a write fence of the stopped topics stays at the source".to_owned());
-            }
-            let failure = match timeout(LIFT, switcher.fence.lift(&mirrored)).await {
-                Ok(lifted) => lifted.err().map(|error| chain(&error).to_string()),
-                Err(_) => Some(format!(
-                    "the source does not respond. truemirror describe --mirror {} prints the \
-                     command that removes the fence",
-                    context.mirror
-                )),
-            };
-            if let Some(failure) = failure {
-                self.warn(format!(
-                    "the source may still deny writes; truemirror retries to lift the write \
-                     fence: {failure}"
-                ));
-            }
+        let reason = self.switch.reason.clone();
+        if self.switch.options.fence {
+            self.lift_fence().await;
         }
+
         self.record(SwitchStep::GivenUp, reason.as_deref()).await?;
-        warn!(mirror = %context.mirror, reason = reason.as_deref(), "the switch was given up; mirroring goes on");
+        let mirror = &self.switcher.context().mirror;
+        warn!(%mirror, reason = reason.as_deref(), "the switch was given up; mirroring goes on");
         Ok(())
+    }
+
+    /// Lifts the write fence of the topics that are still mirrored. The copy of a stopped topic is
+    /// writable, so its fence stays: otherwise both clusters would take records.
+    async fn lift_fence(&mut self) {
+        let switcher = self.switcher;
+        let context = switcher.context();
+
+        let mut mirrored = self.switch.topics.clone();
+        mirrored.retain(|topic| {
+            let record = context.states.model().topic(&context.mirror, topic);
+            record.is_none_or(|record| record.desired != DesiredState::Stopped)
+        });
+        if mirrored.len() < self.switch.topics.len() {
+            self.warn("a write fence of the stopped topics stays at the source".to_owned());
+        }
+
+        let lifted = timeout(LIFT_TIMEOUT, switcher.fence.lift(&mirrored)).await;
+        let failure = match lifted {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => chain(&error).to_string(),
+            Err(_) => format!(
+                "the source does not respond. truemirror describe --mirror {} prints the command \
+                 that removes the fence",
+                context.mirror
+            ),
+        };
+        self.warn(format!(
+            "the source may still deny writes; truemirror retries to lift the write fence: \
+             {failure}"
+        ));
     }
 }

@@ -1,0 +1,85 @@
+//! Reads the ends of a switch's logs at both clusters. Must not judge the ends.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failover::source_liveness::SILENT;
+use truemirror_domain::failover::switch::{Ends, Event, Logs};
+use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::{Cluster, Lane};
+use truemirror_kafka::offsets::OffsetKind::{self, HighWatermark, LastStable, LogEnd};
+use truemirror_kafka::offsets::log_ends::LogEnds;
+use truemirror_sync::jobs::context::MirrorContext;
+
+/// Reads one offset of every partition, with one request for each leader. A former leader refuses
+/// the request, so no offset is stale.
+pub(super) async fn read_offsets(
+    cluster: &Cluster,
+    partitions: &[TopicPartition],
+    kind: OffsetKind,
+    request_timeout: Duration,
+) -> Result<BTreeMap<TopicPartition, i64>, String> {
+    let log_ends = LogEnds::new(cluster, Lane::Control, request_timeout, [kind]);
+    let responses = log_ends.of_all(partitions).await;
+
+    let mut offsets = BTreeMap::new();
+    for (partition, response) in responses {
+        let [offset] = response.map_err(|error| {
+            cluster.request_refresh();
+            let side = cluster.side();
+            format!("the {side} gives no end of {partition}: {}", chain(&error))
+        })?;
+        offsets.insert(partition, offset);
+    }
+    Ok(offsets)
+}
+
+/// Runs requests to the source. They get the time that a stop gives a silent source.
+pub(super) async fn ask_source<T>(
+    requests: impl Future<Output = Result<T, String>>,
+) -> Result<T, Event> {
+    match timeout(SILENT, requests).await {
+        Ok(response) => response.map_err(Event::Silent),
+        Err(_) => Err(Event::Silent(format!(
+            "the source did not respond within {SILENT:?}"
+        ))),
+    }
+}
+
+/// Reads the ends of both logs of each partition.
+pub(super) async fn read_ends(
+    context: &MirrorContext,
+    partitions: &[TopicPartition],
+) -> Result<Logs, Event> {
+    let read = |cluster, kind| read_offsets(cluster, partitions, kind, context.request_timeout);
+
+    // The log end is read after the last stable offset. If both are equal, no record was undecided.
+    let at_source = ask_source(async {
+        let stable_offsets = read(&context.source, LastStable).await?;
+        let log_ends = read(&context.source, LogEnd).await?;
+        Ok((stable_offsets, log_ends))
+    });
+    let at_destination = read(&context.destination, HighWatermark);
+    let (at_source, at_destination) = tokio::join!(at_source, at_destination);
+    let (stable_offsets, log_ends) = at_source?;
+    let copied_ends = at_destination.map_err(Event::Waiting)?;
+
+    // Each of the three maps has every partition, so their entries line up.
+    let other_ends = log_ends.into_values().zip(copied_ends.into_values());
+    let mut logs = Logs::new();
+    for ((partition, stable), (end, copied)) in stable_offsets.into_iter().zip(other_ends) {
+        let key = MirrorPartition::new(&context.mirror, &partition.topic, partition.partition);
+        let history = context.states.model().history(&key);
+        let ends = Ends {
+            stable,
+            end,
+            copied,
+            recorded: history.map(|history| history.copied_end),
+        };
+        logs.insert(partition, ends);
+    }
+    Ok(logs)
+}

@@ -1,0 +1,76 @@
+//! Decides what a failed last round of a sync job means for a switch. Must not run a round.
+
+use truemirror_domain::failover::switch::Event;
+use truemirror_domain::status::JobName;
+use truemirror_sync::jobs::RoundError;
+
+/// Returns the event of the first failure that holds up the switch. The failures in front of it
+/// only cost a warning, and join `warnings` once.
+pub(super) fn check_failures(
+    failures: impl IntoIterator<Item = (JobName, RoundError)>,
+    warnings: &mut Vec<String>,
+) -> Result<(), Event> {
+    for (job, error) in failures {
+        let (reason, is_retriable) = match error {
+            RoundError::Passing(reason) | RoundError::Unreached(reason) => (reason, true),
+            RoundError::Failed(reason) | RoundError::Said(reason) => (reason, false),
+        };
+        let (subject, _) = job.words();
+        let message = format!("the last changes of {subject} are not copied: {reason}");
+
+        if is_retriable {
+            return Err(Event::Waiting(message));
+        }
+        if job == JobName::Acls {
+            return Err(Event::Obstacle(format!(
+                "{message}; or leave these ACLs out of [mirror.acls]"
+            )));
+        }
+        if !warnings.contains(&message) {
+            warnings.push(message);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_acls_that_cannot_be_copied_end_a_switch() {
+        let why = || "why".to_owned();
+        let cases = [
+            (JobName::Acls, RoundError::Failed(why()), "gives up"),
+            (JobName::Acls, RoundError::Said(why()), "gives up"),
+            (JobName::Acls, RoundError::Passing(why()), "waits"),
+            (JobName::Quotas, RoundError::Unreached(why()), "waits"),
+            (JobName::Quotas, RoundError::Failed(why()), "warns"),
+            (JobName::GroupConfigs, RoundError::Said(why()), "warns"),
+        ];
+        for (job, error, expected) in cases {
+            let mut warnings = Vec::new();
+            let checked = check_failures([(job, error.clone())], &mut warnings);
+            let outcome = match (checked, warnings.len()) {
+                (Ok(()), 1) => "warns",
+                (Err(Event::Waiting(_)), 0) => "waits",
+                (Err(Event::Obstacle(_)), 0) => "gives up",
+                other => panic!("{other:?}"),
+            };
+            assert_eq!(outcome, expected, "{job:?} {error:?}");
+        }
+    }
+
+    #[test]
+    fn a_repeated_failure_is_one_warning() {
+        let failure = (JobName::Quotas, RoundError::Failed("why".to_owned()));
+        let mut warnings = Vec::new();
+
+        check_failures([], &mut warnings).unwrap();
+        assert!(warnings.is_empty());
+
+        check_failures([failure.clone()], &mut warnings).unwrap();
+        check_failures([failure], &mut warnings).unwrap();
+        assert_eq!(warnings.len(), 1);
+    }
+}

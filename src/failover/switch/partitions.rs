@@ -1,0 +1,200 @@
+//! Lists the topics and partitions of a switch as the source has them now. Must not judge their
+//! recorded states: `states` does.
+
+use std::sync::Arc;
+
+use truemirror_config::NamePatterns;
+use truemirror_domain::error_chain::chain;
+use truemirror_domain::failback::planner::{Act, Reason};
+use truemirror_domain::failover::switch::Event;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
+use truemirror_domain::topics::desired::TopicGate;
+use truemirror_domain::topics::selection::TopicSelection;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::{Metadata, Topics};
+use truemirror_sync::jobs::source_topics::is_same;
+
+use super::context::Switcher;
+use super::ends::ask_source;
+use super::states::{CopyState, check_partition, check_topic};
+
+/// The partitions of a switch, as the source has them now.
+#[derive(Debug, Default)]
+pub(super) struct SwitchPartitions {
+    pub(super) mirroring: Vec<TopicPartition>,
+    /// The partitions whose copy has not begun. Partition 0 stands for a topic without a record.
+    pub(super) not_begun: Vec<TopicPartition>,
+    /// The new topics that the patterns of the switch select.
+    pub(super) added_topics: Vec<Arc<str>>,
+}
+
+impl Switcher {
+    /// Lists the source, and checks the states of these sorted topics and of their partitions.
+    pub(super) async fn list_partitions(
+        &self,
+        topics: &[Arc<str>],
+        patterns: &[Arc<str>],
+    ) -> Result<SwitchPartitions, Event> {
+        // This check comes first: an operator who stops the topics because the source is dead must
+        // not wait for the source.
+        for topic in topics {
+            if let Some(record) = self.topic_record(topic) {
+                check_topic(topic, &record)?;
+            }
+        }
+
+        let source = self.list_source().await?;
+
+        let mut partitions = SwitchPartitions::default();
+        for topic in self.added_topics(topics, patterns, &source)? {
+            // A switch never drops a topic, so it waits until it is known whether the mirror begins
+            // with this one.
+            let selection = self.lister.selector.selection(&topic, &source);
+            if selection == TopicSelection::OriginUnknown && self.topic_record(&topic).is_none() {
+                partitions.not_begun.push(TopicPartition::of(&topic, 0));
+            } else {
+                partitions.added_topics.push(topic);
+            }
+        }
+
+        for topic in topics {
+            self.add_partitions_of(topic, &source, &mut partitions)?;
+        }
+
+        // A new topic of a pair gets its direction first. After the switch it would follow the
+        // switched topics.
+        let context = self.context();
+        if context.states.pairing(&context.mirror).is_some() {
+            for topic in self.lister.selected_topics(&source).into_keys() {
+                if self.topic_record(&topic).is_none() {
+                    partitions.not_begun.push(TopicPartition::of(&topic, 0));
+                }
+            }
+        }
+        Ok(partitions)
+    }
+
+    fn topic_record(&self, topic: &Arc<str>) -> Option<TopicValue> {
+        let context = self.context();
+        context.states.model().topic(&context.mirror, topic)
+    }
+
+    async fn list_source(&self) -> Result<Arc<Metadata>, Event> {
+        let context = self.context();
+        let listing = async {
+            let metadata = context.source.refresh(Topics::All).await;
+            metadata.map_err(|error| format!("the source does not respond: {}", chain(&error)))
+        };
+        let metadata = ask_source(listing).await?;
+
+        context.source_contact.answered();
+        self.lister.selector.catch_up(&context.source).await;
+        Ok(metadata)
+    }
+
+    /// The topics that the patterns select and the switch does not have. `topics` is sorted.
+    fn added_topics(
+        &self,
+        topics: &[Arc<str>],
+        patterns: &[Arc<str>],
+        source: &Metadata,
+    ) -> Result<Vec<Arc<str>>, Event> {
+        let mut matcher = NamePatterns::default();
+        for pattern in patterns {
+            matcher.push(pattern).map_err(Event::Obstacle)?;
+        }
+
+        let is_stopped =
+            |record: TopicValue| record.desired == DesiredState::Stopped && record.claim.is_none();
+        let is_new = |topic: &Arc<str>| {
+            topics.binary_search(topic).is_err()
+                && matcher.matches(topic)
+                && !self.topic_record(topic).is_some_and(is_stopped)
+        };
+        self.check_refused_topics(source, is_new)?;
+        self.check_directions(source, &matcher)?;
+
+        let selected = self.lister.selected_topics(source);
+        Ok(selected.into_keys().filter(is_new).collect())
+    }
+
+    /// Refuses the switch if the mirror refuses one of its new topics. Such a topic has no record
+    /// and no copy, so no other check sees it.
+    fn check_refused_topics(
+        &self,
+        source: &Metadata,
+        is_new: impl Fn(&Arc<str>) -> bool,
+    ) -> Result<(), Event> {
+        let context = self.context();
+        let model = context.states.model();
+        let mirror = &context.mirror;
+
+        let prepared = Arc::clone(&context.topics.borrow());
+        for (name, entry) in &prepared.topics {
+            if let TopicGate::Failed { reason, .. } = &entry.gate
+                && source.topics.contains_key(name)
+                && is_new(name)
+                && model.rival(mirror, name).is_none()
+                && model.stopped_by(mirror, name).is_none()
+            {
+                return Err(Event::Obstacle(format!("topic {name} is FAILED: {reason}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses the switch if the pair has no direction for a topic that the patterns select.
+    fn check_directions(&self, source: &Metadata, matcher: &NamePatterns) -> Result<(), Event> {
+        let context = self.context();
+        let Some(pairing) = context.states.pairing(&context.mirror) else {
+            return Ok(());
+        };
+
+        for (name, planned) in pairing.plan().topics {
+            let (code, reason) = match planned.act {
+                Act::Wait(reason @ Reason::Undecided) => (Code::Undecided, reason),
+                Act::Wait(reason @ Reason::Conflict) => (Code::Conflict, reason),
+                _ => continue,
+            };
+            if matcher.matches(&name) && source.topics.contains_key(&name) {
+                let reason = pairing.names.reason(reason, &name);
+                return Err(Event::Obstacle(
+                    code.with(format!("topic {name}: {reason}")),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn add_partitions_of(
+        &self,
+        topic: &Arc<str>,
+        source: &Metadata,
+        partitions: &mut SwitchPartitions,
+    ) -> Result<(), Event> {
+        let context = self.context();
+        let record = self.topic_record(topic);
+        let topic_id = record.as_ref().map(|record| record.source_topic_id);
+        let topic_id = topic_id.unwrap_or_default();
+
+        let metadata = source.topics.get(topic);
+        let Some(metadata) = metadata.filter(|metadata| is_same(topic_id, metadata)) else {
+            // A broker that has just started may not know the topic yet.
+            return Err(Event::Silent(format!(
+                "the source does not show topic {topic}, or has another topic of this name"
+            )));
+        };
+
+        for index in metadata.partitions.keys() {
+            let key = MirrorPartition::new(&context.mirror, topic, *index);
+            let value = context.states.model().partition(&key).unwrap_or_default();
+            match check_partition(&key.partition, &value, record.as_ref())? {
+                CopyState::NotBegun => partitions.not_begun.push(key.partition),
+                CopyState::Mirroring => partitions.mirroring.push(key.partition),
+            }
+        }
+        Ok(())
+    }
+}

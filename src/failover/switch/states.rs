@@ -1,0 +1,209 @@
+//! Decides whether the recorded states of topics and partitions let a switch go on, before and
+//! after its stop. Must not send a request.
+
+use std::sync::Arc;
+
+use truemirror_domain::failover::switch::Event;
+use truemirror_domain::fill::FillStage;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
+use truemirror_domain::types::TopicPartition;
+
+/// Refuses a topic that the mirror does not copy.
+pub(super) fn check_topic(topic: &str, record: &TopicValue) -> Result<(), Event> {
+    // A claim of a new topic has a stopped record for a moment, which is no command of an operator.
+    if record.is_copied() || record.claim.is_some() {
+        return Ok(());
+    }
+
+    let (code, state) = match record.desired {
+        DesiredState::Paused => (Code::TopicPaused, "is paused; resume it first"),
+        DesiredState::Stopped => (Code::TopicStopped, "was stopped by another command"),
+        DesiredState::Mirroring => (Code::AwaitsRepair, "is being recreated or truncated"),
+    };
+    Err(Event::Obstacle(code.with(format!("topic {topic} {state}"))))
+}
+
+/// The state of a partition that does not hold up a switch by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CopyState {
+    NotBegun,
+    Mirroring,
+}
+
+/// Refuses a partition that will not be MIRRORING soon, and waits for one that is on its way.
+pub(super) fn check_partition(
+    partition: &TopicPartition,
+    value: &PartitionValue,
+    topic_record: Option<&TopicValue>,
+) -> Result<CopyState, Event> {
+    if value.state == PartitionState::Failed {
+        let reason = value.error_message.as_deref();
+        let reason = reason.unwrap_or("no reason is known");
+        return Err(Event::Obstacle(format!("{partition} is FAILED: {reason}")));
+    }
+    if value.fill_stage != FillStage::None {
+        return Err(Event::Obstacle(format!(
+            "{partition} still has fillers that consumers would see; switch when truemirror \
+             describe shows it as MIRRORING"
+        )));
+    }
+
+    match value.state {
+        PartitionState::Unknown => Ok(CopyState::NotBegun),
+        PartitionState::Mirroring if topic_record.is_some() => Ok(CopyState::Mirroring),
+        state => Err(Event::Waiting(format!("{partition} is {state}"))),
+    }
+}
+
+/// Whether clients can write to the topics of a switch whose stop is recorded.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Writability {
+    Writable,
+    /// The switch waits, for this reason.
+    NotYet(String),
+    /// The switch gives up, for this reason.
+    Never(String),
+}
+
+impl Writability {
+    /// `unstopped` is the first partition of these topics that is not STOPPED.
+    pub(super) fn of(
+        records: &[(&Arc<str>, TopicValue)],
+        unstopped: Option<(TopicPartition, PartitionState)>,
+    ) -> Self {
+        let restarted = records
+            .iter()
+            .find(|(_, record)| record.desired != DesiredState::Stopped);
+        if let Some((topic, _)) = restarted {
+            return Self::Never(format!(
+                "topic {topic} was started again after the stop; the other topics stay stopped"
+            ));
+        }
+
+        if let Some((partition, state)) = unstopped {
+            return Self::NotYet(format!("{partition} is {state}"));
+        }
+
+        match records.iter().find(|(_, record)| record.is_unfinished()) {
+            Some((topic, _)) => Self::NotYet(format!("topic {topic} is being restored")),
+            None => Self::Writable,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::state_topic::values::Claim;
+    use truemirror_domain::types::TopicId;
+
+    use super::*;
+
+    fn topic(desired: DesiredState) -> TopicValue {
+        TopicValue {
+            desired,
+            ..TopicValue::default()
+        }
+    }
+
+    fn orders_0() -> TopicPartition {
+        TopicPartition::of(&"orders".into(), 0)
+    }
+
+    #[test]
+    fn a_switch_gives_up_on_a_topic_that_is_not_copied() {
+        let recreating = TopicValue {
+            recreating: Some(TopicId([1; 16])),
+            ..topic(DesiredState::Mirroring)
+        };
+        let claimed = TopicValue {
+            claim: Some(Claim::First),
+            ..topic(DesiredState::Stopped)
+        };
+        let cases = [
+            (topic(DesiredState::Mirroring), None),
+            (claimed, None),
+            (topic(DesiredState::Paused), Some("resume it first")),
+            (topic(DesiredState::Stopped), Some("by another command")),
+            (recreating, Some("recreated or truncated")),
+        ];
+        for (record, expected) in cases {
+            match (check_topic("orders", &record), expected) {
+                (Ok(()), None) => {}
+                (Err(Event::Obstacle(reason)), Some(words)) => {
+                    assert!(reason.to_string().contains(words), "{reason}");
+                }
+                (outcome, _) => panic!("{record:?}: {outcome:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn a_switch_needs_every_partition_mirroring_and_without_fillers() {
+        use PartitionState::{Failed, LogTruncation, Mirroring, Paused, Unknown};
+
+        let record = topic(DesiredState::Mirroring);
+        let cases = [
+            (Mirroring, FillStage::None, Some(&record), "compares"),
+            (Unknown, FillStage::None, Some(&record), "copies first"),
+            (Unknown, FillStage::None, None, "copies first"),
+            (Mirroring, FillStage::None, None, "waits"),
+            (LogTruncation, FillStage::None, Some(&record), "waits"),
+            (Paused, FillStage::None, Some(&record), "waits"),
+            (Failed, FillStage::None, Some(&record), "gives up"),
+            (Mirroring, FillStage::Filling, Some(&record), "gives up"),
+            (Mirroring, FillStage::Cleaning, Some(&record), "gives up"),
+        ];
+        for (state, fill_stage, record, expected) in cases {
+            let value = PartitionValue {
+                state,
+                fill_stage,
+                ..PartitionValue::default()
+            };
+            let outcome = match check_partition(&orders_0(), &value, record) {
+                Ok(CopyState::Mirroring) => "compares",
+                Ok(CopyState::NotBegun) => "copies first",
+                Err(Event::Waiting(_)) => "waits",
+                Err(Event::Obstacle(_)) => "gives up",
+                Err(event) => panic!("{event:?}"),
+            };
+            assert_eq!(outcome, expected, "{state} {fill_stage:?}");
+        }
+    }
+
+    #[test]
+    fn the_destination_is_writable_when_all_is_stopped_and_has_its_own_configs() {
+        let orders: Arc<str> = "orders".into();
+        let stopped = topic(DesiredState::Stopped);
+        let held = TopicValue {
+            restored_configs: vec![("retention.bytes".into(), None)],
+            ..stopped.clone()
+        };
+        let denied = TopicValue {
+            write_denied: true,
+            ..stopped.clone()
+        };
+        let stopping = Some((orders_0(), PartitionState::Stopping));
+        let not_yet = |reason: &str| Writability::NotYet(reason.to_owned());
+        let restarted = Writability::Never(
+            "topic orders was started again after the stop; the other topics stay stopped".into(),
+        );
+
+        let cases = [
+            (stopped, None, Writability::Writable),
+            (
+                held.clone(),
+                None,
+                not_yet("topic orders is being restored"),
+            ),
+            (denied, None, not_yet("topic orders is being restored")),
+            (held, stopping.clone(), not_yet("orders-0 is STOPPING")),
+            (topic(DesiredState::Mirroring), stopping, restarted),
+        ];
+        for (record, unstopped, expected) in cases {
+            assert_eq!(Writability::of(&[(&orders, record)], unstopped), expected);
+        }
+        assert_eq!(Writability::of(&[], None), Writability::Writable);
+    }
+}
