@@ -1,0 +1,96 @@
+//! Why a write fence cannot be set or lifted, in words for operators. Must not send a request.
+
+use std::sync::Arc;
+
+use truemirror_coordinator::Unavailable;
+use truemirror_domain::side::Side;
+use truemirror_sync::access::acl_error::AclError;
+use truemirror_sync::jobs::RoundError;
+
+/// Each message is complete, with its cause and its remedy.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WriteFenceError {
+    #[error(
+        "the {0} has no authorizer and cannot deny writes: set authorizer.class.name there, or \
+         stop the producers and switch without --fence"
+    )]
+    NoAuthorizer(Side),
+
+    #[error(
+        "ACLs have no effect on clients of the source that log in with IAM: deny \
+         kafka-cluster:WriteData in their policy, and switch without --fence"
+    )]
+    Iam,
+
+    #[error("the write fence needs Alter on the source cluster; {remedy}")]
+    MissingAlter { remedy: String },
+
+    #[error(
+        "the write fence would be the first ACL of {} at the source. With \
+         allow.everyone.if.no.acl.found=true the first ACL of a topic locks out all its clients, \
+         truemirror too. Switch without --fence, or first allow your clients, and then \
+         truemirror: {grant}",
+        in_words(.topics)
+    )]
+    FirstAcl {
+        topics: Vec<Arc<str>>,
+        grant: String,
+    },
+
+    #[error(
+        "a mirror into the source has not completed its stop of {}, and still has to remove its \
+         ACL that denies Write: wait until that mirror shows STOPPED",
+        in_words(.topics)
+    )]
+    EarlierStop { topics: Vec<Arc<str>> },
+
+    #[error(
+        "cannot set the write fence: the mirror does not copy {} any more",
+        in_words(.topics)
+    )]
+    NotMirrored { topics: Vec<Arc<str>> },
+
+    #[error("the source has not responded yet, or is another cluster than the mirror began with")]
+    UnconfirmedSource,
+
+    #[error(
+        "cannot remove the write fence, so producers cannot write to {} at the source: {cause}. \
+         truemirror retries. To remove it yourself: {command}",
+        in_words(.topics)
+    )]
+    NotRemoved {
+        topics: Vec<Arc<str>>,
+        cause: Box<Self>,
+        command: String,
+    },
+
+    /// A request about ACLs has failed.
+    #[error("{0}")]
+    Request(String),
+
+    #[error(transparent)]
+    StateTopic(#[from] Unavailable),
+}
+
+impl From<AclError> for WriteFenceError {
+    fn from(error: AclError) -> Self {
+        match error {
+            AclError::NoAuthorizer(side) => Self::NoAuthorizer(side),
+            AclError::Round(
+                RoundError::Unreached(message)
+                | RoundError::Passing(message)
+                | RoundError::Failed(message)
+                | RoundError::Said(message),
+            ) => Self::Request(message),
+        }
+    }
+}
+
+/// Names one topic, and counts the others.
+pub(super) fn in_words(topics: &[Arc<str>]) -> String {
+    match topics {
+        [] => "no topic".to_owned(),
+        [topic] => format!("topic {topic}"),
+        [topic, others @ ..] => format!("topic {topic} and {} more", others.len()),
+    }
+}

@@ -1,0 +1,411 @@
+//! The write fence of a switch: an ACL that denies Write on the source topics to all users except
+//! super users. Must not touch an ACL that the mirror did not create, or that another mirror has
+//! taken over (`sync/topics/hand_over.rs`).
+//!
+//! The record of a topic has the fence before the ACL exists, and until after its removal. A job on
+//! the mirror's coordinator removes a fence that no switch needs, and names a fence that stays.
+
+mod error;
+mod fences;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tracing::{debug, info, warn};
+use truemirror_coordinator::{ReadModel, Upstream};
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::shard::FenceChange;
+use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::values::{MirrorValue, TopicValue};
+use truemirror_domain::topics::read_only::rule;
+use truemirror_domain::topics::write_fence::{FenceState, KEEP_FENCE};
+use truemirror_host::random::random;
+use truemirror_kafka::admin::describe_cluster;
+use truemirror_kafka::admin::permissions::{ALTER, lacks};
+use truemirror_kafka::cluster::Lane;
+use truemirror_sync::access::acl_error::AclError;
+use truemirror_sync::access::denials::Denials;
+use truemirror_sync::jobs::context::MirrorContext;
+use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
+
+pub use self::error::WriteFenceError;
+use self::error::in_words;
+use self::fences::{Fences, UpstreamRecords, will_remove_denial};
+
+/// Pause between two rounds of the job.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// The ids of the fences that a WARN has named.
+#[derive(Debug, Default)]
+struct WarnedFences {
+    standing: BTreeSet<i64>,
+    abandoned: BTreeSet<i64>,
+}
+
+/// The write fences of one mirror at its source. Clones share everything.
+#[derive(Clone, Debug)]
+pub struct WriteFence {
+    context: MirrorContext,
+    upstream: Upstream,
+    /// Held while fences are set or removed: the job must not drop the record of an ACL that is
+    /// about to be created.
+    changing: Arc<Mutex<()>>,
+}
+
+impl WriteFence {
+    /// Prepares this for one mirror. Sends no request yet.
+    pub fn new(context: MirrorContext, upstream: Upstream) -> Self {
+        Self {
+            context,
+            upstream,
+            changing: Arc::default(),
+        }
+    }
+
+    /// Checks that truemirror can fence these topics, and can still read them afterwards. Changes
+    /// nothing.
+    pub(crate) async fn check(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
+        let tools = self.context.source.tools();
+        if tools.has_iam() {
+            return Err(WriteFenceError::Iam);
+        }
+
+        let denials = self.denials();
+        let acls = denials.all_acls().await?;
+
+        let connection = self.context.source.any(Lane::Control).await;
+        let connection = connection.map_err(AclError::from)?;
+        let cluster = describe_cluster(&connection, denials.timeout).await;
+        let cluster = cluster.map_err(|error| denials.error(&error))?;
+        if lacks(cluster.cluster_authorized_operations, ALTER) {
+            let remedy = tools.remedy(&["Alter"], &["--cluster"]);
+            return Err(WriteFenceError::MissingAlter { remedy });
+        }
+
+        let mut without_acl = topics.to_vec();
+        without_acl.retain(|topic| acls.on_topic(topic).is_empty());
+        if !without_acl.is_empty() {
+            let operations = ["Read", "Describe", "DescribeConfigs"];
+            return Err(WriteFenceError::FirstAcl {
+                grant: tools.grant_each(&operations, "--topic", &without_acl),
+                topics: without_acl,
+            });
+        }
+
+        self.check_earlier_stops(topics).await
+    }
+
+    /// Refuses a topic whose ACL for all users a mirror into the source is about to remove. That
+    /// ACL would pass for a fence.
+    async fn check_earlier_stops(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
+        if self.stopping_upstream(topics).is_empty() {
+            return Ok(());
+        }
+
+        // The view of the source's state topic can be old.
+        self.upstream.catch_up(&self.context.source).await;
+        let stopping = self.stopping_upstream(topics);
+        if !stopping.is_empty() {
+            return Err(WriteFenceError::EarlierStop { topics: stopping });
+        }
+        Ok(())
+    }
+
+    fn stopping_upstream(&self, topics: &[Arc<str>]) -> Vec<Arc<str>> {
+        self.upstream_records()
+            .into_iter()
+            .filter(|(topic, record)| will_remove_denial(record) && topics.contains(topic))
+            .map(|(topic, _)| topic)
+            .collect()
+    }
+
+    /// Records a fence for each topic, creates its ACL, and returns when every broker of the source
+    /// applies it. An equal ACL of an administrator serves as the fence, and stays theirs. May be
+    /// repeated.
+    pub async fn set(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
+        let _changing = self.changing.lock().await;
+        let denials = self.denials();
+        let existing = denials.existing().await?;
+        self.check_source()?;
+
+        let mut unfenced = topics.to_vec();
+        unfenced.retain(|topic| !existing.contains(&rule(topic)));
+
+        // The id is new, because the way back may have taken over an earlier fence of the topic.
+        let id = random::<i64>() | 1;
+        let recorded = self.record(&unfenced, &FenceChange::Set(id)).await?;
+        let mut unrecorded = unfenced;
+        unrecorded.retain(|topic| !recorded.contains_key(topic));
+        if !unrecorded.is_empty() {
+            return Err(WriteFenceError::NotMirrored { topics: unrecorded });
+        }
+
+        let new_rules: Vec<AclRule> = recorded.keys().map(rule).collect();
+        denials.create(&new_rules).await?;
+        let all_rules: Vec<AclRule> = topics.iter().map(rule).collect();
+        denials.wait_until_applied(&all_rules).await?;
+
+        if !new_rules.is_empty() {
+            info!(
+                mirror = %self.context.mirror,
+                topics = new_rules.len(),
+                "write fence set: an ACL denies Write at the source to everybody except super users"
+            );
+        }
+        Ok(())
+    }
+
+    /// Removes the mirror's ACLs of these topics, and then their records. May be repeated. After an
+    /// error the job retries.
+    pub(crate) async fn lift(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
+        let _changing = self.changing.lock().await;
+        self.remove(topics).await
+    }
+
+    /// The caller holds the lock `changing`.
+    async fn remove(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
+        if topics.is_empty() {
+            return Ok(());
+        }
+
+        // An ACL without a record is an administrator's.
+        let fences = self.current_fences().await?;
+        let mut recorded = topics.to_vec();
+        recorded.retain(|topic| fences.has(topic));
+        if recorded.is_empty() {
+            return Ok(());
+        }
+
+        let owned = self.still_owned(recorded.clone()).await?;
+        if !owned.is_empty() {
+            if let Err(cause) = self.remove_acls(&owned).await {
+                return Err(WriteFenceError::NotRemoved {
+                    command: self.context.source.tools().allow_writes_to_each(&owned),
+                    topics: owned,
+                    cause: Box::new(cause),
+                });
+            }
+            info!(
+                mirror = %self.context.mirror,
+                topics = owned.len(),
+                "write fence removed: producers can write at the source"
+            );
+        }
+
+        self.forget(&recorded).await
+    }
+
+    /// Leaves out the topics whose fence a mirror into the source has taken over. Such a mirror
+    /// records this before it touches the ACL, so its state topic is read to the end first.
+    async fn still_owned(
+        &self,
+        mut topics: Vec<Arc<str>>,
+    ) -> Result<Vec<Arc<str>>, WriteFenceError> {
+        self.upstream.catch_up(&self.context.source).await;
+        let fences = self.current_fences().await?;
+        topics.retain(|topic| fences.owns(topic));
+        Ok(topics)
+    }
+
+    async fn remove_acls(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
+        self.check_source()?;
+        let rules: Vec<AclRule> = topics.iter().map(rule).collect();
+        Ok(self.denials().remove(&rules).await?)
+    }
+
+    /// The fences outside of a running switch in words, with the command that removes them. Any
+    /// process can show this.
+    pub fn notice(&self) -> Option<String> {
+        let fences = self.fences_in_model();
+
+        let mut notices = Vec::new();
+        for state in [FenceState::Abandoned, FenceState::Standing] {
+            let topics = fences.topics(state);
+            if !topics.is_empty() {
+                notices.push(self.describe(&topics, state));
+            }
+        }
+        (!notices.is_empty()).then(|| notices.join("; "))
+    }
+
+    fn describe(&self, topics: &[Arc<str>], state: FenceState) -> String {
+        let next = match state {
+            FenceState::Standing => "It stays until a mirror copies into that cluster",
+            _ => "No switch needs it, and truemirror removes it as soon as the source allows",
+        };
+        format!(
+            "the write fence of a switch denies Write on {} at the source. {next}. To remove it \
+             yourself: {}",
+            in_words(topics),
+            self.context.source.tools().allow_writes_to_each(topics)
+        )
+    }
+
+    /// Looks after the recorded fences until the mirror stops.
+    #[truemirror_host::boxed]
+    pub async fn run(self) {
+        let job = FenceJob {
+            fence: &self,
+            warned: WarnedFences::default(),
+        };
+        repeat(&self.context, job).await;
+    }
+
+    /// Names the fences that stay, removes those that no switch needs, and forgets those that are
+    /// gone.
+    async fn tidy_up(&self, warned: &mut WarnedFences) -> Result<(), WriteFenceError> {
+        let _changing = self.changing.lock().await;
+        let mirror = &self.context.mirror;
+        let fences = self.current_fences().await?;
+
+        let standing = fences.topics(FenceState::Standing);
+        let standing_ids = fences.ids(FenceState::Standing);
+        if !standing_ids.is_subset(&warned.standing) {
+            warn!(%mirror, "{}", self.describe(&standing, FenceState::Standing));
+        }
+        warned.standing = standing_ids;
+
+        // The mirror that has taken a fence over has a record of its own, and removes the ACL.
+        self.forget(&fences.topics(FenceState::Taken)).await?;
+
+        let abandoned = fences.topics(FenceState::Abandoned);
+        if let Err(error) = self.remove(&abandoned).await {
+            let abandoned_ids = fences.ids(FenceState::Abandoned);
+            if !abandoned_ids.is_subset(&warned.abandoned) {
+                warn!(%mirror, "{error}");
+            }
+            warned.abandoned = abandoned_ids;
+        }
+
+        self.forget_removed(standing).await
+    }
+
+    /// Drops the records of fences that an operator has removed.
+    async fn forget_removed(&self, mut topics: Vec<Arc<str>>) -> Result<(), WriteFenceError> {
+        if topics.is_empty() {
+            return Ok(());
+        }
+
+        let existing = match self.denials().existing().await {
+            Err(AclError::NoAuthorizer(_)) => BTreeSet::new(),
+            existing => existing?,
+        };
+        self.check_source()?;
+        topics.retain(|topic| !existing.contains(&rule(topic)));
+        if topics.is_empty() {
+            return Ok(());
+        }
+
+        // The way back replaces the ACL of a fence that it has taken over, which is no removal.
+        let removed = self.still_owned(topics).await?;
+        if !removed.is_empty() {
+            let MirrorContext { states, mirror, .. } = &self.context;
+            warn!(
+                %mirror,
+                "somebody has removed the write fence of {} at the source, so a forgotten producer \
+                 can write there again. {KEEP_FENCE}",
+                in_words(&removed)
+            );
+            // Without a pair, the removal is the last step of a migration.
+            if states.pairing(mirror).is_some() {
+                states
+                    .set_notes(mirror, removed.clone(), Note::FenceRemoved)
+                    .await?;
+            }
+        }
+        self.forget(&removed).await
+    }
+
+    fn denials(&self) -> Denials<'_> {
+        Denials {
+            cluster: &self.context.source,
+            timeout: self.context.request_timeout,
+        }
+    }
+
+    /// Refuses a source whose identity is in doubt: the ACLs of another cluster are not the
+    /// mirror's.
+    fn check_source(&self) -> Result<(), WriteFenceError> {
+        if !self.context.has_topic(|_| true) {
+            return Err(WriteFenceError::UnconfirmedSource);
+        }
+        Ok(())
+    }
+
+    fn upstream_records(&self) -> UpstreamRecords {
+        let model = self.upstream.model();
+        model.map(ReadModel::topics_of_all).unwrap_or_default()
+    }
+
+    /// The fences in the read model, which can lag.
+    fn fences_in_model(&self) -> Fences {
+        let model = self.context.states.model();
+        let mirror = &self.context.mirror;
+        self.fences_of(model.mirror(mirror), model.topics(mirror))
+    }
+
+    /// The fences now. Only the mirror's coordinator gets a response, so the response is also the
+    /// right to act.
+    async fn current_fences(&self) -> Result<Fences, WriteFenceError> {
+        let MirrorContext { states, mirror, .. } = &self.context;
+        let (mirror_record, topic_records) = states.records_here(mirror).await?;
+        Ok(self.fences_of(mirror_record, topic_records))
+    }
+
+    fn fences_of(
+        &self,
+        mirror: Option<MirrorValue>,
+        topics: BTreeMap<Arc<str>, TopicValue>,
+    ) -> Fences {
+        // Most mirrors have no fence, and need no copy of the source's records.
+        let has_fence = |record: &TopicValue| record.write_fences.at_source.is_some();
+        if !topics.values().any(has_fence) {
+            return Fences::default();
+        }
+
+        let last_switch = mirror.and_then(|mirror| mirror.switch);
+        Fences::new(topics, last_switch.as_deref(), self.upstream_records())
+    }
+
+    async fn forget(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
+        self.record(topics, &FenceChange::Forget).await?;
+        Ok(())
+    }
+
+    /// Makes the same change to the records of these topics, and returns the new records.
+    async fn record(
+        &self,
+        topics: &[Arc<str>],
+        change: &FenceChange,
+    ) -> Result<BTreeMap<Arc<str>, TopicValue>, WriteFenceError> {
+        let changes: Vec<_> = topics
+            .iter()
+            .map(|topic| (Arc::clone(topic), change.clone()))
+            .collect();
+        let MirrorContext { states, mirror, .. } = &self.context;
+        Ok(states.record_fences(mirror, changes).await?)
+    }
+}
+
+struct FenceJob<'f> {
+    fence: &'f WriteFence,
+    warned: WarnedFences,
+}
+
+impl Periodic for FenceJob<'_> {
+    async fn round(&mut self) -> Pause {
+        let MirrorContext { states, mirror, .. } = &self.fence.context;
+        if !states.model().is_loaded() || self.fence.fences_in_model().is_empty() {
+            return Pause::UntilChange(PAUSE, None);
+        }
+
+        if states.coordinates(mirror)
+            && let Err(error) = self.fence.tidy_up(&mut self.warned).await
+        {
+            debug!(%mirror, %error, "the check of the write fence is retried");
+        }
+        Pause::For(PAUSE)
+    }
+}
