@@ -65,7 +65,7 @@ pub(super) async fn raise_due_topics(context: &MirrorContext) -> Result<(), Unav
     states.change_epochs(mirror, changes).await
 }
 
-/// Warns that no election takes place. Returns the recorded origins, which stay for a later attempt.
+/// Warns that no election takes place. Returns the recorded origins, for a later attempt.
 fn give_up(mirror: &str, records: &TopicRecords, reason: &str) -> Origins {
     let mut origins = Origins::new();
     for (topic, record) in records {

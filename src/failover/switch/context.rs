@@ -53,7 +53,7 @@ impl Switcher {
             return Event::Obstacle(format!("--raise-epochs: {missing}"));
         }
 
-        // A retriable error is no missing right. The step that copies the last commits waits for it.
+        // A retriable error is no missing right. The copy of the last commits waits for it.
         match self.copy_commits(topics).await {
             Err(obstacle @ Event::Obstacle(_)) => obstacle,
             Ok(()) | Err(_) => Event::Allowed,
