@@ -53,6 +53,7 @@ impl StateWatch {
                 // A silent destination has its own alert.
                 Err(error) => {
                     ready_at = checked_at;
+                    let error = error.to_string();
                     debug!(%topic, error, "the state topic is checked later");
                 }
                 Ok(Some(_)) if !is_repeated => {}

@@ -20,16 +20,30 @@ use truemirror_domain::types::TopicId;
 
 use super::handle::{Handle, Unavailable};
 
-/// Makes an async method of [`Handle`] of each function. It fails unless this process coordinates
-/// the mirror.
+/// A topic whose configs a bulk fill must change.
+#[derive(Debug)]
+pub struct FillTopic {
+    pub name: Arc<str>,
+    pub destination_topic_id: TopicId,
+    /// The configs that are set for the copy now.
+    pub own: Values,
+}
+
+/// Makes an async method of [`Handle`] of each function. The method takes the arguments behind
+/// `draft`, and runs the body in the actor of the mirror's state partition. It fails unless this
+/// process coordinates the mirror.
 macro_rules! decisions {
     ($(
         $(#[$doc:meta])*
-        fn $name:ident($draft:ident, $mirror:ident: $text:ty $(, $argument:ident: $kind:ty)*) -> $result:ty $body:block
+        fn $name:ident(
+            $draft:ident, $mirror:ident: $text:ty $(, $argument:ident: $kind:ty)*
+        ) -> $result:ty $body:block
     )*) => {
         impl Handle {$(
             $(#[$doc])*
-            pub async fn $name(&self, $mirror: $text $(, $argument: $kind)*) -> Result<$result, Unavailable> {
+            pub async fn $name(
+                &self, $mirror: $text $(, $argument: $kind)*
+            ) -> Result<$result, Unavailable> {
                 self.decide(&$mirror, move |$draft, $mirror| $body).await
             }
         )*}
@@ -81,16 +95,16 @@ decisions! {
     /// Records the values that `stop` sets back for held configs, each topic independently. True if
     /// the topic is held now. See `Draft::renew_restored`.
     fn renew_restored(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, Vec<Wanted>)>) -> Vec<bool> {
-        let each = topics.into_iter();
-        each.map(|(topic, restored)| draft.renew_restored(mirror, &topic, restored))
+        topics.into_iter()
+            .map(|(topic, restored)| draft.renew_restored(mirror, &topic, restored))
             .collect()
     }
 
     /// The topics that are mirrored and held now. The response gives the right to change their
     /// configs.
     fn held_topics(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> BTreeSet<Arc<str>> {
-        let held = topics.into_iter();
-        held.filter(|topic| draft.topic(mirror, topic).is_some_and(TopicValue::is_held))
+        topics.into_iter()
+            .filter(|topic| draft.topic(mirror, topic).is_some_and(TopicValue::is_held))
             .collect()
     }
 
@@ -101,7 +115,12 @@ decisions! {
     }
 
     /// Records the name of a topic's rescue topic. See `Draft::name_rescue_topic`.
-    fn name_rescue_topic(draft, mirror: Arc<str>, topic: Arc<str>, rescue_topic: Option<Arc<str>>) -> () {
+    fn name_rescue_topic(
+        draft,
+        mirror: Arc<str>,
+        topic: Arc<str>,
+        rescue_topic: Option<Arc<str>>
+    ) -> () {
         draft.name_rescue_topic(mirror, &topic, rescue_topic)
     }
 
@@ -113,14 +132,24 @@ decisions! {
 
     /// Records the source cluster id at the first contact, or the id that an operator confirmed,
     /// and the fingerprint of the configuration.
-    fn remember_mirror(draft, mirror: Arc<str>, source_cluster_id: Arc<str>, confirmed: bool, fingerprint: i64) -> () {
+    fn remember_mirror(
+        draft,
+        mirror: Arc<str>,
+        source_cluster_id: Arc<str>,
+        confirmed: bool,
+        fingerprint: i64
+    ) -> () {
         draft.remember_mirror(mirror, &source_cluster_id, confirmed, fingerprint)
     }
 
     /// See `Draft::stop_topics`.
     #[doc(hidden)]
     fn stop_topics(
-        draft, mirror: Arc<str>, topics: Vec<(Arc<str>, Option<Addition>)>, options: StopOptions, command: Option<Command>
+        draft,
+        mirror: Arc<str>,
+        topics: Vec<(Arc<str>, Option<Addition>)>,
+        options: StopOptions,
+        command: Option<Command>
     ) -> Vec<Result<(), Refusal>> {
         draft.stop_topics(mirror, &topics, options, command.as_ref())
     }
@@ -159,13 +188,17 @@ decisions! {
         }
     }
 
-    /// Takes topics with their ids at the destination and their own values. Returns the topics
-    /// whose configs may change now, with these values and the values to restore.
+    /// Returns the topics whose configs may change now, each with the values to restore.
     #[doc(hidden)]
-    fn record_fill_configs(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, TopicId, Values)>) -> Vec<(Arc<str>, Values, Vec<Wanted>)> {
-        let recorded = topics.into_iter().filter_map(|(topic, topic_id, own)| {
-            let restored = draft.record_fill_configs(mirror, &topic, topic_id, &own)?;
-            Some((topic, own, restored))
+    fn record_fill_configs(
+        draft,
+        mirror: &Arc<str>,
+        topics: Vec<FillTopic>
+    ) -> Vec<(FillTopic, Vec<Wanted>)> {
+        let recorded = topics.into_iter().filter_map(|topic| {
+            let FillTopic { name, destination_topic_id, own } = &topic;
+            let restored = draft.record_fill_configs(mirror, name, *destination_topic_id, own)?;
+            Some((topic, restored))
         });
         recorded.collect()
     }
@@ -181,9 +214,13 @@ decisions! {
     /// Records watches, each with its topic and the state epoch that it is based on. See
     /// `Draft::record_watch`.
     #[doc(hidden)]
-    fn record_watches(draft, mirror: &Arc<str>, watches: Vec<(Arc<str>, i32, SourceWatch)>) -> Vec<bool> {
-        let each = watches.into_iter();
-        each.map(|(topic, epoch, watch)| draft.record_watch(mirror, &topic, epoch, watch))
+    fn record_watches(
+        draft,
+        mirror: &Arc<str>,
+        watches: Vec<(Arc<str>, i32, SourceWatch)>
+    ) -> Vec<bool> {
+        watches.into_iter()
+            .map(|(topic, epoch, watch)| draft.record_watch(mirror, &topic, epoch, watch))
             .collect()
     }
 
@@ -252,7 +289,8 @@ decisions! {
     #[doc(hidden)]
     fn end_topics(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32)>) -> () {
         for (topic, state_epoch) in &topics {
-            if draft.topic(mirror, topic).is_some_and(|one| one.state_epoch == *state_epoch) {
+            let record = draft.topic(mirror, topic);
+            if record.is_some_and(|record| record.state_epoch == *state_epoch) {
                 draft.set_note(mirror, topic, Note::Ended);
             }
         }
@@ -267,9 +305,15 @@ decisions! {
     /// See `Draft::begin_switch`.
     #[doc(hidden)]
     fn begin_switch(
-        draft, mirror: &Arc<str>, options: SwitchOptions, is_meant: impl Fn(&Arc<str>) -> bool + Send + 'static, dry_run: bool
+        draft,
+        mirror: &Arc<str>,
+        options: SwitchOptions,
+        is_meant: impl Fn(&Arc<str>) -> bool + Send + 'static,
+        dry_run: bool
     ) -> Result<Selected, String> {
-        draft.begin_switch(mirror, options, is_meant, dry_run).map_err(|refusal| refusal.to_string())
+        draft
+            .begin_switch(mirror, options, is_meant, dry_run)
+            .map_err(|refusal| refusal.to_string())
     }
 
     /// See `Draft::advance_switch`.
@@ -281,13 +325,20 @@ decisions! {
     /// The records of a mirror that this process coordinates, and of its topics, at one moment. The
     /// response gives the right to decide by them.
     #[doc(hidden)]
-    fn records_here(draft, mirror: &Arc<str>) -> (Option<MirrorValue>, BTreeMap<Arc<str>, TopicValue>) {
+    fn records_here(
+        draft,
+        mirror: &Arc<str>
+    ) -> (Option<MirrorValue>, BTreeMap<Arc<str>, TopicValue>) {
         (draft.mirror(mirror).cloned(), draft.all_topics(mirror))
     }
 
     /// Changes the records of write fences. See `Draft::change_fences`.
     #[doc(hidden)]
-    fn record_fences(draft, mirror: &Arc<str>, changes: Vec<(Arc<str>, FenceChange)>) -> BTreeMap<Arc<str>, TopicValue> {
+    fn record_fences(
+        draft,
+        mirror: &Arc<str>,
+        changes: Vec<(Arc<str>, FenceChange)>
+    ) -> BTreeMap<Arc<str>, TopicValue> {
         draft.change_fences(mirror, changes)
     }
 
@@ -302,8 +353,8 @@ decisions! {
     fn start_within_turn(
         draft, mirror: &Arc<str>, topics: Vec<Arc<str>>, seen_offset: Option<i64>, dry_run: bool
     ) -> Vec<Result<bool, Refusal>> {
-        let each = topics.iter();
-        each.map(|topic| draft.start_within_turn(mirror, topic, seen_offset, dry_run))
+        topics.iter()
+            .map(|topic| draft.start_within_turn(mirror, topic, seen_offset, dry_run))
             .collect()
     }
 
@@ -315,7 +366,12 @@ decisions! {
 
     /// See `Draft::write_groups`.
     #[doc(hidden)]
-    fn write_groups(draft, mirror: &Arc<str>, inherited: BTreeMap<Arc<str>, Ends>, changes: Vec<(GroupKey, Option<GroupValue>)>) -> bool {
+    fn write_groups(
+        draft,
+        mirror: &Arc<str>,
+        inherited: BTreeMap<Arc<str>, Ends>,
+        changes: Vec<(GroupKey, Option<GroupValue>)>
+    ) -> bool {
         draft.write_groups(mirror, &inherited, changes)
     }
 

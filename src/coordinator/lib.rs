@@ -83,6 +83,7 @@ use truemirror_metrics::Metrics;
 
 use self::actor::{Actor, Decision, Identity};
 pub use self::compaction::compaction_notes;
+pub use self::decisions::FillTopic;
 pub use self::earlier::Earlier;
 use self::forgetting::FORGET_PAUSE;
 pub use self::groups::LastRounds;
@@ -100,9 +101,9 @@ pub use self::sharing::{MirrorWork, Sharing};
 use self::tail::{PANIC_PAUSE, Tail};
 use self::topic::TopicIds;
 pub use self::topic::{StateTopic, StateTopicError};
-pub use self::turns::{StartedBy, TurnError};
+pub use self::turns::{MirrorIdentity, StartedBy, TurnError};
 pub use self::upstream::Upstream;
-pub use self::writable::Unwritable;
+pub use self::writable::{NoResponse, Unwritable};
 
 /// Maximum number of requests that wait for one state partition.
 const QUEUE: usize = 4096;

@@ -231,7 +231,7 @@ pub fn read_result(index: i32, response: ReadResponse) -> ReadMirrorStatesPartit
                 adopted_below: value.adopted_below,
                 producer_generation: value.producer_generation,
                 diverged_topic_id: diverged_topic_id(value.divergence),
-                diverged_at: value.divergence.map_or(-1, |found| found.offset),
+                diverged_at: value.divergence.map_or(-1, |divergence| divergence.offset),
                 gap_from: value.doubts.gap.map_or(-1, |(from, _)| from),
                 gap_end: value.doubts.gap.map_or(-1, |(_, end)| end),
                 uncertain_from: value.doubts.uncertain_from.unwrap_or(-1),

@@ -34,6 +34,18 @@ pub enum StartedBy {
     Operator,
 }
 
+/// The facts that the record of a mirror gets from the process that coordinates it.
+#[derive(Debug)]
+pub struct MirrorIdentity {
+    pub source_cluster_id: Arc<str>,
+    /// The configuration names this id, so it may replace another recorded id.
+    pub is_confirmed: bool,
+    /// Identifies the mirror's settings.
+    pub fingerprint: i64,
+    /// The mirror in the other direction.
+    pub pair: Option<Arc<str>>,
+}
+
 impl Handle {
     /// Sets or removes the pair of a mirror of this process.
     #[doc(hidden)]
@@ -48,22 +60,28 @@ impl Handle {
         self.pairings.all().get(mirror).cloned()
     }
 
-    /// Like [`Handle::remember_mirror`], with the mirror's pair.
+    /// Writes the record of a mirror. If the source of a pair is confirmed as another cluster, the
+    /// mirror's stopped topics end.
     #[doc(hidden)]
-    pub async fn remember_with_pair(
+    pub async fn record_identity(
         &self,
         mirror: Arc<str>,
-        (source_cluster_id, confirmed): (Arc<str>, bool),
-        fingerprint: i64,
-        pair: Option<Arc<str>>,
+        identity: MirrorIdentity,
     ) -> Result<(), Unavailable> {
-        let may_end = confirmed && pair.is_some() && self.all_know_notes();
+        let MirrorIdentity {
+            source_cluster_id,
+            is_confirmed,
+            fingerprint,
+            pair,
+        } = identity;
+        let may_end = is_confirmed && pair.is_some() && self.all_know_notes();
+
         self.decide(&mirror, move |draft, mirror| {
             let old = draft.mirror(mirror).map(|old| &old.source_cluster_id);
             if may_end && old.is_some_and(|old| !old.is_empty() && *old != source_cluster_id) {
                 draft.end_stopped_topics(mirror);
             }
-            draft.remember_mirror(mirror, &source_cluster_id, confirmed, fingerprint);
+            draft.remember_mirror(mirror, &source_cluster_id, is_confirmed, fingerprint);
             draft.name_pair(mirror, pair);
         })
         .await

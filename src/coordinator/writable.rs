@@ -9,7 +9,9 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::topics::desired::Values;
 use truemirror_kafka::admin::permissions::{WRITE, allowed, lacks};
 use truemirror_kafka::admin::{describe_configs, effective};
-use truemirror_kafka::cluster::{Cluster, Lane, TopicMetadata, Topics};
+use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, TopicMetadata, Topics};
+use truemirror_kafka::network::connect::ConnectError;
+use truemirror_kafka::network::connection::RequestError;
 use truemirror_wire::api::fetch::FetchRequest;
 use truemirror_wire::error_code::ErrorCode;
 
@@ -29,6 +31,17 @@ pub enum Unwritable {
     FewReplicas(i32),
     #[error("max.message.bytes is too small for the states of a stop")]
     SmallBatches,
+}
+
+/// The destination has not responded, so it is unknown whether the state topic takes writes.
+#[derive(Debug, thiserror::Error)]
+pub enum NoResponse {
+    #[error("{}", chain(.0))]
+    Metadata(ClusterError),
+    #[error("{}", chain(.0))]
+    Connect(ConnectError),
+    #[error("{}", chain(.0))]
+    Request(RequestError),
 }
 
 impl Unwritable {
@@ -63,21 +76,21 @@ impl Unwritable {
             })
     }
 
-    /// Reads the metadata, the rights and the configs of the topic. The error is a message: the
-    /// destination has not responded.
+    /// Reads the metadata, the rights and the configs of the topic.
     pub async fn find(
         cluster: &Cluster,
         name: &Arc<str>,
         timeout: Duration,
-    ) -> Result<Option<Self>, String> {
+    ) -> Result<Option<Self>, NoResponse> {
         let metadata = cluster
             .refresh(Topics::Named(vec![Arc::clone(name)]))
             .await
-            .map_err(|error| chain(&error).to_string())?;
+            .map_err(NoResponse::Metadata)?;
         let connection = cluster
             .any(Lane::Control)
             .await
-            .map_err(|error| chain(&error).to_string())?;
+            .map_err(NoResponse::Connect)?;
+
         let names = from_ref(name);
         // Brokers do not report their version. Kafka 3.7 has brought this rule, and version 16 of
         // Fetch.
@@ -86,7 +99,8 @@ impl Unwritable {
             allowed(&connection, names, timeout),
             describe_configs(&connection, names, timeout)
         );
-        let (rights, described) = read.map_err(|error| chain(&error).to_string())?;
+        let (rights, described) = read.map_err(NoResponse::Request)?;
+
         let configs = described
             .into_iter()
             .find_map(|(_, configs)| configs.ok())

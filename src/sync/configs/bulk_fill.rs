@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
+use truemirror_coordinator::FillTopic;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::topics::cleaning::{KEYS, Rolls, changes, is_recorded};
 use truemirror_domain::topics::configs::in_words;
-use truemirror_domain::topics::desired::{Values, Wanted};
+use truemirror_domain::topics::desired::Wanted;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::{Refusal, describe_some_configs, passes, topic_configs};
 use truemirror_kafka::cluster::{Lane, Topics};
@@ -144,7 +145,13 @@ impl FillConfigs {
         // the right to change the configs.
         let recorded = states.record_fill_configs(&mirror, differing).await;
         let mut due: Vec<(Arc<str>, Vec<Wanted>)> = Vec::new();
-        for (topic, own, restored) in recorded.map_err(message)? {
+        for (
+            FillTopic {
+                name: topic, own, ..
+            },
+            restored,
+        ) in recorded.map_err(message)?
+        {
             let stage = topics.get(&topic).map(|filled| filled.stage);
             let changes_of_topic = changes(stage.unwrap_or_default(), &own, &restored);
             if !changes_of_topic.is_empty() {
@@ -193,12 +200,12 @@ impl FillConfigs {
         Ok(())
     }
 
-    /// The topics whose configs or whose record must change, with their ids and their own values.
+    /// The topics whose configs or whose record must change.
     async fn differing(
         &mut self,
         connection: &Connection,
         topics: &BTreeMap<Arc<str>, Filled>,
-    ) -> Result<Vec<(Arc<str>, TopicId, Values)>, String> {
+    ) -> Result<Vec<FillTopic>, String> {
         let names: Vec<Arc<str>> = topics.keys().cloned().collect();
         let limit = self.context.request_timeout;
         let mut differing = Vec::new();
@@ -211,7 +218,11 @@ impl FillConfigs {
                         if !is_recorded(&filled.restored)
                             || !changes(filled.stage, &own, &filled.restored).is_empty()
                         {
-                            differing.push((topic, filled.topic_id, own));
+                            differing.push(FillTopic {
+                                name: topic,
+                                destination_topic_id: filled.topic_id,
+                                own,
+                            });
                         }
                     }
                     (Some(_), Err(refusal)) => {
@@ -224,13 +235,13 @@ impl FillConfigs {
 
         if !differing.is_empty() {
             // Another topic may have the name by now.
-            let names = differing.iter().map(|(topic, ..)| Arc::clone(topic));
+            let names = differing.iter().map(|topic| Arc::clone(&topic.name));
             let names = Topics::Named(names.collect());
             let listed = self.context.destination.refresh(names).await;
             let listed = listed.map_err(message)?;
-            differing.retain(|(topic, topic_id, _)| {
-                let metadata = listed.topics.get(topic);
-                metadata.is_some_and(|metadata| is_same(*topic_id, metadata))
+            differing.retain(|topic| {
+                let metadata = listed.topics.get(&topic.name);
+                metadata.is_some_and(|metadata| is_same(topic.destination_topic_id, metadata))
             });
         }
         Ok(differing)

@@ -8,7 +8,7 @@ use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::offsets::{commit_at, refuses_for_members};
 use truemirror_wire::error_code::ErrorCode;
 
-use super::offsets::{COMMITS_AT_ONCE, Here, OffsetsByGroup, OurOffsets};
+use super::offsets::{COMMITS_AT_ONCE, DestinationGroup, OffsetsByGroup, OurOffsets};
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
 
@@ -17,14 +17,16 @@ use crate::jobs::context::MirrorContext;
 pub(super) async fn commit(
     context: &MirrorContext,
     commits: OffsetsByGroup,
-    here: &BTreeMap<Arc<str>, Here>,
+    at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
     shares: &BTreeSet<Arc<str>>,
     ours: &mut OurOffsets,
     stats: &mut RoundStats,
 ) {
     let commits: Vec<_> = commits
         .into_iter()
-        .filter_map(|(group, offsets)| Some((here.get(&group)?.coordinator, group, offsets)))
+        .filter_map(|(group, offsets)| {
+            Some((at_destination.get(&group)?.coordinator, group, offsets))
+        })
         .collect();
     let sent = stream::iter(commits).map(|(broker, group, offsets)| async move {
         let coordinator = (&context.destination, broker);
@@ -62,7 +64,7 @@ pub(super) async fn commit(
             }
         }
         if is_active {
-            stats.has_members(&group, &offsets, here.get(&group));
+            stats.has_members(&group, &offsets, at_destination.get(&group));
         }
     }
 }

@@ -111,8 +111,9 @@ impl GroupConfigCopy {
         }
 
         let groups: Vec<_> = source.iter().map(|(group, _)| Arc::clone(group)).collect();
-        let here = read_group_configs(&context.destination, &groups, context.request_timeout).await;
-        let mut here = here.map_err(RoundError::unreached)?.ok_or_else(|| {
+        let at_destination =
+            read_group_configs(&context.destination, &groups, context.request_timeout).await;
+        let mut at_destination = at_destination.map_err(RoundError::unreached)?.ok_or_else(|| {
             let message = "the destination is older than Kafka 4.0 and has no configs of groups: \
                            upgrade it, or name the groups in mirror.groups.exclude";
             RoundError::Failed(message.to_owned())
@@ -120,7 +121,7 @@ impl GroupConfigCopy {
 
         let mut claims = context.states.model().group_config_claims(&context.mirror);
         for (group, values) in source {
-            let current = match here.remove(&group) {
+            let current = match at_destination.remove(&group) {
                 Some(Ok(current)) => current,
                 Some(Err(refusal)) => {
                     self.refused(Side::Destination, &group, "DescribeConfigs", &refusal);

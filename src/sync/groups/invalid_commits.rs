@@ -62,10 +62,10 @@ pub(super) async fn repair(
     let groups = Vec::from_iter(partitions.keys().cloned());
     let mut stats = RoundStats::default();
     let (logs, _) = logs(&context.destination, names, context.request_timeout).await;
-    let here = read_destination(context, &groups, shares, &mut stats).await;
+    let at_destination = read_destination(context, &groups, shares, &mut stats).await;
 
     let mut commits = OffsetsByGroup::new();
-    for (group, at_destination) in &here {
+    for (group, at_destination) in &at_destination {
         let mut moved = Offsets::new();
         // The record of a group can outlive its offsets.
         let topics: BTreeSet<_> = at_destination
@@ -97,7 +97,15 @@ pub(super) async fn repair(
 
     // No later round needs to know these commits.
     let mut forgotten = OurOffsets::new();
-    commit(context, commits, &here, shares, &mut forgotten, &mut stats).await;
+    commit(
+        context,
+        commits,
+        &at_destination,
+        shares,
+        &mut forgotten,
+        &mut stats,
+    )
+    .await;
 
     stats.outcome()?;
     stats

@@ -49,7 +49,7 @@ use self::deleted::SeenCommits;
 use self::idle::IdleGroups;
 pub use self::last_round::LastRound;
 use self::last_round::{LAST_ROUND, LastRoundRequest, UNCHECKED, gather_requests};
-use self::offsets::{Copies, Here, Offsets, OffsetsByGroup, OurOffsets};
+use self::offsets::{Copies, DestinationGroup, Offsets, OffsetsByGroup, OurOffsets};
 pub use self::read::read_all;
 use self::records::Recorded;
 use self::same_logs::{Mismatch, SameLogs};
@@ -126,9 +126,9 @@ pub async fn run(
 }
 
 /// The number of offsets that a group would read again if the source died now.
-fn repeats(source: &Offsets, here: &Offsets, logs: &Logs) -> i64 {
+fn repeats(source: &Offsets, at_destination: &Offsets, logs: &Logs) -> i64 {
     let counts = source.iter().filter_map(|(name, committed)| {
-        let at_destination = here.get(name)?;
+        let at_destination = at_destination.get(name)?;
         let log = logs.get(name)?;
         Some(repeated(
             committed.offset,
@@ -380,22 +380,34 @@ impl OffsetCopy {
         self.idle.leave_out(&mut at_source);
 
         let groups: Vec<Arc<str>> = at_source.keys().cloned().collect();
-        let here = read::read_destination(&self.context, &groups, &self.shares, stats).await;
-        self.ours.load(&records.all, &at_source, &here);
-        let mut pending = self.ours.differing(&at_source, &here);
-        self.note_idle_groups(at_source, &pending, &here);
+        let at_destination =
+            read::read_destination(&self.context, &groups, &self.shares, stats).await;
+        self.ours.load(&records.all, &at_source, &at_destination);
+        let mut pending = self.ours.differing(&at_source, &at_destination);
+        self.note_idle_groups(at_source, &pending, &at_destination);
 
         if !pending.is_empty() {
             self.retain_mirrored(&mut pending, stats).await;
         }
-        let mut commits = self.choose_commits(scope, pending, &here, stats).await;
-        self.leave_out_active(&mut commits, &here, stats).await;
+        let mut commits = self
+            .choose_commits(scope, pending, &at_destination, stats)
+            .await;
+        self.leave_out_active(&mut commits, &at_destination, stats)
+            .await;
 
-        self.record_intentions(&commits, &here, &mut records)
+        self.record_intentions(&commits, &at_destination, &mut records)
             .await?;
         self.retain_in_scope(&mut commits, scope, &copies);
         let context = &self.context;
-        commit(context, commits, &here, &self.shares, &mut self.ours, stats).await;
+        commit(
+            context,
+            commits,
+            &at_destination,
+            &self.shares,
+            &mut self.ours,
+            stats,
+        )
+        .await;
 
         if is_periodic && stats.failed == 0 {
             self.context.jobs.show_repeats(Some(stats.repeats));
@@ -429,15 +441,15 @@ impl OffsetCopy {
         &mut self,
         at_source: OffsetsByGroup,
         pending: &OffsetsByGroup,
-        here: &BTreeMap<Arc<str>, Here>,
+        at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
     ) {
         for (group, offsets) in at_source {
-            let is_equal = |here: &Here| {
+            let is_equal = |at_destination: &DestinationGroup| {
                 offsets
                     .iter()
-                    .all(|(name, committed)| here.offsets.get(name) == Some(committed))
+                    .all(|(name, committed)| at_destination.offsets.get(name) == Some(committed))
             };
-            if !pending.contains_key(&group) && here.get(&group).is_some_and(is_equal) {
+            if !pending.contains_key(&group) && at_destination.get(&group).is_some_and(is_equal) {
                 self.idle.found_equal(&group, &offsets);
             }
         }
@@ -447,13 +459,13 @@ impl OffsetCopy {
     async fn record_intentions(
         &mut self,
         commits: &OffsetsByGroup,
-        here: &BTreeMap<Arc<str>, Here>,
+        at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
         records: &mut Recorded,
     ) -> Result<(), Unavailable> {
         let no_commits = Offsets::new();
-        let changes = here.iter().flat_map(|(group, here)| {
+        let changes = at_destination.iter().flat_map(|(group, at_destination)| {
             let commits = commits.get(group).unwrap_or(&no_commits);
-            self.ours.intend(group, &here.offsets, commits)
+            self.ours.intend(group, &at_destination.offsets, commits)
         });
         records.write(changes.collect()).await
     }
@@ -636,7 +648,7 @@ impl OffsetCopy {
         &mut self,
         scope: &Scope,
         pending: OffsetsByGroup,
-        here: &BTreeMap<Arc<str>, Here>,
+        at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
         stats: &mut RoundStats,
     ) -> OffsetsByGroup {
         let mut logs = self.read_logs(&pending, stats).await;
@@ -644,26 +656,29 @@ impl OffsetCopy {
 
         let mut commits = OffsetsByGroup::new();
         let mut changed = Logs::new();
-        let offset_here =
-            |group: &str, name: &TopicPartition| Some(here.get(group)?.offsets.get(name)?.offset);
+        let destination_offset = |group: &str, name: &TopicPartition| {
+            Some(at_destination.get(group)?.offsets.get(name)?.offset)
+        };
         for (group, mut offsets) in pending {
-            let Some(here) = here.get(&group) else {
+            let Some(at_destination) = at_destination.get(&group) else {
                 continue;
             };
 
             // A group that has read records of the destination's own clients keeps its offset.
             offsets.retain(|name, _| {
-                let position = of_clients.get(name).zip(offset_here(&group, name));
+                let position = of_clients.get(name).zip(destination_offset(&group, name));
                 position.is_none_or(|(of_clients, offset)| !of_clients.contains(&offset))
             });
 
-            let (chosen, ahead) = self.ours.to_commit(&group, &offsets, &here.offsets, &logs);
+            let (chosen, ahead) =
+                self.ours
+                    .to_commit(&group, &offsets, &at_destination.offsets, &logs);
             stats.ahead += ahead;
-            let repeats = repeats(&offsets, &here.offsets, &logs);
+            let repeats = repeats(&offsets, &at_destination.offsets, &logs);
             stats.repeats = stats.repeats.saturating_add(repeats);
 
             for (name, commit) in &chosen {
-                if offset_here(&group, name) != Some(commit.offset) {
+                if destination_offset(&group, name) != Some(commit.offset) {
                     changed.extend(logs.get(name).map(|log| (name.clone(), log.clone())));
                 }
             }
@@ -678,10 +693,11 @@ impl OffsetCopy {
                 Some(Mismatch::Differs) => {
                     let log_start = logs.get(name).map_or(0, |log| *log.start());
                     *commit = invalid_commits::commit_of(log_start);
-                    offset_here(group, name).is_none()
+                    destination_offset(group, name).is_none()
                 }
                 Some(Mismatch::Unknown) => {
-                    let rises = offset_here(group, name).is_some_and(|at| at < commit.offset);
+                    let rises =
+                        destination_offset(group, name).is_some_and(|at| at < commit.offset);
                     if rises {
                         let message = format!(
                             "{name}: the last record of the copy cannot be read at both clusters"
@@ -701,16 +717,18 @@ impl OffsetCopy {
     async fn leave_out_active(
         &self,
         commits: &mut OffsetsByGroup,
-        here: &BTreeMap<Arc<str>, Here>,
+        at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
         stats: &mut RoundStats,
     ) {
-        let brokers = commits.keys().filter_map(|group| here.get(group));
-        let brokers: BTreeSet<BrokerId> = brokers.map(|here| here.coordinator).collect();
+        let brokers = commits.keys().filter_map(|group| at_destination.get(group));
+        let brokers: BTreeSet<BrokerId> = brokers
+            .map(|at_destination| at_destination.coordinator)
+            .collect();
         let listed = self.list_destination(brokers.into_iter()).await;
 
         for (group, has_members) in listed.into_iter().flatten().flatten() {
             if has_members && let Some(offsets) = commits.remove(&group) {
-                stats.has_members(&group, &offsets, here.get(&group));
+                stats.has_members(&group, &offsets, at_destination.get(&group));
             }
         }
     }

@@ -31,7 +31,7 @@ pub(super) type OffsetsByGroup = BTreeMap<Arc<str>, Offsets>;
 
 /// The offsets of one group at the destination.
 #[derive(Debug)]
-pub(super) struct Here {
+pub(super) struct DestinationGroup {
     /// The broker that takes its commits.
     pub(super) coordinator: BrokerId,
     pub(super) offsets: Offsets,
@@ -114,33 +114,33 @@ impl OurOffsets {
         &mut self,
         records: &GroupRecords,
         at_source: &OffsetsByGroup,
-        here: &BTreeMap<Arc<str>, Here>,
+        at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
     ) {
         for (group, offsets) in at_source {
             if let Some(topics) = self.known.get_mut(group) {
                 retain_recorded(group, topics, records);
             }
-            let Some(here) = here.get(group) else {
+            let Some(at_destination) = at_destination.get(group) else {
                 continue;
             };
 
-            let mut here = by_topic(&here.offsets);
+            let mut at_destination = by_topic(&at_destination.offsets);
             for topic in by_topic(offsets).into_keys() {
-                let here = here.remove(&topic).unwrap_or_default();
+                let at_destination = at_destination.remove(&topic).unwrap_or_default();
                 let record = own_commits(records, &topic, group);
                 let inherited = GroupKey::Inherited {
                     topic: Arc::clone(&topic),
                 };
                 let waits = match record {
                     Some(record) => !record.limits.is_empty(),
-                    None => !here.is_empty() && records.contains_key(&inherited),
+                    None => !at_destination.is_empty() && records.contains_key(&inherited),
                 };
 
                 if !waits {
                     let topics = self.known.entry(Arc::clone(group)).or_default();
                     topics.entry(topic).or_insert_with(|| {
                         Box::new(Tracked {
-                            tracker: Tracker::new(record, &here, self.since.elapsed()),
+                            tracker: Tracker::new(record, &at_destination, self.since.elapsed()),
                             renewed_at: None,
                         })
                     });
@@ -153,15 +153,15 @@ impl OurOffsets {
     pub(super) fn differing(
         &self,
         at_source: &OffsetsByGroup,
-        here: &BTreeMap<Arc<str>, Here>,
+        at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
     ) -> OffsetsByGroup {
         let groups = at_source.iter().filter_map(|(group, offsets)| {
-            let here = &here.get(group)?.offsets;
+            let at_destination = &at_destination.get(group)?.offsets;
             let mut offsets = offsets.clone();
             offsets.retain(|name, committed| {
                 self.of(group, name).is_some_and(|known| {
                     !known.stands_at(name.partition, committed.offset)
-                        || here.get(name) != Some(committed)
+                        || at_destination.get(name) != Some(committed)
                 })
             });
             (!offsets.is_empty()).then(|| (Arc::clone(group), offsets))
@@ -175,7 +175,7 @@ impl OurOffsets {
         &self,
         group: &str,
         source: &Offsets,
-        here: &Offsets,
+        at_destination: &Offsets,
         logs: &Logs,
     ) -> (Offsets, u64) {
         let mut commits = Offsets::new();
@@ -185,11 +185,12 @@ impl OurOffsets {
                 continue;
             };
 
-            let current = here.get(name);
-            let offset_here = current.map(|current| current.offset);
-            let ours = offset_here.filter(|offset| known.tracker.has(name.partition, *offset));
-            let offset = match offset_verdict(committed.offset, offset_here, ours, log) {
-                OffsetVerdict::Equal => offset_here.unwrap_or(committed.offset),
+            let current = at_destination.get(name);
+            let destination_offset = current.map(|current| current.offset);
+            let ours =
+                destination_offset.filter(|offset| known.tracker.has(name.partition, *offset));
+            let offset = match offset_verdict(committed.offset, destination_offset, ours, log) {
+                OffsetVerdict::Equal => destination_offset.unwrap_or(committed.offset),
                 OffsetVerdict::Commit { offset, .. } => offset,
                 OffsetVerdict::Ahead => {
                     ahead += 1;
@@ -220,18 +221,18 @@ impl OurOffsets {
     pub(super) fn intend(
         &mut self,
         group: &Arc<str>,
-        here: &Offsets,
+        at_destination: &Offsets,
         commits: &Offsets,
     ) -> Vec<Change> {
-        let mut here = by_topic(here);
+        let mut at_destination = by_topic(at_destination);
         let mut commits = by_topic(commits);
         let now = self.since.elapsed();
 
         let topics = self.known.get_mut(group).into_iter().flatten();
         let changes = topics.filter_map(|(topic, known)| {
-            let here = here.remove(topic).unwrap_or_default();
+            let at_destination = at_destination.remove(topic).unwrap_or_default();
             let commits = commits.remove(topic).unwrap_or_default();
-            let record = known.tracker.intend(&here, &commits, now)?;
+            let record = known.tracker.intend(&at_destination, &commits, now)?;
             Some((commits_key(topic, group), Some(GroupValue::Commits(record))))
         });
         changes.collect()
@@ -270,7 +271,7 @@ mod tests {
     struct Mirror {
         ours: OurOffsets,
         records: GroupRecords,
-        here: Offsets,
+        at_destination: Offsets,
     }
 
     impl Mirror {
@@ -278,7 +279,7 @@ mod tests {
             Self {
                 ours: OurOffsets::new(),
                 records: GroupRecords::new(),
-                here: Offsets::new(),
+                at_destination: Offsets::new(),
             }
         }
 
@@ -290,22 +291,24 @@ mod tests {
         fn round_with(&mut self, source: &Offsets, log: (i64, i64)) -> Option<Committed> {
             let group: Arc<str> = "g".into();
             let found = [(Arc::clone(&group), source.clone())].into();
-            let here = Here {
+            let at_destination = DestinationGroup {
                 coordinator: BrokerId(1),
-                offsets: self.here.clone(),
+                offsets: self.at_destination.clone(),
             };
-            let here = [(Arc::clone(&group), here)].into();
-            self.ours.load(&self.records, &found, &here);
-            let differing = self.ours.differing(&found, &here);
+            let at_destination = [(Arc::clone(&group), at_destination)].into();
+            self.ours.load(&self.records, &found, &at_destination);
+            let differing = self.ours.differing(&found, &at_destination);
             let logs = [(partition(), log.0..=log.1)].into();
             let offsets = differing.get(&group)?;
-            let (wanted, _) = self.ours.to_commit(&group, offsets, &self.here, &logs);
-            for (key, value) in self.ours.intend(&group, &self.here, &wanted) {
+            let (wanted, _) = self
+                .ours
+                .to_commit(&group, offsets, &self.at_destination, &logs);
+            for (key, value) in self.ours.intend(&group, &self.at_destination, &wanted) {
                 self.records.insert(key, value.unwrap());
             }
             let committed = wanted.get(&partition())?.clone();
             self.ours.note_accepted(&group, &partition());
-            self.here.extend(wanted);
+            self.at_destination.extend(wanted);
             Some(committed)
         }
     }
@@ -327,7 +330,7 @@ mod tests {
         for (log, committed) in [((0, 100), 50), ((0, 30), 30)] {
             let mut mirror = Mirror::new();
             for lost in [Offsets::new(), at(7), Offsets::new()] {
-                mirror.here = lost;
+                mirror.at_destination = lost;
                 assert_eq!(mirror.round(50, log), Some(committed));
                 assert_eq!(mirror.round(50, log), None);
             }
@@ -355,7 +358,7 @@ mod tests {
         let log = (0, 200);
         let key = commits_key(&topic, &"g".into());
         let mut mirror = Mirror::new();
-        mirror.here = at(150);
+        mirror.at_destination = at(150);
         let ends = [(0, 100)].into();
         let mut own = OwnCommits::inherited([(0, 150)], &ends);
         let inherited = GroupKey::Inherited { topic };
@@ -365,7 +368,7 @@ mod tests {
         assert_eq!(mirror.round(170, log), None);
         own.limits.clear();
         mirror.records = [(key, GroupValue::Commits(own))].into();
-        mirror.here = at(100);
+        mirror.at_destination = at(100);
         assert_eq!(mirror.round(20, log), Some(20));
     }
 
@@ -378,7 +381,7 @@ mod tests {
         mirror.ours.intend(&"g".into(), &at(64), &Offsets::new());
         // A truncation at 58 removes the record, and the move to 58 writes the same record again.
         mirror.ours.forget_outdated(&GroupRecords::new());
-        mirror.here = at(58);
+        mirror.at_destination = at(58);
         assert_eq!(mirror.round(14, log), Some(14));
     }
 

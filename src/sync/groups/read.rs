@@ -12,7 +12,7 @@ use truemirror_kafka::consumer_groups::offsets::{
     BrokerGroups, GroupCallError, coordinators, read_groups, read_offsets_at,
 };
 
-use super::offsets::Here;
+use super::offsets::DestinationGroup;
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
 
@@ -38,10 +38,10 @@ pub(super) async fn read_destination(
     groups: &[Arc<str>],
     shares: &BTreeSet<Arc<str>>,
     stats: &mut RoundStats,
-) -> BTreeMap<Arc<str>, Here> {
-    let mut here = BTreeMap::new();
+) -> BTreeMap<Arc<str>, DestinationGroup> {
+    let mut at_destination = BTreeMap::new();
     if groups.is_empty() {
-        return here;
+        return at_destination;
     }
 
     let limit = context.request_timeout;
@@ -49,7 +49,7 @@ pub(super) async fn read_destination(
         Ok(located) => located,
         Err(error) => {
             stats.unreached("coordinators of groups", &error);
-            return here;
+            return at_destination;
         }
     };
 
@@ -84,11 +84,11 @@ pub(super) async fn read_destination(
         for (group, offsets) in response {
             match offsets {
                 Ok(offsets) => {
-                    let group_here = Here {
+                    let described = DestinationGroup {
                         coordinator: *broker,
                         offsets,
                     };
-                    here.insert(group, group_here);
+                    at_destination.insert(group, described);
                 }
                 Err(code) => {
                     let what = format!("group {} at the destination", in_prose(&group));
@@ -97,5 +97,5 @@ pub(super) async fn read_destination(
             }
         }
     }
-    here
+    at_destination
 }

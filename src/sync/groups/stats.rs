@@ -11,7 +11,7 @@ use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, passes};
 use truemirror_wire::error_code::ErrorCode;
 
-use super::offsets::{Here, Offsets};
+use super::offsets::{DestinationGroup, Offsets};
 use crate::jobs::RoundError;
 
 /// The results of one round.
@@ -64,11 +64,17 @@ impl RoundStats {
 
     /// Counts a group that cannot get its `commits`, because it has members at the destination. If
     /// it is behind them, it would handle records twice after a switch.
-    pub(super) fn has_members(&mut self, group: &str, commits: &Offsets, here: Option<&Here>) {
+    pub(super) fn has_members(
+        &mut self,
+        group: &str,
+        commits: &Offsets,
+        at_destination: Option<&DestinationGroup>,
+    ) {
         self.active += 1;
 
         let behind = commits.iter().find(|(name, commit)| {
-            let current = here.and_then(|here| here.offsets.get(*name));
+            let current =
+                at_destination.and_then(|at_destination| at_destination.offsets.get(*name));
             current.is_none_or(|current| current.offset < commit.offset)
         });
         if let Some((name, commit)) = behind {

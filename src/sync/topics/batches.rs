@@ -45,14 +45,14 @@ impl<T: Send + 'static, R: Send + Sync + 'static> Batches<T, R> {
         send: impl FnOnce(Vec<T>) -> F + Send + 'static,
     ) -> futures::future::Shared<BoxFuture<'static, Arc<R>>> {
         let mut batches = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(open) = batches
+        if let Some(batch) = batches
             .get_mut(receiver)
-            .filter(|open| open.records.saturating_add(records) <= MOST_RECORDS)
-            && let Some(response) = open.response.upgrade()
-            && let Some(items) = &mut *open.items.lock().unwrap_or_else(PoisonError::into_inner)
+            .filter(|batch| batch.records.saturating_add(records) <= MOST_RECORDS)
+            && let Some(response) = batch.response.upgrade()
+            && let Some(items) = &mut *batch.items.lock().unwrap_or_else(PoisonError::into_inner)
         {
             items.push(item);
-            open.records += records;
+            batch.records += records;
             return response;
         }
 
@@ -60,7 +60,7 @@ impl<T: Send + 'static, R: Send + Sync + 'static> Batches<T, R> {
         let gathered = Arc::clone(&items);
         let previous = batches
             .get(receiver)
-            .and_then(|open| open.response.upgrade());
+            .and_then(|batch| batch.response.upgrade());
         let response = async move {
             if let Some(previous) = previous {
                 tokio::time::timeout(BEHIND_PREVIOUS, previous).await.ok();

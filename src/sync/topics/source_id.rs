@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tracing::{error, warn};
 use truemirror_config::are_known_to_differ;
+use truemirror_coordinator::MirrorIdentity;
 use truemirror_coordinator::copies::KEEP_PREFIX;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::reasons::value::Reason;
@@ -69,7 +70,10 @@ impl SourceId {
             .map(|text| Reason::new(Code::PrefixChanged, text).with_remedy(KEEP_PREFIX));
         if let Some(reason) = other_source.or(other_prefix) {
             if self.halted.as_ref() != Some(&reason) {
-                error!(mirror = %context.mirror, reason = %reason_text::encode(&reason), "mirror halted");
+                error!(
+                    mirror = %context.mirror, reason = %reason_text::encode(&reason),
+                    "mirror halted"
+                );
                 self.halted = Some(reason.clone());
             }
             return Err(reason);
@@ -101,11 +105,14 @@ impl SourceId {
 
         let states = context.states.clone();
         let mirror = Arc::clone(&context.mirror);
-        let confirmed = self.configured.as_ref() == Some(cluster_id);
-        let id = Arc::clone(cluster_id);
-        let fingerprint = self.fingerprint;
+        let identity = MirrorIdentity {
+            source_cluster_id: Arc::clone(cluster_id),
+            is_confirmed: self.configured.as_ref() == Some(cluster_id),
+            fingerprint: self.fingerprint,
+            pair,
+        };
         Ok(Some(Effect::run(async move {
-            let written = states.remember_with_pair(mirror, (id, confirmed), fingerprint, pair);
+            let written = states.record_identity(mirror, identity);
             Event::Written(written.await.is_ok())
         })))
     }
