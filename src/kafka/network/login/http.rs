@@ -67,19 +67,20 @@ impl HttpClient {
         body: &str,
     ) -> Result<HttpResponse, TokenError> {
         let uri = parse_url(url)?;
-        let secure = uri.scheme_str() == Some("https");
+        let is_secure = uri.scheme_str() == Some("https");
         let address = Address {
             host: host_of(&uri).into(),
-            port: uri.port_u16().unwrap_or(if secure { 443 } else { 80 }),
+            port: uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 }),
         };
         assert!(
             are_real_endpoints_allowed() || &*address.host == "127.0.0.1",
             "tests use only their mocks"
         );
+
         let endpoint = address.to_string();
-        let request = request(method, &uri, headers, body);
+        let request = build_request(method, &uri, headers, body);
         let request = request.map_err(|error| failed(&endpoint, &error))?;
-        let response = timeout(self.timeout, self.exchange(&address, secure, request)).await;
+        let response = timeout(self.timeout, self.exchange(&address, is_secure, request)).await;
         response.unwrap_or_else(|_| {
             let words = format!("nothing within {:?}", self.timeout);
             Err(TokenError::Http { endpoint, words })
@@ -89,14 +90,14 @@ impl HttpClient {
     async fn exchange(
         &self,
         address: &Address,
-        secure: bool,
+        is_secure: bool,
         request: Request<Full<Bytes>>,
     ) -> Result<HttpResponse, TokenError> {
         let endpoint = address.to_string();
         let tcp = TcpConnector::new(self.timeout, None)
             .connect(address)
             .await?;
-        let stream: BoxStream = if secure {
+        let stream: BoxStream = if is_secure {
             let tls = self.tls.connect(&address.host, tcp).await;
             Box::new(tls.map_err(|source| TokenError::Tls {
                 endpoint: endpoint.clone(),
@@ -105,6 +106,7 @@ impl HttpClient {
         } else {
             tcp
         };
+
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| failed(&endpoint, &error))?;
@@ -120,6 +122,7 @@ impl HttpClient {
                 .map_err(|error| failed(&endpoint, &*error))?;
             Ok::<_, TokenError>((status, Zeroizing::new(body.to_bytes().to_vec())))
         };
+
         // This future drives the connection. The endpoint may close the connection before the whole
         // response is read, so a normal end is no error.
         let driven = async {
@@ -128,6 +131,7 @@ impl HttpClient {
                 Err(error) => error,
             }
         };
+
         let (status, body) = tokio::select! {
             biased;
             result = exchange => result?,
@@ -179,7 +183,7 @@ pub(super) fn host_of(uri: &Uri) -> &str {
     uri.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-fn request(
+fn build_request(
     method: Method,
     uri: &Uri,
     headers: &[(&str, &str)],

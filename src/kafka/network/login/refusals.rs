@@ -46,7 +46,7 @@ pub(super) struct Refusals {
     /// The last secret that was accepted, and the brokers that accepted it.
     taken: Option<(Secret, BTreeSet<Arc<str>>)>,
     /// The refusal that counts for all brokers.
-    shared: Option<Refused>,
+    for_all_brokers: Option<Refused>,
     by_broker: BTreeMap<Arc<str>, Refused>,
 }
 
@@ -59,8 +59,12 @@ impl Refusals {
         secret: &Secret,
         now: Instant,
     ) -> Option<(Duration, Arc<LoginError>)> {
-        let refused = self.shared.iter().chain(self.by_broker.get(broker));
-        let pauses = refused.filter_map(|one| Some((one.pause(secret, now)?, &one.last)));
+        let refusals = self
+            .for_all_brokers
+            .iter()
+            .chain(self.by_broker.get(broker));
+        let pauses =
+            refusals.filter_map(|refused| Some((refused.pause(secret, now)?, &refused.last)));
         let (pause, last) = pauses.max_by_key(|(pause, _)| *pause)?;
         Some((pause, Arc::clone(last)))
     }
@@ -72,8 +76,9 @@ impl Refusals {
 
     /// Notes that a broker has accepted the secret.
     pub(super) fn taken(&mut self, broker: &str, secret: &Secret) {
-        self.shared = None;
+        self.for_all_brokers = None;
         self.by_broker.remove(broker);
+
         match &mut self.taken {
             Some((taken, brokers)) if taken == secret => {
                 if !brokers.contains(broker) {
@@ -96,30 +101,34 @@ impl Refusals {
     ) {
         self.by_broker
             .retain(|_, refused| now < refused.not_before + FORGOTTEN_AFTER);
+
         let last = Arc::new(error.clone());
-        let after = |known: Option<&Refused>, ahead: u32| {
+        let following = |known: Option<&Refused>, extra_failures: u32| {
             let failures = known
                 .filter(|known| known.secret == *secret)
                 .map_or(1, |known| known.failures.saturating_add(1));
             Refused {
                 secret: secret.clone(),
                 failures,
-                not_before: now + PAUSES.pause(failures.saturating_add(ahead), share),
+                not_before: now + PAUSES.pause(failures.saturating_add(extra_failures), share),
                 last: Arc::clone(&last),
             }
         };
-        let elsewhere = match &self.taken {
+
+        let is_accepted_elsewhere = match &self.taken {
             Some((taken, brokers)) => taken == secret && !brokers.contains(broker),
             None => false,
         };
-        let is_shared = error.is_of_secret() && !elsewhere;
+        let counts_for_all = error.is_of_secret() && !is_accepted_elsewhere;
+
         // This broker pauses longer than the others, so that they are tried first: one of them may
         // accept the secret.
-        let own = after(self.by_broker.get(broker), u32::from(is_shared));
+        let own = following(self.by_broker.get(broker), u32::from(counts_for_all));
         self.by_broker.insert(broker.into(), own);
-        if is_shared {
+
+        if counts_for_all {
             self.taken = None;
-            self.shared = Some(after(self.shared.as_ref(), 0));
+            self.for_all_brokers = Some(following(self.for_all_brokers.as_ref(), 0));
         }
     }
 }

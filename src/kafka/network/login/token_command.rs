@@ -39,6 +39,7 @@ pub(super) async fn run(command: &[String]) -> Result<Secret, String> {
     let (Some(mut output), Some(mut errors)) = (child.stdout.take(), child.stderr.take()) else {
         return Err("its output cannot be read".to_owned());
     };
+
     let (output, errors, status) = tokio::join!(
         // Reading stops at the limit and closes the pipe. This ends a command that prints more.
         async move { read(&mut output, LARGEST_TOKEN_BYTES + 1).await },
@@ -49,25 +50,28 @@ pub(super) async fn run(command: &[String]) -> Result<Secret, String> {
         },
         child.wait()
     );
+
     let status = status.map_err(|error| error.to_string())?;
     if output.len() > LARGEST_TOKEN_BYTES {
         return Err("it prints more than 64 KiB".to_owned());
     }
+
     let printed = std::str::from_utf8(&output).map(str::trim_end);
-    let what = match printed {
+    let reason = match printed {
         Ok(token) if status.success() && !token.is_empty() => return Ok(token.to_owned().into()),
         _ if !status.success() => status.to_string(),
         Ok(_) => "it prints nothing".to_owned(),
         Err(_) => "its output is not UTF-8".to_owned(),
     };
+
     let errors = String::from_utf8_lossy(&errors).replace(['\r', '\n'], " ");
     let errors = printable(errors.trim(), ERROR_CHARS);
     // Its standard error may repeat a token that it printed.
-    let repeats = printed.is_ok_and(|token| !token.is_empty() && errors.contains(token));
-    Err(if errors.is_empty() || repeats {
-        what
+    let repeats_token = printed.is_ok_and(|token| !token.is_empty() && errors.contains(token));
+    Err(if errors.is_empty() || repeats_token {
+        reason
     } else {
-        format!("{what} ({errors})")
+        format!("{reason} ({errors})")
     })
 }
 

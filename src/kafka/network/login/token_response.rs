@@ -47,6 +47,7 @@ pub(super) fn read_token(response: &HttpResponse) -> Result<(Secret, Duration), 
             });
         return Err(response.refusal(words));
     }
+
     let lifetime = content
         .as_ref()
         .and_then(TokenResponse::lifetime)

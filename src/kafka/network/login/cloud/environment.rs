@@ -52,12 +52,14 @@ impl Environment {
         if !are_real_endpoints_allowed() {
             return Self::default();
         }
+
         let variables = std::env::vars_os().filter_map(|(name, value)| {
             let name = name.into_string().ok()?;
             let value = Secret::from(value.into_string().ok()?);
             let is_wanted = PREFIXES.iter().any(|prefix| name.starts_with(prefix));
             is_wanted.then_some((name, value))
         });
+
         Self {
             variables: variables.collect(),
             endpoints: Endpoints {
@@ -114,6 +116,7 @@ pub(super) async fn read_file(path: &Path) -> Result<Secret, TokenError> {
         |why: &str| TokenError::Cloud(format!("{} cannot be read: {why}", path.display()));
     let file = tokio::fs::File::open(path).await;
     let file = file.map_err(|error| unreadable(&error.to_string()))?;
+
     let mut first = file.take(LARGEST_FILE_BYTES + 1);
     let mut bytes = Zeroizing::new(Vec::new());
     let read = first.read_to_end(&mut bytes).await;
@@ -121,6 +124,7 @@ pub(super) async fn read_file(path: &Path) -> Result<Secret, TokenError> {
     if first.limit() == 0 {
         return Err(unreadable("it is larger than 1 MiB"));
     }
+
     Ok(decode(&bytes).map_err(unreadable)?.into_owned().into())
 }
 

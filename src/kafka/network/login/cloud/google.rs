@@ -65,6 +65,7 @@ pub(super) async fn token(
 ) -> Result<(Secret, Duration), TokenError> {
     let now = now.duration_since(SystemTime::UNIX_EPOCH);
     let now = now.unwrap_or_default().as_secs();
+
     let access = match credentials_file(environment).await? {
         Some(path) => {
             let access = of_file(&path, environment, http, now).await;
@@ -76,6 +77,7 @@ pub(super) async fn token(
             access.map_err(|error| error.at(origin))?
         }
     };
+
     let principal = environment.get(PRINCIPAL).or(access.principal.as_deref());
     let principal = principal.ok_or_else(|| {
         TokenError::Cloud(format!(
@@ -127,13 +129,16 @@ async fn of_file(
     let private_key = Secret::from(file.private_key);
     let client_secret = Secret::from(file.client_secret);
     let refresh_token = Secret::from(file.refresh_token);
+
     let url = file.token_uri.as_deref();
     let url = url.unwrap_or(&environment.endpoints.google_token);
     let body = match file.kind.as_str() {
         "service_account" => {
             let header = json!({"typ": "JWT", "alg": "RS256", "kid": file.private_key_id});
             let end = now.saturating_add(ASSERTION_SECONDS);
-            let claims = json!({"iss": file.client_email, "scope": SCOPE, "aud": url, "iat": now, "exp": end});
+            let claims = json!({
+                "iss": file.client_email, "scope": SCOPE, "aud": url, "iat": now, "exp": end
+            });
             let assertion = signed(unsigned(&header, &claims), &private_key).ok_or_else(|| {
                 TokenError::Cloud("its private_key is no RSA key in PKCS #8".to_owned())
             })?;
@@ -156,6 +161,7 @@ async fn of_file(
             )));
         }
     };
+
     let response = http.send(Method::POST, url, &[FORM], &body).await?;
     let (token, lifetime) = read_token(&response)?;
     let account = Some(file.client_email).filter(|email| !email.is_empty());
@@ -174,6 +180,7 @@ fn signed(mut token: String, pem: &Secret) -> Option<Secret> {
     let mut signature = vec![0; key.public().modulus_len()];
     key.sign(&RSA_PKCS1_SHA256, &random, token.as_bytes(), &mut signature)
         .ok()?;
+
     token.push('.');
     BASE64_URL_SAFE_NO_PAD.encode_string(signature, &mut token);
     Some(token.into())
@@ -199,8 +206,11 @@ async fn of_metadata(environment: &Environment, http: &HttpClient) -> Result<Acc
     };
     let account = format!("{server}/computeMetadata/v1/instance/service-accounts/default");
     let headers = [("metadata-flavor", "Google")];
+
     let url = format!("{account}/token");
-    let (token, lifetime) = read_token(&http.send(Method::GET, &url, &headers, "").await?)?;
+    let response = http.send(Method::GET, &url, &headers, "").await?;
+    let (token, lifetime) = read_token(&response)?;
+
     let mut principal = None;
     if environment.get(PRINCIPAL).is_none() {
         let url = format!("{account}/email");

@@ -95,6 +95,7 @@ pub(super) fn choose(
         }
         None => first_configured(environment, profiles)?,
     };
+
     if let Some(arn) = &login.role_arn {
         chain.roles.push(Role {
             external_id: login.role_external_id.clone(),
@@ -108,6 +109,7 @@ fn first_configured(environment: &Environment, profiles: &Profiles) -> Result<Ch
     if let Some(keys) = environment_keys(environment)? {
         return Ok(Chain::of("the environment", keys));
     }
+
     if let Some(token_file) = environment.secret_file("AWS_WEB_IDENTITY_TOKEN_FILE")? {
         let arn = environment.get("AWS_ROLE_ARN");
         let arn = arn.ok_or("AWS_WEB_IDENTITY_TOKEN_FILE is set, but AWS_ROLE_ARN is not")?;
@@ -117,15 +119,18 @@ fn first_configured(environment: &Environment, profiles: &Profiles) -> Result<Ch
         };
         return Ok(Chain::of("the web identity", origin));
     }
+
     let default = profiles.get("default").map(|_| "default");
     if let Some(name) = environment.get("AWS_PROFILE").or(default)
         && let Some(chain) = of_profile(name, environment, profiles)?
     {
         return Ok(chain);
     }
+
     if let Some(origin) = container(environment)? {
         return Ok(Chain::of("the container's agent", origin));
     }
+
     let origin = instance(environment).ok_or(
         "there are no AWS credentials in the environment, a profile or the container, and \
          AWS_EC2_METADATA_DISABLED is true",
@@ -142,8 +147,9 @@ fn of_profile(
     profiles: &Profiles,
 ) -> Result<Option<Chain>, String> {
     let mut name = first;
-    let mut seen = Vec::new();
+    let mut visited = Vec::new();
     let mut roles = Vec::new();
+
     let origin = loop {
         let profile = profiles.get(name).ok_or_else(|| {
             format!(
@@ -158,27 +164,33 @@ fn of_profile(
             profile.get("aws_session_token"),
         );
         let keys = keys.map_err(fault)?;
+
         // The keys of a source profile count more than its role, so a profile can be its own
         // source.
-        let arn = profile.get("role_arn");
-        let Some(arn) = arn.filter(|_| seen.is_empty() || keys.is_none()) else {
-            let process = profile.get("credential_process");
-            match keys.or_else(|| process.map(|line| Origin::Process(line.to_owned()))) {
-                Some(origin) => break origin,
-                None if uses_sso(profile) => return Err(fault(NO_SSO)),
-                None if seen.is_empty() => return Ok(None),
-                None => return Err(without_credentials(name)),
+        let is_source_with_keys = !visited.is_empty() && keys.is_some();
+        let arn = match profile.get("role_arn") {
+            Some(arn) if !is_source_with_keys => arn,
+            _ => {
+                let process = profile.get("credential_process");
+                match keys.or_else(|| process.map(|line| Origin::Process(line.to_owned()))) {
+                    Some(origin) => break origin,
+                    None if uses_sso(profile) => return Err(fault(NO_SSO)),
+                    None if visited.is_empty() => return Ok(None),
+                    None => return Err(without_credentials(name)),
+                }
             }
         };
-        if seen.contains(&name) {
+
+        if visited.contains(&name) {
             return Err(fault("is its own source_profile, and has no keys"));
         }
-        seen.push(name);
+        visited.push(name);
         if profile.get("mfa_serial").is_some() {
             return Err(fault(
                 "has mfa_serial, and truemirror cannot ask for a code",
             ));
         }
+
         let role = Role {
             external_id: profile.get("external_id").map(str::to_owned),
             ..Role::new(arn, profile.get("role_session_name"))
@@ -188,10 +200,12 @@ fn of_profile(
             break Origin::WebIdentity { role, token_file };
         }
         roles.push(role);
+
         if let Some(source) = profile.get("source_profile") {
             name = source;
             continue;
         }
+
         let origin = match profile.get("credential_source") {
             Some("Environment") => environment_keys(environment)?,
             Some("EcsContainer") => container(environment)?,
@@ -204,6 +218,7 @@ fn of_profile(
             )
         })?;
     };
+
     roles.reverse();
     Ok(Some(Chain {
         name: format!("the AWS profile {first:?}"),
@@ -252,10 +267,8 @@ fn environment_keys(environment: &Environment) -> Result<Option<Origin>, String>
 
 fn container(environment: &Environment) -> Result<Option<Origin>, String> {
     let relative = environment.get("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
-    let url = match (
-        relative,
-        environment.get("AWS_CONTAINER_CREDENTIALS_FULL_URI"),
-    ) {
+    let full = environment.get("AWS_CONTAINER_CREDENTIALS_FULL_URI");
+    let url = match (relative, full) {
         (Some(path), _) => {
             let path = path.trim_start_matches('/');
             format!("{}/{path}", environment.endpoints.container)
@@ -270,6 +283,7 @@ fn container(environment: &Environment) -> Result<Option<Origin>, String> {
         }
         (None, None) => return Ok(None),
     };
+
     let token_file = environment.secret_file("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?;
     let token = environment.get("AWS_CONTAINER_AUTHORIZATION_TOKEN");
     Ok(Some(Origin::Container {
@@ -290,14 +304,15 @@ fn is_private(url: &str) -> bool {
 }
 
 fn instance(environment: &Environment) -> Option<Origin> {
-    let is = |name: &str, wanted: &str| {
+    let is_set_to = |name: &str, expected: &str| {
         let value = environment.get(name);
-        value.is_some_and(|value| value.eq_ignore_ascii_case(wanted))
+        value.is_some_and(|value| value.eq_ignore_ascii_case(expected))
     };
-    if is("AWS_EC2_METADATA_DISABLED", "true") {
+    if is_set_to("AWS_EC2_METADATA_DISABLED", "true") {
         return None;
     }
-    let default = if is("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE", "IPv6") {
+
+    let default = if is_set_to("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE", "IPv6") {
         environment.endpoints.instance_ipv6.as_str()
     } else {
         environment.endpoints.instance.as_str()

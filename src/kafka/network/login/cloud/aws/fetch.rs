@@ -56,6 +56,7 @@ impl Fetcher<'_> {
                     Some(path) => Some(read_file(path).await?),
                     None => token.clone(),
                 };
+
                 let mut headers = Vec::new();
                 if let Some(token) = &token {
                     headers.push(("authorization", token.expose().trim()));
@@ -81,6 +82,7 @@ impl Fetcher<'_> {
         if let Some(id) = &role.external_id {
             parameters.push(("ExternalId", id.as_str()));
         }
+
         let signer = Signer {
             credentials,
             region: self.region,
@@ -90,6 +92,7 @@ impl Fetcher<'_> {
         let host = uri.authority().map_or("", Authority::as_str);
         let query = signer.query("sts", host, uri.path(), &parameters);
         let url = Zeroizing::new(format!("{}?{}", self.sts, *query));
+
         of_sts(&self.http.send(Method::GET, &url, &[], "").await?)
     }
 
@@ -111,10 +114,12 @@ impl Fetcher<'_> {
         let headers = [("x-aws-ec2-metadata-token-ttl-seconds", "60")];
         let session = self.http.send(Method::PUT, &sessions, &headers, "").await?;
         let session = session.accepted()?;
+
         let headers = [("x-aws-ec2-metadata-token", session.text())];
         let roles = format!("{url}/latest/meta-data/iam/security-credentials/");
         let listed = self.get(&roles, &headers).await?;
         let role = listed.text().lines().next().unwrap_or_default();
+
         let url = format!("{roles}{role}");
         of_json(self.get(&url, &headers).await?.text())
     }
@@ -159,6 +164,7 @@ fn of_sts(response: &HttpResponse) -> Result<Credentials, TokenError> {
         };
         return Err(response.refusal(printable(&words, ERROR_CHARS)));
     }
+
     let required = |name: &str| {
         let text = element(xml, name).ok_or_else(without_keys);
         text.map(str::to_owned)
@@ -189,6 +195,7 @@ fn time(text: &str) -> Option<SystemTime> {
     let hours = hours.parse::<u8>().ok()?;
     let minutes = minutes.parse::<u8>().ok()?;
     let offset = Duration::from_secs(u64::from(hours) * 3_600 + u64::from(minutes) * 60);
+
     let local = humantime::parse_rfc3339_weak(local).ok()?;
     if text.contains('+') {
         local.checked_sub(offset)

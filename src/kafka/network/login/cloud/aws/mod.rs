@@ -42,6 +42,7 @@ pub(super) async fn token(
     .await?;
     let profiles = Profiles::parse(config.expose(), keys.expose());
     let chain = chain::choose(login, environment, &profiles).map_err(TokenError::Cloud)?;
+
     let sts_region = login.sts_region.as_deref().unwrap_or(region);
     if !AwsLogin::is_region(sts_region) {
         return Err(TokenError::Cloud(
@@ -55,23 +56,25 @@ pub(super) async fn token(
         region: sts_region,
         now,
     };
+
     let first = fetcher.credentials(&chain.origin).await;
     let mut credentials = first.map_err(|error| error.at(&chain.name))?;
     for role in &chain.roles {
         let assumed = fetcher.assume(role, &credentials).await;
         credentials = assumed.map_err(|error| error.at(&format!("the role {}", role.arn)))?;
     }
+
     let signer = Signer {
         credentials: &credentials,
         region,
         now,
     };
-    let left = credentials.expiry.map_or(LIFETIME, |expiry| {
+    let time_left = credentials.expiry.map_or(LIFETIME, |expiry| {
         expiry.duration_since(now).unwrap_or_default()
     });
     Ok((
         signer.msk_token(AGENT),
-        left.clamp(SHORTEST_LIFETIME, LIFETIME),
+        time_left.clamp(SHORTEST_LIFETIME, LIFETIME),
     ))
 }
 
@@ -99,13 +102,14 @@ fn region<'r>(
         [service, region, "amazonaws" | "api"] if service.starts_with("kafka") => Some(region),
         _ => None,
     });
-    let found = login
+
+    let region = login
         .region
         .as_deref()
         .or(in_host)
         .or_else(|| environment.get("AWS_REGION"))
         .or_else(|| environment.get("AWS_DEFAULT_REGION"));
-    found
+    region
         .filter(|region| AwsLogin::is_region(region))
         .ok_or_else(|| format!("neither {broker} nor AWS_REGION names a region: set aws_region"))
 }

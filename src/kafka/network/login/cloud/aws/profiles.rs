@@ -40,6 +40,7 @@ impl Profiles {
             if line.is_empty() || line.starts_with(['#', ';']) || indent > key_indent {
                 continue;
             }
+
             if let Some(rest) = line.strip_prefix('[') {
                 name = name_of(rest.split(']').next().unwrap_or_default().trim());
                 key_indent = usize::MAX;

@@ -59,6 +59,7 @@ impl Signer<'_> {
         let time = time.replace(['-', ':'], "");
         let day = time.split('T').next().unwrap_or_default();
         let scope = format!("{day}/{}/{service}/aws4_request", self.region);
+
         let credential = format!("{}/{scope}", self.credentials.key_id);
         let expires = LIFETIME.as_secs().to_string();
         let mut fields = parameters.to_vec();
