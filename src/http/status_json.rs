@@ -1,7 +1,7 @@
 //! The JSON of `/api/v1/status`. Must not compute: every number comes from the snapshot.
 
 use serde::Serialize;
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::records::verification::fraction;
 use truemirror_domain::state_topic::source_watch::LateWrites;
 use truemirror_domain::state_topic::state::DesiredState;

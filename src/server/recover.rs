@@ -14,8 +14,7 @@ use truemirror_domain::state_topic::values::{
 };
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_wire::mirror_rpc::{
-    ACKNOWLEDGES_TASK, ACKNOWLEDGES_WRITES, MirrorTopicName, MirrorTopicResult,
-    RecoverMirrorTopicsRequest,
+    MirrorTopicName, MirrorTopicResult, RecoverMirrorTopicsRequest, TopicRemark,
 };
 use truemirror_wire::reason_text;
 
@@ -103,15 +102,12 @@ impl MirrorService {
         let results = results.into_iter().map(|(name, outcome)| {
             let mut result = topic_result(name, outcome);
             if result.error_code.is_none() && only_alarmed.contains(&result.name) {
-                let has_writes = written.contains(&result.name);
-                result.error_message = Some(
-                    if has_writes {
-                        ACKNOWLEDGES_WRITES
-                    } else {
-                        ACKNOWLEDGES_TASK
-                    }
-                    .into(),
-                );
+                let remark = if written.contains(&result.name) {
+                    TopicRemark::AcknowledgesWrites
+                } else {
+                    TopicRemark::AcknowledgesTask
+                };
+                result.set_remark(remark);
             }
             result
         });

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use truemirror_coordinator::{Pairing, TurnError};
 use truemirror_domain::failback::direction::Phase;
-use truemirror_domain::failback::planner::Reason;
+use truemirror_domain::failback::planner::WaitCause;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::shard::{Command, Refusal, StopOptions};
 use truemirror_domain::state_topic::commands::Cause;
@@ -175,7 +175,7 @@ async fn check_turn(
     for (name, topic) in not_copied() {
         match topic.next_direction() {
             Direction::Conflict => {
-                let reason = pairing.names.reason(Reason::Conflict, &name);
+                let reason = pairing.names.reason(WaitCause::Conflict, &name);
                 let message = format!("topic {name}: {reason}");
                 return Err(CallError::new(ErrorCode::INVALID_REQUEST, message));
             }

@@ -5,8 +5,7 @@
 //! code of a repair has the code of its cause behind it: `[truncating] [destination-ahead] ...`.
 //! Version 0.2.0 and earlier wrote no code, so their words decide.
 
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::value::{Label, Reason, ReasonCodec, RepairObstacle};
+use truemirror_domain::reasons::{Code, Label, Reason, ReasonCodec, RepairObstacle};
 
 /// [`encode`] and [`decode`], for decisions of `domain` that read or write a stored reason.
 pub const CODEC: ReasonCodec = ReasonCodec { encode, decode };

@@ -8,9 +8,9 @@ use truemirror_terminal::output::counted;
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
-    ACKNOWLEDGES_TASK, ACKNOWLEDGES_WRITES, DescribedMirror, DescribedMirrorTopic, MirrorTopicName,
-    MirrorTopicResult, PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest,
-    ResumeMirrorTopicsRequest, StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
+    DescribedMirror, DescribedMirrorTopic, MirrorTopicName, MirrorTopicResult,
+    PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest,
+    StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest, TopicRemark,
 };
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
@@ -272,7 +272,7 @@ impl<'a> TopicCommand<'a> {
         let name = &topic.name;
         let message = topic.error_message.as_deref();
         if is_acknowledged(topic) {
-            let subject = if message == Some(ACKNOWLEDGES_WRITES) {
+            let subject = if topic.remark() == Some(TopicRemark::AcknowledgesWrites) {
                 "writes after the stop"
             } else {
                 "task"
@@ -310,7 +310,10 @@ impl<'a> TopicCommand<'a> {
 
 /// True if a recovery has only ended a task of the topic.
 fn is_acknowledged(topic: &MirrorTopicResult) -> bool {
-    [Some(ACKNOWLEDGES_WRITES), Some(ACKNOWLEDGES_TASK)].contains(&topic.error_message.as_deref())
+    matches!(
+        topic.remark(),
+        Some(TopicRemark::AcknowledgesWrites | TopicRemark::AcknowledgesTask)
+    )
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use truemirror_domain::failover::epochs::time;
 use truemirror_terminal::output::{abridged, counted};
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::{
-    DescribeClusterMirrorsRequest, EpochForecastPartition, MirrorTopicResult, RAISES_EPOCHS,
+    DescribeClusterMirrorsRequest, EpochForecastPartition, MirrorTopicResult, TopicRemark,
 };
 
 use super::server::{Server, ServerArgs};
@@ -133,7 +133,7 @@ fn inexact_lines(partitions: &[EpochForecastPartition]) -> Vec<String> {
 /// The message about accepted topics whose stop does not raise the epochs, if there are any.
 pub(super) fn unconfirmed(topics: &[MirrorTopicResult]) -> Option<String> {
     let is_unconfirmed = |topic: &&MirrorTopicResult| {
-        topic.error_code.is_none() && topic.error_message.as_deref() != Some(RAISES_EPOCHS)
+        topic.error_code.is_none() && topic.remark() != Some(TopicRemark::RaisesEpochs)
     };
     let topics = topics.iter().filter(is_unconfirmed);
     let names: Vec<&str> = topics.map(|topic| &*topic.name).collect();

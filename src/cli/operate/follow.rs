@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_kafka::network::connect::Address;
 use truemirror_kafka::network::dial::Secured;
 use truemirror_terminal::output::counted;
 use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
+use truemirror_wire::reason_text;
 
 use super::console::{eprint, print};
 use super::members::address_of;
@@ -187,8 +188,8 @@ fn given_up_text(mirror: &str, switch: &SwitchValue) -> String {
         ""
     };
 
-    let stored = Reason::read(switch.reason.as_deref().unwrap_or("no reason is known"));
-    let reason = stored.text;
+    let stored = reason_text::decode(switch.reason.as_deref().unwrap_or("no reason is known"));
+    let reason = stored.message();
     let mirroring = if stored.is(Code::TopicPaused) {
         format!("Paused topics are not copied until truemirror resume --mirror {mirror} --all")
     } else if stored.is(Code::TopicStopped) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use truemirror_domain::failover::forecast::{Count, StopTime};
-use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_terminal::output::plain_table;
 use truemirror_terminal::selection::Selection;
@@ -15,6 +15,7 @@ use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
     ForecastPartition, MirrorForecast,
 };
+use truemirror_wire::reason_text;
 
 use super::members::{find_mirror, gather, merge};
 use super::server::{OperateError, Server, ServerArgs, duration};
@@ -362,10 +363,8 @@ impl Losses<'_> {
             let mirroring =
                 mirroring.filter(|partition| state_of(partition) == PartitionState::Mirroring);
             mirroring.filter_map(|partition| {
-                let reason = partition.error_message.as_deref().map(Reason::read);
-                let message = reason
-                    .filter(|reason| reason.is(Code::RecordsMissing))?
-                    .text;
+                let reason = reason_text::decode(partition.error_message.as_deref()?);
+                let message = reason.is(Code::RecordsMissing).then(|| reason.message())?;
                 let topic = &row.topic.topic_name;
                 let index = partition.partition_index;
                 Some(format!("{topic}, partition {index}: {message}"))

@@ -10,6 +10,7 @@ use truemirror_terminal::output::to_json;
 use truemirror_wire::mirror_rpc::{
     DescribedMirrorJob, DescribedMirrorTopic, MirrorRemovals, MirrorTopicResult, TopicRemoval,
 };
+use truemirror_wire::reason_text;
 
 use super::list::Summary;
 use super::messages::refusal;
@@ -27,9 +28,9 @@ struct PartitionJson<'g> {
     lag: i64,
     state: &'g str,
     retry_attempt: i16,
-    error_message: Option<&'g str>,
+    error_message: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    reason_code: Option<&'g str>,
+    reason_code: Option<String>,
     lag_seconds: Option<f64>,
     undecided_records: Option<i64>,
     source_log_start_offset: Option<i64>,
@@ -158,7 +159,8 @@ fn late_writes(topic: &DescribedMirrorTopic) -> Option<LateWritesJson<'_>> {
 pub(super) fn partitions(rows: &[Row<'_>]) -> String {
     let rows = rows.iter().map(|row| {
         let partition = row.partition;
-        let reason = partition.error_message.as_deref().map(Reason::read);
+        let reason = partition.error_message.as_deref().map(reason_text::decode);
+        let reason = reason.as_ref();
         PartitionJson {
             mirror: &row.mirror.mirror_name,
             topic: &row.topic.topic_name,
@@ -168,8 +170,8 @@ pub(super) fn partitions(rows: &[Row<'_>]) -> String {
             lag: partition.lag,
             state: &partition.state_value,
             retry_attempt: partition.retry_attempt,
-            error_message: reason.map(|reason| reason.text),
-            reason_code: reason.and_then(Reason::name),
+            error_message: reason.map(Reason::message),
+            reason_code: reason.and_then(Reason::code_name).map(str::to_owned),
             lag_seconds: seconds(partition.lag_ms),
             undecided_records: known(partition.undecided_records),
             source_log_start_offset: known(partition.source_log_start_offset),

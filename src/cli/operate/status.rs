@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Serialize;
-use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::reasons::Code;
 use truemirror_preflight::survey;
 use truemirror_readiness::{Depth, Finding, Severity, Verdict};
 use truemirror_terminal::output::{counted, to_json};
 use truemirror_wire::mirror_rpc::DescribedMirror;
+use truemirror_wire::reason_text;
 
 use super::arguments::StatusArgs;
 use super::console::print;
@@ -118,7 +119,7 @@ fn falling_behind(mirror: &DescribedMirror) -> Option<Finding> {
     let mut slow = Vec::new();
     for topic in &mirror.topics {
         for partition in &topic.partitions {
-            let reason = partition.error_message.as_deref().map(Reason::read);
+            let reason = partition.error_message.as_deref().map(reason_text::decode);
             if let Some(reason) = reason
                 && reason.is(Code::SlowTransactions)
             {
@@ -135,7 +136,7 @@ fn falling_behind(mirror: &DescribedMirror) -> Option<Finding> {
         Severity::Task,
         Code::SlowTransactions,
         text,
-        reason.text,
+        reason.message(),
     ))
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::planner::{Act, Plan, Reason};
+use super::planner::{Act, Plan, WaitCause};
 use super::snapshot::{Direction, Link};
 use crate::names::abridged;
 use crate::status::PairStatus;
@@ -82,7 +82,7 @@ impl Names {
     }
 
     /// Why the mirror does not copy `topics`, which is a name or a placeholder.
-    pub fn reason(&self, reason: Reason, topics: &str) -> String {
+    pub fn reason(&self, reason: WaitCause, topics: &str) -> String {
         let Self {
             mirror,
             pair,
@@ -93,42 +93,42 @@ impl Names {
         let start = |mirror: &str| format!("truemirror start --mirror {mirror} --topics {topics}");
 
         match reason {
-            Reason::PairUnread => self.sentence(Link::Unreadable).unwrap_or_default(),
-            Reason::OldView => {
+            WaitCause::PairUnread => self.sentence(Link::Unreadable).unwrap_or_default(),
+            WaitCause::OldView => {
                 format!("truemirror has not read the end of the turn of mirror {pair} yet")
             }
-            Reason::LogUnread => "truemirror has not read the ends of both logs yet".to_owned(),
-            Reason::NotAtSource => {
+            WaitCause::LogUnread => "truemirror has not read the ends of both logs yet".to_owned(),
+            WaitCause::NotAtSource => {
                 format!("{source} does not have the topic, or mirror {mirror} does not select it")
             }
-            Reason::TheirTurn => format!(
+            WaitCause::TheirTurn => format!(
                 "it is the turn of mirror {pair}; mirror {mirror} continues when that has stopped \
                  the topic"
             ),
-            Reason::ActiveHere => {
+            WaitCause::ActiveHere => {
                 format!("STOPPED, until mirror {pair} has had its turn, or until truemirror start")
             }
-            Reason::Conflict => format!(
+            WaitCause::Conflict => format!(
                 "{source} and {destination} have both taken over, so both stay writable; {}",
                 self.choice(topics)
             ),
-            Reason::Undecided => format!(
+            WaitCause::Undecided => format!(
                 "both clusters have the topic, and no record says whose turn it is; if clients \
                  use {source}, run {}, else {}",
                 start(mirror),
                 start(pair)
             ),
-            Reason::Deleted => format!(
+            WaitCause::Deleted => format!(
                 "the topic was deleted at {destination}, and truemirror does not create it from \
                  its copy; delete the copy, or run {}",
                 start(mirror)
             ),
-            Reason::OnlyAtStandby => format!(
+            WaitCause::OnlyAtStandby => format!(
                 "only {source} has the topic, and no command has sent its clients there; if they \
                  use {source}, run {}, else delete it",
                 start(mirror)
             ),
-            Reason::Empty => format!(
+            WaitCause::Empty => format!(
                 "the topic is empty at {source}, and no command has sent its clients there; the \
                  pair copies it from the cluster that has records"
             ),
@@ -268,7 +268,7 @@ struct TopicLists {
     /// These topics have an active cluster, but neither mirror copies them.
     idle: Vec<Arc<str>>,
     /// The topics that wait for an operator, by reason. They are in no other list.
-    waiting: Vec<(Reason, Vec<Arc<str>>)>,
+    waiting: Vec<(WaitCause, Vec<Arc<str>>)>,
 }
 
 impl TopicLists {
@@ -295,7 +295,7 @@ impl TopicLists {
         lists
     }
 
-    fn add_waiting(&mut self, reason: Reason, name: Arc<str>) {
+    fn add_waiting(&mut self, reason: WaitCause, name: Arc<str>) {
         match self
             .waiting
             .iter_mut()

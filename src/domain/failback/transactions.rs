@@ -8,8 +8,7 @@
 use std::sync::Arc;
 
 use super::recreate::OnDivergence;
-use crate::reasons::Code;
-use crate::reasons::value::Reason;
+use crate::reasons::{Code, Reason};
 use crate::records::align::AlignFailure;
 use crate::types::{ProducerId, TopicPartition};
 

@@ -22,8 +22,7 @@ use super::scans::Scans;
 use super::stop::TimePoint;
 use crate::append::Span;
 use crate::fill::{FillStage, progress};
-use crate::reasons::Code;
-use crate::reasons::value::Reason;
+use crate::reasons::{Code, Reason};
 use crate::types::BrokerId;
 
 /// The pause between two requests for the configs. It is shorter than a tick.

@@ -12,7 +12,7 @@ use super::undecided::Undecided;
 use super::waits::{HeldBack, Incomparable, Trim};
 use crate::append::AppendMachine;
 use crate::failback::recreate::OnDivergence;
-use crate::reasons::value::{Reason, ReasonCodec};
+use crate::reasons::{Reason, ReasonCodec};
 use crate::shard::PartitionWrite;
 use crate::topics::desired::TopicEntry;
 use crate::types::{TopicId, TopicPartition};

@@ -10,8 +10,7 @@ use super::waits::Trim;
 use crate::failback::recreate::{OnDivergence, divergence};
 use crate::failover::source_liveness;
 use crate::fill::FillStage;
-use crate::reasons::Code;
-use crate::reasons::value::Reason;
+use crate::reasons::{Code, Reason};
 use crate::shard::PartitionWrite;
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::Divergence;
@@ -735,7 +734,7 @@ mod tests {
     use crate::append::{AppendConfig, AppendMachine};
     use crate::partition::Recorded;
     use crate::partition::retry::RetryPolicy;
-    use crate::reasons::value::ReasonCodec;
+    use crate::reasons::ReasonCodec;
     use crate::state_topic::values::PartitionValue;
     use crate::topics::desired::TopicEntry;
     use crate::types::{ProducerId, TopicId, TopicPartition};

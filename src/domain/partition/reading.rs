@@ -1,6 +1,6 @@
 //! The next offset to read at the source, and the problem there. Must not read.
 
-use crate::reasons::value::Reason;
+use crate::reasons::Reason;
 use crate::types::LeaderEpoch;
 
 /// From this many consecutive responses without a batch on, something is wrong. Fewer can happen

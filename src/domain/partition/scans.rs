@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use super::stop::TimePoint;
 use crate::fill::progress;
-use crate::reasons::Code;
-use crate::reasons::value::Reason;
+use crate::reasons::{Code, Reason};
 use crate::types::BrokerId;
 
 /// The pause after a scan without progress.

@@ -1,5 +1,4 @@
-//! Why a partition, a topic or a switch fails or waits, as a value. Must not know the stored form
-//! of a reason: `wire::reason_text` does.
+//! A reason as a value. Must not know its stored form: `wire::reason_text` does.
 
 use super::Code;
 use crate::status::with_command;

@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use crate::access::acls::AclRule;
 use crate::fill::FillStage;
-use crate::reasons::Code;
-use crate::reasons::value::Reason;
+use crate::reasons::{Code, Reason};
 pub use crate::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
 pub use crate::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
 pub use crate::state_topic::source_watch::{

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use truemirror_config::NamePatterns;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failback::planner::{Act, Reason};
+use truemirror_domain::failback::planner::{Act, WaitCause};
 use truemirror_domain::failover::switch::Event;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::state::DesiredState;
@@ -154,8 +154,8 @@ impl Switcher {
 
         for (name, planned) in pairing.plan().topics {
             let (code, reason) = match planned.act {
-                Act::Wait(reason @ Reason::Undecided) => (Code::Undecided, reason),
-                Act::Wait(reason @ Reason::Conflict) => (Code::Conflict, reason),
+                Act::Wait(reason @ WaitCause::Undecided) => (Code::Undecided, reason),
+                Act::Wait(reason @ WaitCause::Conflict) => (Code::Conflict, reason),
                 _ => continue,
             };
             if matcher.matches(&name) && source.topics.contains_key(&name) {

@@ -9,8 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 use truemirror_domain::partition::Cause;
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::records::verification::Allowance;
 use truemirror_verify::{LogRange, Outcome, PartitionReport, Sample, VerifyOptions};
 

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use tracing::warn;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::records::plan::{Action, Seen, plan};
 use truemirror_domain::types::{BrokerId, ProducerId};
 use truemirror_wire::batch::{BatchError, BatchErrorKind, RawBatch};

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::types::{BrokerId, LeaderEpoch};
 use truemirror_host::workers::{self, Pool};
 use truemirror_wire::batch::RawBatch;

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use tracing::warn;
 use truemirror_domain::partition::Cause;
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::records::align::OnGap;
 use truemirror_domain::state_topic::values::DataLoss;
 use truemirror_domain::types::LeaderEpoch;

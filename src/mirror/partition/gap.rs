@@ -6,8 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use truemirror_domain::fill::{FillStage, Kind, progress};
 use truemirror_domain::partition::{Stop, Trim};
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 
 use super::Partition;
 

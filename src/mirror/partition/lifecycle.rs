@@ -8,7 +8,7 @@ use truemirror_domain::failback::recreate::begins_anew;
 use truemirror_domain::partition::{
     Cause, Effect, Event, FailureReport, LogAtStop, Now, Recovery, Report, write_state,
 };
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::LastMirrorEpochsValue;

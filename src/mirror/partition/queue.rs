@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use truemirror_domain::append::Span;
 use truemirror_domain::fill::{Kind, Sample, Stretch};
 use truemirror_domain::partition::{Hidden, Reading};
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::types::LeaderEpoch;
 use truemirror_wire::batch::RawBatch;
 

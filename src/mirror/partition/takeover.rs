@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::time::Instant;
 use truemirror_domain::fill::{Means, progress, rough_time};
 use truemirror_domain::partition::{Event, Reading, TakeoverFailures, TakeoverResult};
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerEpoch};
 use truemirror_takeover::TakeoverError;
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{Cause, Event, Shortfall, SourceEnds, Stop, StopInputs};
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::topics::desired::{TopicIdentity, sight};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tracing::{info, warn};
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::desired::{
     HeldRule, Policy, Step, Values, creation, held_configs, next_step, restored_configs,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tracing::error;
 use truemirror_domain::failback::recreate::{OnDivergence, PresentRepair, Repair, divergence};
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::Reason;
 use truemirror_kafka::admin::{AdminError, Refusal, passes};
 use truemirror_kafka::cluster::ClusterError;
 use truemirror_kafka::cluster::tools::Tools;

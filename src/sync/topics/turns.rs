@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tracing::{debug, info, warn};
 use truemirror_coordinator::{Pairing, StartedBy, TurnError};
 use truemirror_domain::failback::direction::Phase;
-use truemirror_domain::failback::planner::{Act, Plan, Reason, TopicPlan};
+use truemirror_domain::failback::planner::{Act, Plan, TopicPlan, WaitCause};
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::types::TopicId;
 
@@ -33,7 +33,7 @@ pub(super) struct Turns {
     /// The topics that this round claims.
     due: Vec<Arc<str>>,
     /// The topics that waited for an operator in the round before.
-    waiting: BTreeMap<Arc<str>, Reason>,
+    waiting: BTreeMap<Arc<str>, WaitCause>,
     /// The waiting topics that the log has named.
     logged: BTreeSet<Arc<str>>,
     logged_link: Option<Link>,
@@ -67,7 +67,7 @@ impl Turns {
 
         match planned.act {
             Act::Copy => return Admission::Reconcile,
-            Act::Release | Act::Wait(Reason::OldView | Reason::LogUnread) => {
+            Act::Release | Act::Wait(WaitCause::OldView | WaitCause::LogUnread) => {
                 return Admission::Wait;
             }
             Act::Claim if !is_of_another_mirror(context, name, at_destination) => {

@@ -19,13 +19,52 @@ pub fn is_for_all(patterns: &[Arc<str>]) -> bool {
     patterns.iter().any(|pattern| &**pattern == ALL_TOPICS)
 }
 
-/// The message of a topic whose stop raises its leader epochs. An older process skips the request's
-/// field, and sends no message.
-pub const RAISES_EPOCHS: &str = "the stop raises the leader epochs";
+/// What a process adds to its acceptance of a change of a topic. The released response has no field
+/// for it, so it travels as a fixed sentence in place of an error message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicRemark {
+    /// The stop raises the leader epochs. An older process skips the request's field for that, and
+    /// makes no remark.
+    RaisesEpochs,
+    /// The recovery retries nothing, and only ends the alarm about writes after the stop.
+    AcknowledgesWrites,
+    /// The recovery retries nothing, and only ends another task.
+    AcknowledgesTask,
+}
 
-/// The message of a topic in which a recovery retries nothing, and only ends the alarm about writes
-/// after its stop.
-pub const ACKNOWLEDGES_WRITES: &str = "the recovery acknowledges the writes after the stop";
+impl TopicRemark {
+    const ALL: [Self; 3] = [
+        Self::RaisesEpochs,
+        Self::AcknowledgesWrites,
+        Self::AcknowledgesTask,
+    ];
+
+    /// Other versions compare these sentences, so they must not change.
+    const fn sentence(self) -> &'static str {
+        match self {
+            Self::RaisesEpochs => "the stop raises the leader epochs",
+            Self::AcknowledgesWrites => "the recovery acknowledges the writes after the stop",
+            Self::AcknowledgesTask => "acknowledges the task",
+        }
+    }
+}
+
+pub const RAISES_EPOCHS: &str = TopicRemark::RaisesEpochs.sentence();
+
+impl MirrorTopicResult {
+    #[doc(hidden)]
+    pub fn remark(&self) -> Option<TopicRemark> {
+        let message = self.error_message.as_deref()?;
+        TopicRemark::ALL
+            .into_iter()
+            .find(|remark| remark.sentence() == message)
+    }
+
+    #[doc(hidden)]
+    pub fn set_remark(&mut self, remark: TopicRemark) {
+        self.error_message = Some(remark.sentence().into());
+    }
+}
 
 wire_struct! {
     /// An element: the topics to start.
@@ -217,6 +256,3 @@ wire_struct! {
         error_message: Option<Arc<str>> [0..],
     }
 }
-
-/// The message of a topic of which a recovery has only ended another task.
-pub const ACKNOWLEDGES_TASK: &str = "acknowledges the task";

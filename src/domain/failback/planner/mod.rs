@@ -55,12 +55,12 @@ pub enum Act {
     Claim,
     /// Stops a copy that was released by hand, and records the conflict.
     Release,
-    Wait(Reason),
+    Wait(WaitCause),
 }
 
 /// Why the mirror does not copy a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum WaitCause {
     /// The source's state topic is not read.
     PairUnread,
     /// The view of the source's state topic is older than the turn of this mirror.
@@ -84,7 +84,9 @@ pub enum Reason {
     Empty,
 }
 
-impl Reason {
+pub use WaitCause as Reason;
+
+impl WaitCause {
     /// True if only an operator ends the wait.
     pub fn needs_operator(self) -> bool {
         matches!(
@@ -172,7 +174,7 @@ impl Plan {
     /// listings of the plan.
     pub fn would_begin(&self, name: &str) -> bool {
         match self.topics.get(name) {
-            Some(topic) if topic.act != Act::Wait(Reason::NotAtSource) => {
+            Some(topic) if topic.act != Act::Wait(WaitCause::NotAtSource) => {
                 matches!(topic.act, Act::Claim | Act::Copy) && !topic.phase_of_pair.has_turn()
             }
             _ if self.link == Link::Unreadable => false,
@@ -431,7 +433,7 @@ impl<'s> Topic<'s> {
         let Positions { ours, theirs, .. } = self.positions;
         let act = self.act(pair);
         let direction = match act {
-            Act::Wait(Reason::Conflict) => Direction::Conflict,
+            Act::Wait(WaitCause::Conflict) => Direction::Conflict,
             _ => self.recorded,
         };
 
@@ -520,34 +522,34 @@ impl<'s> Topic<'s> {
             }
             // Without the end of the pair's turn, the topic would look like a loop, and its history
             // would be old.
-            Phase::Copying if self.has_old_view() => return Act::Wait(Reason::OldView),
+            Phase::Copying if self.has_old_view() => return Act::Wait(WaitCause::OldView),
             Phase::Copying | Phase::Stopping => return Act::Copy,
             // A stop adds a topic without a claim, so it must not meet a turn of the pair, nor
             // records of clients.
             Phase::Adding if !self.positions.theirs.phase.has_turn() && !self.is_theirs() => {
                 return match destination.is_written() {
                     Some(false) => Act::Copy,
-                    Some(true) => Act::Wait(Reason::Undecided),
-                    None => Act::Wait(Reason::LogUnread),
+                    Some(true) => Act::Wait(WaitCause::Undecided),
+                    None => Act::Wait(WaitCause::LogUnread),
                 };
             }
             Phase::Adding | Phase::New | Phase::LeftToClients | Phase::Stopped => {}
         }
 
         if self.recorded == Direction::Conflict {
-            return Act::Wait(Reason::Conflict);
+            return Act::Wait(WaitCause::Conflict);
         }
         if link == Link::Unreadable {
-            return Act::Wait(Reason::PairUnread);
+            return Act::Wait(WaitCause::PairUnread);
         }
         if self.is_theirs() {
-            return Act::Wait(Reason::TheirTurn);
+            return Act::Wait(WaitCause::TheirTurn);
         }
         if self.facts.source.log == Log::Unknown || destination == Log::Unknown {
-            return Act::Wait(Reason::LogUnread);
+            return Act::Wait(WaitCause::LogUnread);
         }
         if self.facts.source.log == Log::Absent || !self.facts.is_selected {
-            return Act::Wait(Reason::NotAtSource);
+            return Act::Wait(WaitCause::NotAtSource);
         }
 
         if link == Link::OtherCluster {
@@ -557,7 +559,7 @@ impl<'s> Topic<'s> {
             && self.facts.destination.stopped_before_deletion.is_some()
             && destination != Log::Absent;
         if has_lost_turns || ours.phase == Phase::Adding {
-            return Act::Wait(Reason::Undecided);
+            return Act::Wait(WaitCause::Undecided);
         }
 
         if ours.phase.has_turn() || self.positions.theirs.phase.has_turn() {
@@ -571,9 +573,9 @@ impl<'s> Topic<'s> {
     /// mirror from a topic.
     fn without_pair(&self, pair: &Pair<'_>) -> Act {
         if self.positions.ours.phase == Phase::LeftToClients || self.has_unrelated_source() {
-            Act::Wait(Reason::Undecided)
+            Act::Wait(WaitCause::Undecided)
         } else if self.positions.ours.phase.has_turn() || self.recorded == Direction::Destination {
-            Act::Wait(Reason::ActiveHere)
+            Act::Wait(WaitCause::ActiveHere)
         } else if pair.new_direction == Direction::Source {
             Act::Copy
         } else {
@@ -596,23 +598,23 @@ impl<'s> Topic<'s> {
         let destination = self.facts.destination.log;
 
         if self.has_unrelated_source() {
-            return Act::Wait(Reason::Undecided);
+            return Act::Wait(WaitCause::Undecided);
         }
         // A pair that does not name this mirror begins its turns by hand, so this mirror takes only
         // its first turn by itself.
         if link != Link::Mutual && ours.phase.has_turn() {
-            return Act::Wait(Reason::ActiveHere);
+            return Act::Wait(WaitCause::ActiveHere);
         }
 
         match self.recorded {
-            Direction::Destination => Act::Wait(Reason::ActiveHere),
+            Direction::Destination => Act::Wait(WaitCause::ActiveHere),
             Direction::Source if link != Link::Mutual => Act::Claim,
-            _ if destination == Log::Absent => Act::Wait(Reason::Deleted),
+            _ if destination == Log::Absent => Act::Wait(WaitCause::Deleted),
             // A topic that somebody has created in place of the stopped topic never was a standby.
             Direction::Source if is_known(destination, &[ours.copied_into, theirs.copied_from]) => {
                 Act::Claim
             }
-            _ => Act::Wait(Reason::Undecided),
+            _ => Act::Wait(WaitCause::Undecided),
         }
     }
 
@@ -629,7 +631,7 @@ impl<'s> Topic<'s> {
             return Act::Claim;
         }
         let Some(is_written) = self.are_logs_written() else {
-            return Act::Wait(Reason::LogUnread);
+            return Act::Wait(WaitCause::LogUnread);
         };
 
         // While both clusters have clients, a new topic may belong to either. A topic that both
@@ -638,29 +640,29 @@ impl<'s> Topic<'s> {
             is_written.source && self.recorded == Direction::Open && pair.is_source_active;
 
         match direction {
-            Direction::Conflict if is_only_at_source => Act::Wait(Reason::OnlyAtStandby),
-            Direction::Conflict => Act::Wait(Reason::Conflict),
-            _ if is_written.source && is_written.destination => Act::Wait(Reason::Undecided),
+            Direction::Conflict if is_only_at_source => Act::Wait(WaitCause::OnlyAtStandby),
+            Direction::Conflict => Act::Wait(WaitCause::Conflict),
+            _ if is_written.source && is_written.destination => Act::Wait(WaitCause::Undecided),
 
             Direction::Source if !is_written.destination => Act::Claim,
-            Direction::Source => Act::Wait(Reason::Undecided),
+            Direction::Source => Act::Wait(WaitCause::Undecided),
 
             // A switch of all topics takes the topics along that would otherwise stay behind.
             Direction::Destination if is_only_at_source => {
                 if is_in_use_at_source || pair.snapshot.is_switching_all {
                     Act::Claim
                 } else {
-                    Act::Wait(Reason::OnlyAtStandby)
+                    Act::Wait(WaitCause::OnlyAtStandby)
                 }
             }
-            Direction::Destination if is_written.source => Act::Wait(Reason::Undecided),
-            Direction::Destination => Act::Wait(Reason::ActiveHere),
+            Direction::Destination if is_written.source => Act::Wait(WaitCause::Undecided),
+            Direction::Destination => Act::Wait(WaitCause::ActiveHere),
 
             Direction::Open if is_written.source || is_only_at_source => Act::Claim,
             Direction::Open if pair.snapshot.is_switching_all && !is_written.destination => {
                 Act::Claim
             }
-            Direction::Open => Act::Wait(Reason::Empty),
+            Direction::Open => Act::Wait(WaitCause::Empty),
         }
     }
 

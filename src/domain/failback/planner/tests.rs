@@ -3,7 +3,7 @@
 
 use Act::Wait;
 
-use super::Reason::{
+use super::WaitCause::{
     ActiveHere, Deleted, Empty, LogUnread, OnlyAtStandby, PairUnread, TheirTurn, Undecided,
 };
 use super::*;
@@ -250,7 +250,7 @@ fn a_second_failover_that_the_other_site_has_not_seen_is_a_conflict() {
     let repeated = fail_over(Link::Mutual, &blind);
     for topic in [blind, repeated] {
         let planned = plan_topic(Link::Mutual, topic);
-        assert_eq!(planned.act, Wait(Reason::Conflict));
+        assert_eq!(planned.act, Wait(WaitCause::Conflict));
         assert!(planned.fence.is_err() && planned.repair.is_err());
     }
 }
@@ -276,7 +276,7 @@ fn a_cluster_that_was_built_anew_sees_the_commands_of_the_other_site() {
     topic.source.commands = Some(command(1, 20, None));
     assert_eq!(
         plan_topic(Link::OtherCluster, topic).act,
-        Wait(Reason::Conflict)
+        Wait(WaitCause::Conflict)
     );
 }
 
@@ -357,7 +357,10 @@ fn a_command_outlasts_the_record_of_an_earlier_topic() {
     topic.source.record = Some(stopped_there(2));
     topic.source.commands = Some(command(2, 5, None));
 
-    assert_eq!(plan_topic(Link::Mutual, topic).act, Wait(Reason::Conflict));
+    assert_eq!(
+        plan_topic(Link::Mutual, topic).act,
+        Wait(WaitCause::Conflict)
+    );
 }
 
 #[test]

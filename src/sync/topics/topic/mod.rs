@@ -9,8 +9,7 @@ mod results;
 use std::sync::Arc;
 
 use tracing::{error, warn};
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::value::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::{TopicEntry, TopicGate, refused_for};

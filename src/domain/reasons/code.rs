@@ -1,0 +1,122 @@
+//! The stable codes of reasons. Code decides by them, and `docs/reference/reasons.md` has a heading
+//! with the remedy of each. Must not word a reason.
+
+macro_rules! codes {
+    ($($variant:ident = $name:literal,)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Code {
+            $($variant,)*
+        }
+
+        impl Code {
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+codes! {
+    RecordsMissing = "records-missing",
+    OldFormat = "old-format",
+    RepairWaits = "repair-waits",
+    RepairGivenUp = "repair-given-up",
+    Recreating = "recreating",
+    Truncating = "truncating",
+    AwaitsRepair = "awaits-repair",
+    RecordsDiffer = "records-differ",
+    ForeignWriter = "foreign-writer",
+    CopyRecordsDeleted = "copy-records-deleted",
+    DestinationAhead = "destination-ahead",
+    SourceLogReplaced = "source-log-replaced",
+    VerificationFailed = "verification-failed",
+    Incomparable = "incomparable",
+    OpenTransaction = "open-transaction",
+    Gap = "gap",
+    MissedDeletions = "missed-deletions",
+    PrefixLimit = "prefix-limit",
+    ControlRecordsDenied = "control-records-denied",
+    FetchRefused = "fetch-refused",
+    BatchRefused = "batch-refused",
+    BatchTooLarge = "batch-too-large",
+    TopicRequestRefused = "topic-request-refused",
+    ConfigsNotHeld = "configs-not-held",
+    ControlRecordsUnsupported = "control-records-unsupported",
+    CorruptBatch = "corrupt-batch",
+    RecodeFailed = "recode-failed",
+    SourceDamaged = "source-damaged",
+    SourceTopicDeleted = "source-topic-deleted",
+    SourceTopicRecreated = "source-topic-recreated",
+    DestinationTopicReplaced = "destination-topic-replaced",
+    TooManyPartitions = "too-many-partitions",
+    OtherSourceCluster = "other-source-cluster",
+    MirrorLoop = "mirror-loop",
+    MirroredElsewhere = "mirrored-elsewhere",
+    StoppedElsewhere = "stopped-elsewhere",
+    CleanerStuck = "cleaner-stuck",
+    ReplicaHasFillers = "replica-has-fillers",
+    GapNotRemoved = "gap-not-removed",
+    TakeoverFailed = "takeover-failed",
+    SlowGap = "slow-gap",
+    SlowHoles = "slow-holes",
+    TopicPaused = "topic-paused",
+    TopicStopped = "topic-stopped",
+    BrokerIdBusy = "broker-id-busy",
+    ClusterSilent = "cluster-silent",
+    NoProcess = "no-process",
+    PathBroken = "path-broken",
+    PairBroken = "pair-broken",
+    Undecided = "undecided",
+    Conflict = "conflict",
+    NotCopied = "not-copied",
+    FirstCopy = "first-copy",
+    IncompleteCopy = "incomplete-copy",
+    PartitionFailed = "partition-failed",
+    TopicEnded = "topic-ended",
+    RightsMissing = "rights-missing",
+    NotChecked = "not-checked",
+    RescueTopic = "rescue-topic",
+    FenceRemoved = "fence-removed",
+    WritesAfterStop = "writes-after-stop",
+    SyncFailed = "sync-failed",
+    SwitchRuns = "switch-runs",
+    SlowTransactions = "slow-transactions",
+    PrefixChanged = "prefix-changed",
+    LateStart = "late-start",
+}
+
+impl Code {
+    /// True for the state of a repair. It changes while the difference stays.
+    pub const fn is_of_repair(self) -> bool {
+        matches!(
+            self,
+            Self::RepairWaits | Self::RepairGivenUp | Self::Recreating | Self::Truncating
+        )
+    }
+
+    /// True if the remedy can be a new destination topic. `recover` must then compare both logs, or
+    /// their beginning would count as a gap.
+    pub const fn may_need_new_copy(self) -> bool {
+        matches!(
+            self,
+            Self::RepairGivenUp
+                | Self::VerificationFailed
+                | Self::Incomparable
+                | Self::OpenTransaction
+                | Self::Gap
+                | Self::MissedDeletions
+                | Self::PrefixLimit
+                | Self::SourceTopicRecreated
+                | Self::DestinationTopicReplaced
+        )
+    }
+
+    /// A reason with this code, as text.
+    pub fn with(self, text: String) -> String {
+        format!("[{}] {text}", self.name())
+    }
+}
