@@ -15,12 +15,13 @@ use truemirror_domain::state_topic::values::{new_configs, new_replicas};
 use truemirror_domain::types::TopicPartition;
 use truemirror_host::wall_clock_ms;
 use truemirror_kafka::admin::{NewTopic, create_topic};
-use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Topics};
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Metadata, Topics};
 use truemirror_kafka::consumer_groups::offsets::list_groups;
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
 use truemirror_kafka::records::log::Log;
 use truemirror_verify::{VerifyOptions, read_ends};
+use truemirror_wire::records::Record;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -28,63 +29,41 @@ const POLL_PAUSE: Duration = Duration::from_millis(500);
 
 /// Returns the text for the operator.
 pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
-    let destination = &config.destination;
     let from = config.state.topic.as_str();
-    let limit = destination.connection.request_timeout;
-    let secured = Secured::for_command(&destination.security, "destination", limit);
-    let cluster = Cluster::new(ClusterOptions::configured(
-        Side::Destination,
-        &destination.bootstrap_servers,
-        &secured,
-        &destination.connection,
-    ))?;
+    let limit = config.destination.connection.request_timeout;
+    let cluster = destination_cluster(config)?;
+
     let names: Vec<Arc<str>> = vec![from.into(), to.into()];
     cluster.set_topics(names.clone());
     let metadata = cluster.refresh(Topics::Named(names)).await?;
-    let Some(old) = metadata
-        .topics
-        .get(from)
-        .filter(|topic| topic.error.is_none())
-    else {
-        return Err(format!(
-            "the destination does not show the state topic {from}; state.topic must still have \
-             the old name"
-        )
-        .into());
-    };
-    if metadata
-        .topics
-        .get(to)
-        .is_some_and(|topic| topic.error.is_none() || topic.is_internal)
-    {
-        return Err(format!(
-            "topic {to} exists or is reserved; choose another name, or delete the remains of an \
-             interrupted move"
-        )
-        .into());
-    }
+    let partitions = check_topics(&metadata, from, to)?;
     wait_for_empty_group(&cluster, config).await?;
+
     let new = NewTopic {
         name: to.into(),
-        partitions: old.partitions.len().try_into()?,
+        partitions: partitions.try_into()?,
         replication_factor: new_replicas(config.state.replication_factor, metadata.brokers.len()),
         configs: new_configs(),
     };
-    let before = logs(&cluster, from, new.partitions).await?;
+    let before = log_ranges(&cluster, from, new.partitions).await?;
     create_topic(&cluster.controller().await?, &new, false, limit).await?;
+
     let copying = async {
         // This waits for the leaders of the new topic.
-        logs(&cluster, to, new.partitions).await?;
+        log_ranges(&cluster, to, new.partitions).await?;
+
         let mut records = 0_i64;
         for (partition, range) in before.clone() {
-            records = records.saturating_add(copy(&cluster, partition, range, to, limit).await?);
+            let copied = copy_partition(&cluster, partition, range, to, limit).await?;
+            records = records.saturating_add(copied);
         }
-        match logs(&cluster, from, new.partitions).await? == before {
-            true => Result::Ok(records),
-            false => {
-                Err(format!("a process has written to {from} meanwhile; end all processes").into())
-            }
+
+        let after = log_ranges(&cluster, from, new.partitions).await?;
+        if after != before {
+            let text = format!("a process has written to {from} meanwhile; end all processes");
+            return Err(text.into());
         }
+        Result::Ok(records)
     };
     let records = Box::pin(copying).await.map_err(|error| {
         format!(
@@ -92,6 +71,7 @@ pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
             chain(&*error)
         )
     })?;
+
     Ok(format!(
         "copied {records} records from {from} to {to}\nSet topic = \"{to}\" in [state] of each \
          process, and then start the processes. Mirrors that read this cluster need the same \
@@ -99,19 +79,56 @@ pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
     ))
 }
 
+fn destination_cluster(config: &Config) -> Result<Cluster> {
+    let destination = &config.destination;
+    let limit = destination.connection.request_timeout;
+    let secured = Secured::for_command(&destination.security, "destination", limit);
+    let options = ClusterOptions::configured(
+        Side::Destination,
+        &destination.bootstrap_servers,
+        &secured,
+        &destination.connection,
+    );
+    Ok(Cluster::new(options)?)
+}
+
+/// Checks that the old topic exists and that the new name is free. Returns the number of partitions.
+fn check_topics(metadata: &Metadata, from: &str, to: &str) -> Result<usize> {
+    let old = metadata.topics.get(from);
+    let Some(old) = old.filter(|topic| topic.error.is_none()) else {
+        return Err(format!(
+            "the destination does not show the state topic {from}; state.topic must still have \
+             the old name"
+        )
+        .into());
+    };
+
+    let new = metadata.topics.get(to);
+    if new.is_some_and(|topic| topic.error.is_none() || topic.is_internal) {
+        return Err(format!(
+            "topic {to} exists or is reserved; choose another name, or delete the remains of an \
+             interrupted move"
+        )
+        .into());
+    }
+    Ok(old.partitions.len())
+}
+
 /// A process that was killed stays a member until its session ends.
 async fn wait_for_empty_group(cluster: &Cluster, config: &Config) -> Result<()> {
     let group = &config.group.id;
     let deadline = Instant::now() + config.group.session_timeout + 4 * POLL_PAUSE;
+    let limit = config.destination.connection.request_timeout;
+
     for broker in cluster.leaders().brokers.keys() {
         let connection = cluster.broker(*broker, Lane::Groups).await?;
         loop {
-            let listed =
-                list_groups(&connection, config.destination.connection.request_timeout).await?;
-            let found = listed.iter().find(|one| one.group_id.as_str() == group);
-            if found.is_none_or(|found| matches!(found.group_state.as_str(), "Empty" | "Dead")) {
+            let listed = list_groups(&connection, limit).await?;
+            let entry = listed.iter().find(|entry| entry.group_id.as_str() == group);
+            if entry.is_none_or(|entry| matches!(entry.group_state.as_str(), "Empty" | "Dead")) {
                 break;
             }
+
             if Instant::now() > deadline {
                 return Err(format!(
                     "group {group} still has members; end all truemirror processes of this \
@@ -125,7 +142,8 @@ async fn wait_for_empty_group(cluster: &Cluster, config: &Config) -> Result<()> 
     Ok(())
 }
 
-async fn logs(
+/// The offsets of each partition, in the order of the partitions.
+async fn log_ranges(
     cluster: &Cluster,
     topic: &str,
     partitions: i32,
@@ -133,17 +151,18 @@ async fn logs(
     let names: Vec<_> = (0..partitions)
         .map(|index| TopicPartition::new(topic, index))
         .collect();
-    let mut all = Vec::new();
+
+    let mut ranges = Vec::new();
     for (name, ends) in read_ends(cluster, &names, &VerifyOptions::default()).await {
         let ends = ends.map_err(|error| format!("cannot read the ends of {name}: {error}"))?;
-        all.push((name, ends.log_start..ends.high_watermark));
+        ranges.push((name, ends.log_start..ends.high_watermark));
     }
-    all.sort_by_key(|(name, _)| name.partition);
-    Ok(all)
+    ranges.sort_by_key(|(name, _)| name.partition);
+    Ok(ranges)
 }
 
 /// Returns the number of records.
-async fn copy(
+async fn copy_partition(
     cluster: &Cluster,
     old: TopicPartition,
     range: Range<i64>,
@@ -151,42 +170,27 @@ async fn copy(
     limit: Duration,
 ) -> Result<i64> {
     let new = TopicPartition::new(to, old.partition);
-    let known = cluster.leaders();
+    let metadata = cluster.leaders();
     let config = AppendConfig::new(producer_id("move-states", &new, 0));
     let mut appender = LogAppender::new(
         cluster.clone(),
         new.clone(),
-        known.topic_id(to),
+        metadata.topic_id(to),
         config,
         limit,
         wall_clock_ms,
     );
-    let mut reader = Log::new(cluster, &old, known.topic_id(&old.topic)).read(range, true);
+    let mut reader = Log::new(cluster, &old, metadata.topic_id(&old.topic)).read(range, true);
     let mut copied = 0_i64;
+
     while let Some(mut batch) = reader.next().await? {
-        let end = copied.saturating_add(batch.records.len().try_into()?);
         // Brokers can refuse old times, and accept a record without a time.
-        batch
-            .records
-            .iter_mut()
-            .for_each(|record| record.timestamp = -1);
-        let appending = async {
-            loop {
-                match appender.settle().await {
-                    Standing::Compare { .. } => appender.compared(Comparison::Equal),
-                    Standing::Ready { cursor } if cursor == end => return Ok(()),
-                    Standing::Ready { cursor } if cursor != copied => {
-                        return Err("another program writes to it".to_owned());
-                    }
-                    Standing::Ready { .. } => match appender.append(batch.records.clone()).await {
-                        Appended::Yes { .. } | Appended::Doubt => {}
-                        Appended::Failed(failure) => return Err(failure.to_string()),
-                        Appended::Impossible(error) => return Err(error.to_string()),
-                    },
-                    Standing::Failed(failure) => return Err(failure.to_string()),
-                }
-            }
-        };
+        for record in &mut batch.records {
+            record.timestamp = -1;
+        }
+
+        let end = copied.saturating_add(batch.records.len().try_into()?);
+        let appending = append_once(&mut appender, &batch.records, copied..end);
         let appended = timeout(limit, appending)
             .await
             .unwrap_or_else(|_| Err("its leader does not respond".to_owned()));
@@ -194,4 +198,28 @@ async fn copy(
         copied = end;
     }
     Ok(copied)
+}
+
+/// Appends `records` at `offsets`. The end of the log tells whether an append with an unknown
+/// outcome has arrived, so no record is written twice.
+async fn append_once(
+    appender: &mut LogAppender,
+    records: &[Record],
+    offsets: Range<i64>,
+) -> std::result::Result<(), String> {
+    loop {
+        match appender.settle().await {
+            Standing::Compare { .. } => appender.compared(Comparison::Equal),
+            Standing::Ready { cursor } if cursor == offsets.end => return Ok(()),
+            Standing::Ready { cursor } if cursor != offsets.start => {
+                return Err("another program writes to it".to_owned());
+            }
+            Standing::Ready { .. } => match appender.append(records.to_vec()).await {
+                Appended::Yes { .. } | Appended::Doubt => {}
+                Appended::Failed(failure) => return Err(failure.to_string()),
+                Appended::Impossible(error) => return Err(error.to_string()),
+            },
+            Standing::Failed(failure) => return Err(failure.to_string()),
+        }
+    }
 }

@@ -29,8 +29,8 @@ pub struct UserArgs {
 
 fn role() -> impl TypedValueParser<Value = Role> {
     PossibleValuesParser::new(Role::ALL.map(Role::name)).try_map(|name| {
-        let mut all = Role::ALL.into_iter();
-        all.find(|role| role.name() == name).ok_or("no such role")
+        let mut roles = Role::ALL.into_iter();
+        roles.find(|role| role.name() == name).ok_or("no such role")
     })
 }
 
@@ -60,24 +60,26 @@ pub fn user(args: &UserArgs) -> Result<(), UserError> {
     let credential = if args.certificate {
         None
     } else {
-        let password = read_password()?;
-        // `rand` uses a cryptographic generator, seeded by the system.
-        let salt = rand::random::<[u8; SALT_BYTES]>();
-        let iterations = Iterations::DEFAULT;
-        Some(ScramCredential::derive(
-            ScramHash::Sha512,
-            &password,
-            salt,
-            iterations,
-        )?)
+        Some(new_credential()?)
     };
     let entry = entry(&args.name, &args.roles, credential.as_ref());
+
     // One write, so that a reader of the users file sees the whole entry or nothing.
     let mut output = io::stdout();
     output
         .write_all(entry.as_bytes())
         .and_then(|()| output.flush())
         .map_err(UserError::Write)
+}
+
+/// Reads a password, and hashes it with a new salt.
+fn new_credential() -> Result<ScramCredential, UserError> {
+    let password = read_password()?;
+    // `rand` uses a cryptographic generator, seeded by the system.
+    let salt = rand::random::<[u8; SALT_BYTES]>();
+    let credential =
+        ScramCredential::derive(ScramHash::Sha512, &password, salt, Iterations::DEFAULT)?;
+    Ok(credential)
 }
 
 /// The table of one user.
@@ -88,6 +90,7 @@ fn entry(name: &str, roles: &[Role], credential: Option<&ScramCredential>) -> Ze
         .map(|role| format!("{:?}", role.name()))
         .collect();
     let mut entry = Zeroizing::new(format!("[{}]\nroles = [{}]\n", key(name), roles.join(", ")));
+
     if let Some(credential) = credential {
         let credential = Zeroizing::new(credential.to_string());
         entry.push_str("credential = \"");
@@ -104,6 +107,7 @@ fn read_password() -> Result<Zeroizing<String>, UserError> {
     if !input.is_terminal {
         return line();
     }
+
     let _echo_guard = input.hide()?;
     write_prompt("Password: ")?;
     let password = line()?;
@@ -111,6 +115,7 @@ fn read_password() -> Result<Zeroizing<String>, UserError> {
     if password.is_empty() {
         return Err(CredentialError::Password.into());
     }
+
     write_prompt("Repeat the password: ")?;
     if *password != *line()? {
         return Err(UserError::Differ);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use truemirror_config::{Config, Mirror};
+use truemirror_coordinator::ReadModel;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::topics::desired::{Values, Wanted};
 use truemirror_host::boxed;
@@ -52,8 +53,10 @@ pub async fn strimzi(config: &Config, args: &StrimziArgs) -> Result<String, Stri
     let mirrors = selected(config, args.mirror.as_deref())?;
     let destination = connect(Endpoint::destination(config)).await;
     let destination = destination.map_err(|error| StrimziError::Destination(error.found))?;
+
     let topics = stopped_configs(config, &mirrors, &destination).await;
     destination.cluster.close().await;
+
     let topics = topics.map_err(StrimziError::Destination)?.into_iter();
     let documents = topics.map(|(topic, configs)| resource(&args.cluster, &topic, &configs));
     Ok(documents.collect())
@@ -67,33 +70,22 @@ async fn stopped_configs(
 ) -> Result<BTreeMap<Arc<str>, Values>, String> {
     let states = survey::state::read(&config.state, destination).await;
     let states = states.map_err(|error| format!("{}: {error}", config.state.topic))?;
-    let mut restored: BTreeMap<Arc<str>, Vec<Wanted>> = BTreeMap::new();
-    for mirror in mirrors {
-        for topic in states.topics(&mirror.name.as_str().into()).into_keys() {
-            restored.insert(topic, Vec::new());
-        }
-    }
-    restored.retain(|topic, _| destination.metadata.topics.contains_key(topic));
-    // Another mirror may hold a topic that this mirror has stopped.
-    for mirror in states.mirrors().keys() {
-        for (topic, value) in states.topics(mirror) {
-            if let Some(restored) = restored.get_mut(&topic) {
-                restored.extend(value.restored_configs);
-            }
-        }
-    }
+    let restored = restored_configs(&states, mirrors, destination);
     if restored.is_empty() {
         return Err("no topic is mirrored yet; start truemirror run first".to_owned());
     }
+
     let names: Vec<Arc<str>> = restored.keys().cloned().collect();
     let connection = destination.any().await.map_err(|error| error.found)?;
     let mut topics = BTreeMap::new();
     for names in names.chunks(DESCRIBED_AT_ONCE) {
-        let found = describe_configs(&connection, names, destination.timeout).await;
-        for (topic, configs) in found.map_err(|error| chain(&error).to_string())? {
+        let described = describe_configs(&connection, names, destination.timeout).await;
+        let described = described.map_err(|error| chain(&error).to_string())?;
+
+        for (topic, configs) in described {
             let configs = configs.map_err(|refusal| format!("topic {topic}: {refusal}"))?;
             let mut own = topic_configs(&configs).own;
-            for (key, value) in restored.remove(&topic).unwrap_or_default() {
+            for (key, value) in restored.get(&topic).into_iter().flatten().cloned() {
                 match value {
                     Some(value) => own.insert(key, value),
                     None => own.remove(&key),
@@ -103,6 +95,31 @@ async fn stopped_configs(
         }
     }
     Ok(topics)
+}
+
+/// For each existing copy of `mirrors`, the configs that its stop sets back.
+fn restored_configs(
+    states: &ReadModel,
+    mirrors: &[&Mirror],
+    destination: &Connected,
+) -> BTreeMap<Arc<str>, Vec<Wanted>> {
+    let mut restored: BTreeMap<Arc<str>, Vec<Wanted>> = BTreeMap::new();
+    for mirror in mirrors {
+        for topic in states.topics(&mirror.name.as_str().into()).into_keys() {
+            restored.insert(topic, Vec::new());
+        }
+    }
+    restored.retain(|topic, _| destination.metadata.topics.contains_key(topic));
+
+    // Another mirror may hold a topic that this mirror has stopped.
+    for mirror in states.mirrors().keys() {
+        for (topic, value) in states.topics(mirror) {
+            if let Some(restored) = restored.get_mut(&topic) {
+                restored.extend(value.restored_configs);
+            }
+        }
+    }
+    restored
 }
 
 fn resource(cluster: &str, topic: &str, configs: &Values) -> String {
@@ -115,6 +132,7 @@ fn resource(cluster: &str, topic: &str, configs: &Values) -> String {
     if configs.is_empty() {
         config.push_str(" {}");
     }
+
     format!(
         r#"---
 apiVersion: kafka.strimzi.io/v1
@@ -147,6 +165,7 @@ fn resource_name(topic: &str) -> String {
     if topic.split('.').all(is_label) {
         return topic.to_owned();
     }
+
     let similar = topic.to_ascii_lowercase().replace(|c| !is_plain(c), "-");
     let similar: String = similar.chars().take(200).collect();
     let checksum = truemirror_domain::state_topic::route::of_mirror(topic, i32::MAX);

@@ -72,6 +72,7 @@ impl Canary {
                 removed = removed.saturating_add(usize::from(self.delete(cluster, topic).await?));
             }
         }
+
         // An interrupted drill leaves its ACL behind. A drill that may not read ACLs has created
         // none.
         if self.denies_writes && self.is_denied().await == Ok(true) {
@@ -88,8 +89,8 @@ impl Canary {
     pub(super) async fn is_denied(&self) -> Result<bool, StepError> {
         let connection = self.destination.any(Lane::Control).await?;
         let rule = rule(&self.name);
-        let found = describe_acls_like(&connection, &rule, false, self.request_timeout).await?;
-        Ok(found.contains(&rule))
+        let rules = describe_acls_like(&connection, &rule, false, self.request_timeout).await?;
+        Ok(rules.contains(&rule))
     }
 
     /// True if there was a topic of this name.
@@ -103,14 +104,11 @@ impl Canary {
                     "the {side} still shows topic {topic}, which was deleted"
                 )));
             }
+
             let connection = cluster.controller().await?;
             match delete_topic(&connection, topic, topic_id, self.request_timeout).await {
                 Ok(()) => was_there = true,
-                Err(error)
-                    if matches!(
-                        error.code(),
-                        Some(ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-                    ) => {}
+                Err(error) if is_unknown_topic(&error) => {}
                 Err(error) => return Err(refused(cluster, &error, "Delete")),
             }
             sleep(POLL_INTERVAL).await;
@@ -130,6 +128,7 @@ impl Canary {
         let connection = self.source.controller().await?;
         let created = create_topic(&connection, &topic, false, self.request_timeout).await;
         created.map_err(|error| refused(&self.source, &error, "Create"))?;
+
         self.source.set_topics([Arc::clone(&self.name)]);
         self.destination.set_topics([Arc::clone(&self.name)]);
         Ok(())
@@ -160,8 +159,8 @@ impl Canary {
     /// The high watermark of the topic.
     pub(super) async fn end(&self, cluster: &Cluster) -> Result<i64, StepError> {
         with_retries(|| async {
-            let (found, _) = logs(cluster, [self.partition()], self.request_timeout).await;
-            let end = found.get(&self.partition()).map(|log| *log.end());
+            let (ranges, _) = logs(cluster, [self.partition()], self.request_timeout).await;
+            let end = ranges.get(&self.partition()).map(|log| *log.end());
             end.ok_or_else(|| {
                 cluster.request_refresh();
                 let side = cluster.side();
@@ -179,6 +178,7 @@ impl Canary {
             metadata: "".into(),
         };
         let offsets = BTreeMap::from([(self.partition(), committed)]);
+
         with_retries(|| async {
             let connection = self.coordinator(cluster).await?;
             let limit = self.request_timeout;
@@ -198,18 +198,19 @@ impl Canary {
             let groups = [Arc::clone(&self.name)];
             let response = fetch_offsets(&connection, &groups, self.request_timeout).await?;
             let offsets = response.into_iter().find_map(|(_, offsets)| offsets.ok());
-            let found = offsets.and_then(|offsets| Some(offsets.get(&self.partition())?.offset));
+            let offset = offsets.and_then(|offsets| Some(offsets.get(&self.partition())?.offset));
+
             let side = cluster.side();
             let group = &self.name;
-            found.ok_or_else(|| StepError(format!("group {group} has no offset at the {side}")))
+            offset.ok_or_else(|| StepError(format!("group {group} has no offset at the {side}")))
         })
         .await
     }
 
     async fn coordinator(&self, cluster: &Cluster) -> Result<Connection, StepError> {
         let groups = [Arc::clone(&self.name)];
-        let found = coordinators(cluster, &groups, self.request_timeout).await?;
-        match found.into_values().next() {
+        let by_group = coordinators(cluster, &groups, self.request_timeout).await?;
+        match by_group.into_values().next() {
             Some(Ok(broker)) => Ok(cluster.broker(broker, Lane::Groups).await?),
             Some(Err(code)) => Err(StepError(format!(
                 "coordinator of group {}: {code}",
@@ -228,6 +229,7 @@ impl Canary {
     ) -> Result<Vec<Record>, StepError> {
         let id = self.id(cluster).await?;
         let mut reader = Log::new(cluster, &self.partition(), id).read(from..end, true);
+
         let mut records = Vec::new();
         while let Some(batch) = reader.next().await? {
             records.extend(batch.records);
@@ -258,6 +260,7 @@ impl Writer {
                 }
                 Standing::Failed(failure) => return Err(failure.into()),
             };
+
             let end = cursor.saturating_add(count);
             let records = (cursor..end).map(|offset| Record {
                 offset,
@@ -266,9 +269,10 @@ impl Writer {
                 value: Some(offset.to_string().into()),
                 headers: Vec::new(),
             });
+
             match self.0.append_now(records.collect()).await {
                 Appended::Yes { .. } => return Ok(end),
-                // The next round reads the end of the log.
+                // The next `settle` reads the end of the log.
                 Appended::Doubt => {}
                 Appended::Failed(failure) => return Err(failure.into()),
                 Appended::Impossible(error) => return Err(error.into()),
@@ -296,10 +300,17 @@ async fn topic_id(cluster: &Cluster, topic: &Arc<str>) -> Result<Option<TopicId>
     let metadata = cluster
         .refresh(Topics::Named(vec![Arc::clone(topic)]))
         .await?;
-    let found = metadata.topics.get(topic);
-    Ok(found
-        .filter(|found| found.error.is_none())
-        .map(|found| found.topic_id))
+    let topic = metadata.topics.get(topic);
+    Ok(topic
+        .filter(|topic| topic.error.is_none())
+        .map(|topic| topic.topic_id))
+}
+
+fn is_unknown_topic(error: &AdminError) -> bool {
+    matches!(
+        error.code(),
+        Some(ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    )
 }
 
 fn refused(cluster: &Cluster, error: &AdminError, operation: &str) -> StepError {

@@ -19,7 +19,7 @@ pub struct Loss {
 
 /// One step.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-struct Step {
+struct DrillStep {
     name: &'static str,
     seconds: f64,
     /// Details of a good step; can be empty.
@@ -32,7 +32,7 @@ struct Step {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct DrillReport {
     mirror: String,
-    steps: Vec<Step>,
+    steps: Vec<DrillStep>,
     /// The largest loss while the source was written to; absent if the drill failed before.
     pub rpo: Option<Loss>,
     /// Seconds from the stop command until the copy took a write; absent if the drill failed
@@ -56,7 +56,7 @@ impl DrillReport {
         took: Duration,
         outcome: &Result<String, StepError>,
     ) {
-        self.steps.push(Step {
+        self.steps.push(DrillStep {
             name,
             seconds: took.as_secs_f64(),
             result: outcome.clone().unwrap_or_default(),
@@ -86,6 +86,7 @@ impl fmt::Display for DrillReport {
             let line = format!(" {:<42}{:>8.2}  {result}", step.name, step.seconds);
             writeln!(f, "{}", line.trim_end())?;
         }
+
         writeln!(f)?;
         match self.rpo {
             Some(Loss { records, seconds }) => writeln!(
@@ -102,6 +103,7 @@ impl fmt::Display for DrillReport {
             )?,
             None => writeln!(f, "RTO  unknown")?,
         }
+
         let outcome = if self.failed() { "FAILED" } else { "passed" };
         write!(f, "\nmirror {}: drill {outcome}", self.mirror)
     }

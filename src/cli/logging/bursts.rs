@@ -13,6 +13,7 @@ use tracing_subscriber::layer::{Context, Layer};
 
 /// The lines of a burst that stay.
 const KEPT: usize = 20;
+
 /// The counts are written at this interval. A burst ends with an interval that has few lines.
 const INTERVAL: Duration = Duration::from_secs(10);
 
@@ -40,30 +41,33 @@ impl Bursts {
         }
     }
 
+    /// Also forgets the bursts that have ended.
     fn take_counts(&self) -> Vec<(String, usize)> {
         let mut counts = Vec::new();
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|_, burst| {
-                let count = std::mem::take(&mut burst.left_out);
-                counts.extend((count > 0).then(|| (burst.message.clone(), count)));
-                count > KEPT
-            });
+        let mut bursts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        bursts.retain(|_, burst| {
+            let count = std::mem::take(&mut burst.left_out);
+            if count > 0 {
+                counts.push((burst.message.clone(), count));
+            }
+            count > KEPT
+        });
         counts
     }
 
     fn admits(&self, event: &Event<'_>) -> bool {
-        let about = event.metadata();
-        if *about.level() != Level::INFO || about.fields().field("topic").is_none() {
+        let metadata = event.metadata();
+        if *metadata.level() != Level::INFO || metadata.fields().field("topic").is_none() {
             return true;
         }
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let burst = all.entry(about.callsite()).or_default();
+
+        let mut bursts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let burst = bursts.entry(metadata.callsite()).or_default();
         if burst.kept < KEPT {
             burst.kept += 1;
             return true;
         }
+
         burst.left_out += 1;
         event.record(&mut |field: &Field, value: &dyn Debug| {
             if field.name() == "message" {

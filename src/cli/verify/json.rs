@@ -7,10 +7,10 @@ use truemirror_verify::{Difference, LogRange, Outcome, PartitionReport};
 use super::Verified;
 
 /// All mirrors as one indented document, with a final line feed.
-pub(super) fn encode(all: &[Verified<'_>]) -> String {
+pub(super) fn encode(mirrors: &[Verified<'_>]) -> String {
     let document = Document {
-        equal: all.iter().all(|verified| verified.report.is_equal()),
-        mirrors: all.iter().map(mirror).collect(),
+        equal: mirrors.iter().all(|verified| verified.report.is_equal()),
+        mirrors: mirrors.iter().map(mirror).collect(),
     };
     to_json(&document) + "\n"
 }
@@ -90,10 +90,11 @@ fn mirror<'r>(verified: &'r Verified<'_>) -> MirrorJson<'r> {
 fn partition(report: &PartitionReport) -> PartitionJson<'_> {
     let (result, difference, reason) = match &report.outcome {
         Outcome::Equal => ("equal", None, None),
-        Outcome::Different(found) => ("different", Some(difference(found)), None),
+        Outcome::Different(details) => ("different", Some(difference(details)), None),
         Outcome::Unreadable { reason } => ("unreadable", None, Some(reason.as_str())),
         Outcome::Uncertain { reason } => ("uncertain", None, Some(reason.as_str())),
     };
+
     PartitionJson {
         topic: &report.topic,
         partition: report.partition,

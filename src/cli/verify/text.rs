@@ -17,40 +17,13 @@ const MOST_ROWS: usize = 100;
 /// The whole result, with a final line feed.
 pub(super) fn table(verified: &Verified<'_>) -> String {
     let report = &verified.report;
-    let mut rows: Vec<&PartitionReport> = report.partitions.iter().collect();
-    // A stable sort keeps the order of topics within a class.
-    rows.sort_by_key(|part| class(part));
-    if rows.len() > ALL_ROWS {
-        rows.retain(|part| class(part) != Class::Equal);
-        rows.truncate(MOST_ROWS);
-    }
+    let rows = shown_partitions(report);
+
     let mut out = String::new();
     if !rows.is_empty() {
-        let header = [
-            "TOPIC",
-            "PARTITION",
-            "SOURCE",
-            "DESTINATION",
-            "COMPARED",
-            "RECORDS",
-            "RESULT",
-        ];
-        let mut table = plain_table(&header, &[1, 5]);
-        table.set_content_arrangement(ContentArrangement::Disabled);
-        for part in &rows {
-            table.add_row([
-                part.topic.to_string(),
-                part.partition.to_string(),
-                range(part.source),
-                range(part.destination),
-                range(part.compared),
-                HumanCount(part.records).to_string(),
-                result(part),
-            ]);
-        }
-        out.push_str(&table.trim_fmt());
-        out.push_str("\n\n");
+        out = partition_table(&rows) + "\n\n";
     }
+
     let missing = report.missing_topics.iter();
     let missing = missing.map(|topic| format!("{topic}: the destination does not have the topic"));
     let mut lines: Vec<String> = missing.collect();
@@ -64,6 +37,46 @@ pub(super) fn table(verified: &Verified<'_>) -> String {
     out + &lines.join("\n")
 }
 
+/// The partitions that get a row, the gravest first.
+fn shown_partitions(report: &VerifyReport) -> Vec<&PartitionReport> {
+    let mut rows: Vec<&PartitionReport> = report.partitions.iter().collect();
+    // A stable sort keeps the order of topics within a class.
+    rows.sort_by_key(|partition| class(partition));
+
+    if rows.len() > ALL_ROWS {
+        rows.retain(|partition| class(partition) != Class::Equal);
+        rows.truncate(MOST_ROWS);
+    }
+    rows
+}
+
+fn partition_table(rows: &[&PartitionReport]) -> String {
+    let header = [
+        "TOPIC",
+        "PARTITION",
+        "SOURCE",
+        "DESTINATION",
+        "COMPARED",
+        "RECORDS",
+        "RESULT",
+    ];
+    let mut table = plain_table(&header, &[1, 5]);
+    table.set_content_arrangement(ContentArrangement::Disabled);
+
+    for partition in rows {
+        table.add_row([
+            partition.topic.to_string(),
+            partition.partition.to_string(),
+            range(partition.source),
+            range(partition.destination),
+            range(partition.compared),
+            HumanCount(partition.records).to_string(),
+            result(partition),
+        ]);
+    }
+    table.trim_fmt()
+}
+
 /// Order of the rows: differences come first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Class {
@@ -74,12 +87,12 @@ enum Class {
     Equal,
 }
 
-fn class(part: &PartitionReport) -> Class {
-    match &part.outcome {
+fn class(partition: &PartitionReport) -> Class {
+    match &partition.outcome {
         Outcome::Different(_) => Class::Different,
         Outcome::Unreadable { .. } => Class::Unreadable,
         Outcome::Uncertain { .. } => Class::Uncertain,
-        Outcome::Equal if part.lag_offsets > 0 || !part.notes.is_empty() => Class::Noted,
+        Outcome::Equal if partition.lag_offsets > 0 || !partition.notes.is_empty() => Class::Noted,
         Outcome::Equal => Class::Equal,
     }
 }
@@ -91,10 +104,13 @@ fn range(range: Option<LogRange>) -> String {
     )
 }
 
-fn result(part: &PartitionReport) -> String {
-    match &part.outcome {
-        Outcome::Equal if part.lag_offsets > 0 => {
-            format!("equal, {} behind", HumanCount(unsigned(part.lag_offsets)))
+fn result(partition: &PartitionReport) -> String {
+    match &partition.outcome {
+        Outcome::Equal if partition.lag_offsets > 0 => {
+            format!(
+                "equal, {} behind",
+                HumanCount(unsigned(partition.lag_offsets))
+            )
         }
         Outcome::Equal => "equal".to_owned(),
         Outcome::Different(Difference {
@@ -108,10 +124,10 @@ fn result(part: &PartitionReport) -> String {
 }
 
 /// Details of a partition, below the table.
-fn details(part: &PartitionReport) -> Vec<String> {
-    let name = format!("{}-{}", part.topic, part.partition);
+fn details(partition: &PartitionReport) -> Vec<String> {
+    let name = format!("{}-{}", partition.topic, partition.partition);
     let mut lines = Vec::new();
-    match &part.outcome {
+    match &partition.outcome {
         Outcome::Equal => {}
         Outcome::Different(difference) => {
             let at = difference
@@ -132,15 +148,18 @@ fn details(part: &PartitionReport) -> Vec<String> {
             lines.push(format!("{name}: {reason}"));
         }
     }
-    let notes = part.notes.iter();
+
+    let notes = partition.notes.iter();
     lines.extend(notes.map(|note| format!("{name}: note: {note}")));
     lines
 }
 
 fn summary(report: &VerifyReport) -> String {
-    let count = |wanted: Class| {
-        let parts = report.partitions.iter();
-        parts.filter(|part| class(part) == wanted).count()
+    let count = |counted_class: Class| {
+        let partitions = report.partitions.iter();
+        partitions
+            .filter(|partition| class(partition) == counted_class)
+            .count()
     };
     let mut text = format!(
         "{} partitions, {} records ({}) in {:.1} s: ",
@@ -149,6 +168,7 @@ fn summary(report: &VerifyReport) -> String {
         DecimalBytes(report.bytes()),
         report.duration.as_secs_f64()
     );
+
     if report.is_equal() {
         text.push_str("all equal");
     } else {
@@ -164,6 +184,7 @@ fn summary(report: &VerifyReport) -> String {
         .collect();
         text.push_str(&errors.join(", "));
     }
+
     let filled = HumanCount(report.filled_offsets());
     if filled.0 > 0 {
         text.push_str(&format!(

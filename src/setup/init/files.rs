@@ -27,6 +27,7 @@ impl Files {
             config,
             created: Vec::new(),
         };
+
         let trial = files.draft();
         create(&trial, FOR_THE_OWNER)?;
         fs::remove_file(trial)?;
@@ -71,6 +72,7 @@ impl Files {
                 fs::remove_file(&self.config).ok();
             })?;
         }
+
         self.created.clear();
         Ok(())
     }

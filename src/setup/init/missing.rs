@@ -57,6 +57,7 @@ impl Missing<'_> {
         let known = self.known(&["ca_file", "truststore_file"]);
         self.keys.remove(&["ca_file", "truststore_"]);
         let file = self.read("ca_file", &question, known.as_deref())?;
+
         // The certificates in a JKS store are not encrypted.
         if store_of(&file) == Some(Store::Pkcs12) {
             self.keys.remove(&["ca_file"]);
@@ -77,12 +78,14 @@ impl Missing<'_> {
             .remove(&["cert_file", "keystore_", "key_password_"]);
         let question = "File with our certificate (PEM), or a key store";
         let file = self.read("cert_file", question, known.as_deref())?;
+
         if store_of(&file).is_some() {
             self.keys.remove(&["cert_file", "key_file"]);
             self.keys.set("keystore_file", &file);
             let name = format!("{}-keystore-password", self.side);
             return self.password("keystore_password_file", "Password of the key store", &name);
         }
+
         let known = self.known(&["key_file"]);
         let key = self.read("key_file", "File with its key (PEM)", known.as_deref())?;
         if std::fs::read_to_string(key).is_ok_and(|text| text.contains("ENCRYPTED")) {
@@ -115,6 +118,7 @@ impl Missing<'_> {
             .into_iter()
             .flatten()
             .find(|name| MECHANISMS.contains(name));
+
         let question = "SASL mechanism: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN";
         let chosen = self.prompt.read(question, known, |answer| {
             let mut names = MECHANISMS.into_iter();
@@ -156,6 +160,7 @@ impl Missing<'_> {
     fn password(&mut self, key: &str, question: &str, name: &str) -> Result<(), InitError> {
         let place = self.files.place(name);
         let password = self.prompt.password(question)?;
+
         if self.files.is_foreign(&place) {
             may_replace(&place, Some(self.prompt))?;
         }
@@ -166,6 +171,7 @@ impl Missing<'_> {
         })?;
         let stored = format!("  stored in {}", place.display());
         self.prompt.show(&stored)?;
+
         self.keys.remove(&[&key.replace("_file", "_env")]);
         self.keys.set(key, &place.to_string_lossy());
         Ok(())
@@ -175,10 +181,8 @@ impl Missing<'_> {
 /// The kind of store in a file, by its first bytes; `None` for PEM and all else.
 fn store_of(file: &str) -> Option<Store> {
     let mut start = [0; 9];
-    std::fs::File::open(file)
-        .ok()?
-        .read_exact(&mut start)
-        .ok()?;
+    let mut file = std::fs::File::open(file).ok()?;
+    file.read_exact(&mut start).ok()?;
     store_kind(&start)
 }
 

@@ -30,13 +30,15 @@ impl Prompt {
                 Some(default) => write_prompt(&format!("{question} [{default}]: "))?,
                 None => write_prompt(&format!("{question}: "))?,
             }
+
             let line = self.line()?;
             let answer = match (line.trim(), default) {
                 ("", Some(default)) => default,
                 (answer, _) => answer,
             };
+
             match read(answer) {
-                Ok(found) => return Ok(found),
+                Ok(value) => return Ok(value),
                 Err(error) => self.show(&format!("  {error}"))?,
             }
         }

@@ -49,6 +49,7 @@ impl Keys {
                 keys.set(name, text);
             }
         }
+
         if let Some(protocol) = &keys.given {
             keys.tls = protocol.ends_with("SSL");
             keys.login = protocol.starts_with("SASL_");
@@ -56,13 +57,13 @@ impl Keys {
         keys
     }
 
+    /// These keys, and of `defaults` those that they lack.
     pub(super) fn with_defaults(&self, defaults: &[(String, String)]) -> Self {
-        let protocol = Vec::from_iter(
-            self.given
-                .clone()
-                .map(|protocol| ("protocol".to_owned(), protocol)),
-        );
-        Self::new(&[defaults, &self.entries, &protocol].concat())
+        let mut pairs = [defaults, &self.entries].concat();
+        if let Some(protocol) = &self.given {
+            pairs.push(("protocol".to_owned(), protocol.clone()));
+        }
+        Self::new(&pairs)
     }
 
     /// Sets a key. A file gets its whole path, because another program reads the configuration
@@ -113,13 +114,14 @@ impl Keys {
         let fits = |scheme: &str, tls: bool, login: bool| {
             (!tls || scheme.ends_with("SSL")) && (!login || scheme.starts_with("SASL_"))
         };
-        let (protocol, wrong) = if keys.is_open() {
+
+        let (protocol, contradicting) = if keys.is_open() {
             // The cluster asks for the login itself.
             keys.tls |= schemes.iter().any(|scheme| scheme.ends_with("SSL"));
-            let wrong = schemes
+            let contradicting = schemes
                 .iter()
                 .find(|scheme| !fits(scheme, keys.tls, keys.login));
-            (keys.protocol(), wrong)
+            (keys.protocol(), contradicting)
         } else {
             // The first connection reports faults of the keys.
             let Ok(security) = keys.security("") else {
@@ -128,7 +130,8 @@ impl Keys {
             let protocol = security.protocol();
             (protocol, schemes.iter().find(|scheme| **scheme != protocol))
         };
-        if let Some(scheme) = wrong {
+
+        if let Some(scheme) = contradicting {
             return Err(format!(
                 "{scheme}:// in front of an address contradicts the protocol {protocol} of the \
                  other settings: remove {scheme}://"
@@ -154,6 +157,7 @@ impl Keys {
         if self.given.is_some() || self.properties_file().is_none() {
             lines = format!("protocol = {}\n", quoting::value(self.protocol()));
         }
+
         for (name, text) in &self.entries {
             let is_list = LISTS.contains(&&**name) && text.starts_with('[');
             let value = if is_list || name == "verify_hostname" {
@@ -210,26 +214,30 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
     if keys.properties_file().is_some() {
         return None;
     }
+
     let source = match error {
         ClusterError::ClosedAtOnce { .. } => return Some(MissingSetting::Login),
-        ClusterError::Connect { source, .. } => last(source),
+        ClusterError::Connect { source, .. } => last_error(source),
         _ => return None,
     };
+
     match source {
         ConnectError::Setup { .. } if !keys.tls && keys.is_open() => Some(MissingSetting::Tls),
         ConnectError::Tls { source, .. } => match source {
             TlsError::Certificate { why } => {
-                let whatever_the_authority =
-                    ["is for another host", "has expired", "is not valid yet"];
-                let mut starts = whatever_the_authority.iter();
-                (!starts.any(|start| why.starts_with(start))).then_some(MissingSetting::Authority)
+                // Another authority would not mend these faults of a certificate.
+                let other_faults = ["is for another host", "has expired", "is not valid yet"];
+                let is_other_fault = other_faults.iter().any(|start| why.starts_with(start));
+                (!is_other_fault).then_some(MissingSetting::Authority)
             }
             TlsError::Refused { .. } => Some(MissingSetting::Certificate),
             TlsError::Files(_) => unusable_file(keys),
             _ => None,
         },
         ConnectError::Login { source, .. } => match &**source {
-            LoginError::Mechanism { offered, .. } => best(offered).map(MissingSetting::Mechanism),
+            LoginError::Mechanism { offered, .. } => {
+                safest_mechanism(offered).map(MissingSetting::Mechanism)
+            }
             LoginError::Refused { .. } | LoginError::Secret(_) => Some(MissingSetting::Login),
             _ => None,
         },
@@ -247,17 +255,17 @@ fn unusable_file(keys: &Keys) -> Option<MissingSetting> {
 }
 
 /// The error of the broker that was tried last.
-fn last(error: &ConnectError) -> &ConnectError {
+fn last_error(error: &ConnectError) -> &ConnectError {
     match error {
         ConnectError::Nobody {
             last: Some(error), ..
-        } => last(error),
+        } => last_error(error),
         _ => error,
     }
 }
 
 /// The safest mechanism with a password among those that a broker offers.
-fn best(offered: &str) -> Option<&'static str> {
+fn safest_mechanism(offered: &str) -> Option<&'static str> {
     let names: Vec<&str> = offered.split([',', ' ']).collect();
     MECHANISMS.into_iter().find(|name| names.contains(name))
 }

@@ -15,19 +15,17 @@ pub(in crate::init) struct Converted {
 pub(super) fn text_at(value: &Value, pointer: &str) -> Option<String> {
     match value.pointer(pointer)? {
         Value::String(text) => Some(text.clone()),
-        found @ (Value::Bool(_) | Value::Number(_)) => Some(found.to_string()),
+        scalar @ (Value::Bool(_) | Value::Number(_)) => Some(scalar.to_string()),
         _ => None,
     }
 }
 
 /// The scalars of the object at this JSON pointer.
 pub(super) fn entries_at<'v>(value: &'v Value, pointer: &str) -> Vec<(&'v str, String)> {
-    let all = value
-        .pointer(pointer)
-        .and_then(Value::as_object)
-        .into_iter()
-        .flatten();
-    all.filter_map(|(key, value)| Some((key.as_str(), text_at(value, "")?)))
+    let object = value.pointer(pointer).and_then(Value::as_object);
+    let entries = object.into_iter().flatten();
+    entries
+        .filter_map(|(key, value)| Some((key.as_str(), text_at(value, "")?)))
         .collect()
 }
 
@@ -41,15 +39,13 @@ pub(in crate::init) struct Login {
 }
 
 impl Converted {
+    /// Adds a flow and its two aliases. Fails if the flow exists already.
     pub(super) fn enable(&mut self, source: &str, target: &str) -> Result<(), String> {
-        self.keys
-            .entry("clusters".to_owned())
-            .or_default()
-            .extend([source, ",", target, ","]);
-        match self
-            .keys
-            .insert(format!("{source}->{target}.enabled"), "true".to_owned())
-        {
+        let clusters = self.keys.entry("clusters".to_owned()).or_default();
+        clusters.extend([source, ",", target, ","]);
+
+        let key = format!("{source}->{target}.enabled");
+        match self.keys.insert(key, "true".to_owned()) {
             Some(_) => Err(format!(
                 "two connectors copy from {source} to {target}: join their topics, and keep one \
                  connector"
@@ -70,17 +66,12 @@ impl Converted {
                 .replace('\n', r"\n")
                 .replace('\r', r"\r")
         };
-        self.keys
-            .iter()
-            .flat_map(|(key, value)| {
-                [
-                    escaped(key),
-                    " = ".to_owned(),
-                    escaped(value),
-                    "\n".to_owned(),
-                ]
-            })
-            .collect()
+
+        let mut text = String::new();
+        for (key, value) in &self.keys {
+            text.push_str(&format!("{} = {}\n", escaped(key), escaped(value)));
+        }
+        text
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -74,7 +74,7 @@ const REASONS: [(&[&str], &str); 8] = [
     ),
 ];
 
-/// The parts of a token are longer.
+/// The longest word between the dots of a key. The parts of a token are longer.
 const LONGEST_WORD: usize = 30;
 
 const OTHER: &str = "no equivalent";
@@ -96,31 +96,39 @@ pub(super) fn notes<'k>(
         let Some((scope, name)) = scoped(key, aliases, sources, target) else {
             continue;
         };
-        // A line of a secret that lacks the backslash in front of it is a key, too.
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "._->".contains(c);
-        let is_known = ["clusters", "listeners", "transforms", "predicates"].contains(&name)
-            || HANDLED.contains(&name);
-        let is_key = is_known
-            || (name.contains('.')
-                && name.chars().all(is_plain)
-                && name.split('.').all(|word| word.len() <= LONGEST_WORD));
-        if !is_key {
+        if !is_plausible_key(name) {
             damaged.push(line_of(key).unwrap_or(0));
         } else if let Some(reason) = reason(scope, name) {
             by_reason.entry(reason).or_default().push(key);
         }
     }
+
     let lines = by_reason.iter();
     let mut lines: Vec<String> = lines
         .map(|(reason, keys)| format!("{}: {reason}", keys.join(", ")))
         .collect();
+
     damaged.sort_unstable();
+    // The text of a damaged key can be part of a secret, so only its line is named.
     lines.extend(damaged.iter().map(|line| {
         format!(
             "line {line} has no key of Kafka: correct it, or end the line before with a backslash"
         )
     }));
     lines
+}
+
+/// A line of a secret also reads as a key, if the line before it lacks its backslash.
+fn is_plausible_key(name: &str) -> bool {
+    let known_words = ["clusters", "listeners", "transforms", "predicates"];
+    if known_words.contains(&name) || HANDLED.contains(&name) {
+        return true;
+    }
+
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._->".contains(c);
+    name.contains('.')
+        && name.chars().all(is_plain)
+        && name.split('.').all(|word| word.len() <= LONGEST_WORD)
 }
 
 /// The prefix of a key: none, the alias of a cluster, or a flow.
@@ -146,6 +154,7 @@ fn scoped<'k>(
             .filter_map(|alias| Some((*alias, text.strip_prefix(*alias)?.strip_prefix(mark)?)));
         rests.max_by_key(|(alias, _)| alias.len())
     };
+
     if let Some((from, rest)) = behind_alias(key, "->")
         && let Some((to, name)) = behind_alias(rest, ".")
     {
@@ -163,19 +172,25 @@ fn scoped<'k>(
 fn reason(scope: Scope, name: &str) -> Option<&'static str> {
     const SECURITY: [&str; 3] = ["security.protocol", "sasl.", "ssl."];
     if SECURITY.iter().any(|part| name.contains(part)) {
-        let of_client = CLIENTS.iter().find_map(|client| name.strip_prefix(client));
-        let own = of_client
-            .filter(|_| scope == Scope::Cluster)
-            .unwrap_or(name);
+        let without_client = CLIENTS.iter().find_map(|client| name.strip_prefix(client));
+        let own = match without_client {
+            Some(rest) if scope == Scope::Cluster => rest,
+            _ => name,
+        };
         let is_read = scope != Scope::Flow && SECURITY.iter().any(|start| own.starts_with(start));
         return (!is_read).then_some(UNREAD_SECURITY);
     }
+
     let is_taken = name.starts_with("config.providers")
         || (scope != Scope::Cluster && HANDLED.contains(&name))
         || (scope != Scope::Flow && ["clusters", "bootstrap.servers"].contains(&name));
+    if is_taken {
+        return None;
+    }
+
     let mut reasons = REASONS.iter();
     let known = reasons.find(|(parts, _)| parts.iter().any(|part| name.contains(part)));
-    (!is_taken).then_some(known.map_or(OTHER, |(_, reason)| *reason))
+    Some(known.map_or(OTHER, |(_, reason)| *reason))
 }
 
 #[cfg(test)]

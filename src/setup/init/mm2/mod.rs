@@ -84,33 +84,18 @@ pub(super) fn import(
                 .to_owned(),
         );
     }
-    let mut enabled = Vec::new();
-    for &source in &aliases {
-        let targets = aliases.iter().filter(|target| **target != source);
-        let flows = targets.map(|&target| FlowKeys {
-            file,
-            source,
-            target,
-        });
-        enabled.extend(flows.filter(|flow| flow.flag("enabled") == Some(true)));
-    }
-    let is_flow = |key: &str| {
-        key.contains("->")
-            && key
-                .strip_suffix(".enabled")
-                .is_some_and(|flow| !flow.contains('.'))
-    };
+
+    let enabled = enabled_flows(file, &aliases);
     if enabled.is_empty()
-        && let Some((key, _)) = file
-            .iter()
-            .find(|(key, value)| is_flow(key) && value.eq_ignore_ascii_case("true"))
+        && let Some(key) = first_enabling_key(file)
     {
         let line = line_of(key).unwrap_or(0);
-        let found = aliases.join(" and ");
+        let known = aliases.join(" and ");
         return Err(format!(
-            "line {line} has {key}, but the aliases in clusters are {found}"
+            "line {line} has {key}, but the aliases in clusters are {known}"
         ));
     }
+
     let target = chosen_target(&enabled, target)?;
     let (taken, others): (Vec<_>, Vec<_>) =
         enabled.into_iter().partition(|flow| flow.target == target);
@@ -120,21 +105,8 @@ pub(super) fn import(
         flows.push(keys.flow(&aliases)?);
         keys.differences(&mut notes);
     }
-    for other in others {
-        let is_way_back =
-            other.source == target && taken.iter().any(|keys| keys.source == other.target);
-        let warning = if is_way_back {
-            ". Without --keep-prefix, truemirror mirrors a topic in one direction at a time: use \
-             one file with --pair"
-        } else {
-            ""
-        };
-        notes.push(format!(
-            "{}->{}: a configuration has one destination; for this flow run init again with \
-             --target {} and another --config{warning}",
-            other.source, other.target, other.target
-        ));
-    }
+    notes.extend(others.iter().map(|other| note_on_other_flow(other, &taken)));
+
     let sources: Vec<&str> = taken.iter().map(|keys| keys.source).collect();
     notes.extend(left_out::notes(
         file.keys().copied(),
@@ -150,12 +122,59 @@ pub(super) fn import(
     })
 }
 
-fn chosen_target<'f>(enabled: &[FlowKeys<'f>], wanted: Option<&str>) -> Result<&'f str, String> {
+fn enabled_flows<'f>(file: &'f File<'f>, aliases: &[&'f str]) -> Vec<FlowKeys<'f>> {
+    let mut enabled = Vec::new();
+    for &source in aliases {
+        for &target in aliases {
+            let flow = FlowKeys {
+                file,
+                source,
+                target,
+            };
+            if source != target && flow.flag("enabled") == Some(true) {
+                enabled.push(flow);
+            }
+        }
+    }
+    enabled
+}
+
+/// The first key of the form `A->B.enabled` that is true, whatever its aliases are.
+fn first_enabling_key<'f>(file: &File<'f>) -> Option<&'f str> {
+    let is_enabling = |key: &str| {
+        let flow = key.strip_suffix(".enabled");
+        flow.is_some_and(|flow| flow.contains("->") && !flow.contains('.'))
+    };
+    let mut entries = file.iter();
+    let (key, _) =
+        entries.find(|(key, value)| is_enabling(key) && value.eq_ignore_ascii_case("true"))?;
+    Some(key)
+}
+
+/// The note about a flow to another target than that of the `taken` flows.
+fn note_on_other_flow(other: &FlowKeys<'_>, taken: &[FlowKeys<'_>]) -> String {
+    let is_reverse =
+        |flow: &FlowKeys<'_>| flow.target == other.source && flow.source == other.target;
+    let warning = if taken.iter().any(is_reverse) {
+        ". Without --keep-prefix, truemirror mirrors a topic in one direction at a time: use one \
+         file with --pair"
+    } else {
+        ""
+    };
+    format!(
+        "{}->{}: a configuration has one destination; for this flow run init again with --target \
+         {} and another --config{warning}",
+        other.source, other.target, other.target
+    )
+}
+
+fn chosen_target<'f>(enabled: &[FlowKeys<'f>], requested: Option<&str>) -> Result<&'f str, String> {
     let mut targets: Vec<&str> = enabled.iter().map(|flow| flow.target).collect();
     targets.sort_unstable();
     targets.dedup();
-    let all = targets.join(", ");
-    match (targets.as_slice(), wanted) {
+    let choices = targets.join(", ");
+
+    match (targets.as_slice(), requested) {
         ([], _) => Err(
             "no flow is enabled: add a line such as A->B.enabled = true, with two aliases of \
              clusters"
@@ -164,12 +183,12 @@ fn chosen_target<'f>(enabled: &[FlowKeys<'f>], wanted: Option<&str>) -> Result<&
         ([only], None) => Ok(*only),
         (_, None) => Err(format!(
             "it copies to several clusters, and a configuration has one destination: add --target \
-             with one of {all}"
+             with one of {choices}"
         )),
-        (_, Some(wanted)) => {
-            let found = targets.iter().copied().find(|target| *target == wanted);
-            found.ok_or_else(|| {
-                format!("no enabled flow copies to {wanted}: add --target with one of {all}")
+        (_, Some(requested)) => {
+            let mut targets = targets.iter().copied();
+            targets.find(|target| *target == requested).ok_or_else(|| {
+                format!("no enabled flow copies to {requested}: add --target with one of {choices}")
             })
         }
     }
@@ -194,6 +213,7 @@ fn cluster(file: &File<'_>, alias: &str) -> Cluster {
             addresses.map_err(|error| format!("{key}: {error}"))
         }
     };
+
     let prefix = format!("{alias}.");
     let is_protocol = |key: &str| {
         key == "security.protocol"
@@ -241,8 +261,9 @@ impl<'f> FlowKeys<'f> {
 
     /// The patterns of the first of `keys` that the file has. The other keys are former names.
     fn patterns(&self, keys: &[&str], default: &str) -> Result<Vec<String>, String> {
-        let found = keys.iter().find_map(|key| Some((*key, self.get(key)?)));
-        let (key, list) = found.unwrap_or(("", default));
+        let entry = keys.iter().find_map(|key| Some((*key, self.get(key)?)));
+        let (key, list) = entry.unwrap_or(("", default));
+
         let checked = entries(list).into_iter().map(|text| {
             if text.contains("${") {
                 return Err(format!(
@@ -286,26 +307,30 @@ impl<'f> FlowKeys<'f> {
             Ok(topics)
         });
         let mut exclude = self.patterns(&["topics.exclude", "topics.blacklist"], TOPICS_EXCLUDE)?;
-        append(&mut exclude, self.never_mirrored(aliases));
+        append_new(&mut exclude, self.never_mirrored(aliases));
+
         let config_keys = ["config.properties.exclude", "config.properties.blacklist"];
         let mut config_exclude = self.patterns(&config_keys, "")?;
         if config_keys.iter().any(|key| self.get(key).is_some()) {
-            append(&mut config_exclude, NEVER_COPIED.map(str::to_owned));
+            append_new(&mut config_exclude, NEVER_COPIED.map(str::to_owned));
         }
+
         let groups = self.patterns(&["groups"], ".*")?;
         let refresh = self.positive("refresh.topics.interval.seconds");
+
         let name = format!("{}-to-{}", self.source, self.target);
+        let is_forbidden = |c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c);
+
+        // MirrorMaker 4 ignores topics.blacklist.
         let not_copied = [
             self.patterns(&["topics.exclude"], TOPICS_EXCLUDE)?,
             self.never_mirrored(aliases),
         ]
         .concat();
         let copied_today = super::text::filter(topics.as_deref().unwrap_or_default(), &not_copied);
+
         Ok(Flow {
-            name: name.replace(
-                |c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c),
-                "_",
-            ),
+            name: name.replace(is_forbidden, "_"),
             source: cluster(self.file, self.source),
             topics,
             settings: Settings {
@@ -340,6 +365,7 @@ impl<'f> FlowKeys<'f> {
             format!(".*{separator}checkpoints{separator}internal"),
             format!("(({aliases}){separator})*heartbeats"),
         ];
+
         // Without a separator the pattern for the alias "us" would match "users".
         if !self.keeps_names() && !separator.is_empty() {
             let target = escaped(self.target);
@@ -399,7 +425,7 @@ fn escaped(text: &str) -> String {
     regex::escape(text).replace(r"\-", "-")
 }
 
-fn append(list: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
+fn append_new(list: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
     for text in more {
         if !list.contains(&text) {
             list.push(text);

@@ -5,33 +5,55 @@ use serde_json::Value;
 
 use super::converted::{Converted, Login, entries_at, text_at};
 
-/// The key of the security table, the reference to a Secret, and the field that names the entry in
-/// it.
-const SECRETS: [(&str, &str, &str); 7] = [
-    ("ca_file", "/tls/trustedCertificates/0", "/certificate"),
-    (
-        "password_file",
-        "/authentication/passwordSecret",
-        "/password",
-    ),
-    (
-        "cert_file",
-        "/authentication/certificateAndKey",
-        "/certificate",
-    ),
-    ("key_file", "/authentication/certificateAndKey", "/key"),
-    (
-        "oauth_client_secret_file",
-        "/authentication/clientSecret",
-        "/key",
-    ),
-    ("oauth_token_file", "/authentication/accessToken", "/key"),
-    (
-        "oauth_ca_file",
-        "/authentication/tlsTrustedCertificates/0",
-        "/certificate",
-    ),
+/// A setting that Strimzi keeps in a Secret of Kubernetes.
+struct SecretSetting {
+    /// The key of the security table.
+    key: &'static str,
+    /// The JSON pointer from a cluster to its reference to the Secret.
+    reference: &'static str,
+    /// The JSON pointer from the reference to the name of the entry in the Secret.
+    entry: &'static str,
+}
+
+const SECRETS: [SecretSetting; 7] = [
+    SecretSetting {
+        key: "ca_file",
+        reference: "/tls/trustedCertificates/0",
+        entry: "/certificate",
+    },
+    SecretSetting {
+        key: "password_file",
+        reference: "/authentication/passwordSecret",
+        entry: "/password",
+    },
+    SecretSetting {
+        key: "cert_file",
+        reference: "/authentication/certificateAndKey",
+        entry: "/certificate",
+    },
+    SecretSetting {
+        key: "key_file",
+        reference: "/authentication/certificateAndKey",
+        entry: "/key",
+    },
+    SecretSetting {
+        key: "oauth_client_secret_file",
+        reference: "/authentication/clientSecret",
+        entry: "/key",
+    },
+    SecretSetting {
+        key: "oauth_token_file",
+        reference: "/authentication/accessToken",
+        entry: "/key",
+    },
+    SecretSetting {
+        key: "oauth_ca_file",
+        reference: "/authentication/tlsTrustedCertificates/0",
+        entry: "/certificate",
+    },
 ];
+
+/// The key of the security table, and the field of `authentication` that has its value.
 const LOGIN: [(&str, &str); 5] = [
     ("username", "username"),
     ("oauth_client_id", "clientId"),
@@ -39,6 +61,7 @@ const LOGIN: [(&str, &str); 5] = [
     ("oauth_scope", "scope"),
     ("oauth_audience", "audience"),
 ];
+
 /// Strimzi turns the former names into today's keys.
 const PATTERNS: [(&str, &str); 6] = [
     ("topics", "/topicsPattern"),
@@ -56,36 +79,53 @@ pub(super) fn add(converted: &mut Converted, spec: &Value) -> Result<(), String>
             .into_iter()
             .flatten()
     };
-    for cluster in list("clusters")
-        .chain(spec.get("target"))
-        .chain(list("mirrors").filter_map(|mirror| mirror.get("source")))
-    {
-        let alias = text_at(cluster, "/alias").ok_or("a cluster has no alias")?;
-        let servers =
-            text_at(cluster, "/bootstrapServers").map(|servers| ("bootstrap.servers", servers));
-        for (key, value) in entries_at(cluster, "/config").into_iter().chain(servers) {
-            converted.set(&alias, key, value);
-        }
-        converted.logins.insert(alias, login(cluster));
+
+    let sources = list("mirrors").filter_map(|mirror| mirror.get("source"));
+    for cluster in list("clusters").chain(spec.get("target")).chain(sources) {
+        add_cluster(converted, cluster)?;
     }
-    for mirror in list("mirrors").filter(|mirror| mirror.get("sourceConnector").is_some()) {
-        let source = text_at(mirror, "/source/alias").or_else(|| text_at(mirror, "/sourceCluster"));
-        let target = text_at(spec, "/target/alias").or_else(|| text_at(mirror, "/targetCluster"));
-        let (source, target) = source
-            .zip(target)
-            .ok_or("a mirror lacks its source or its target")?;
-        converted.enable(&source, &target)?;
-        let of_groups = entries_at(mirror, "/checkpointConnector/config")
-            .into_iter()
-            .filter(|(key, _)| key.contains("group"));
-        let patterns = PATTERNS
-            .iter()
-            .filter_map(|(key, pointer)| Some((*key, text_at(mirror, pointer)?)));
-        for (key, value) in of_groups
-            .chain(entries_at(mirror, "/sourceConnector/config"))
-            .chain(patterns)
-        {
-            converted.set(&format!("{source}->{target}"), key, value);
+    for mirror in list("mirrors") {
+        if mirror.get("sourceConnector").is_some() {
+            add_mirror(converted, spec, mirror)?;
+        }
+    }
+    Ok(())
+}
+
+fn add_cluster(converted: &mut Converted, cluster: &Value) -> Result<(), String> {
+    let alias = text_at(cluster, "/alias").ok_or("a cluster has no alias")?;
+    for (key, value) in entries_at(cluster, "/config") {
+        converted.set(&alias, key, value);
+    }
+    if let Some(servers) = text_at(cluster, "/bootstrapServers") {
+        converted.set(&alias, "bootstrap.servers", servers);
+    }
+
+    converted.logins.insert(alias, login(cluster));
+    Ok(())
+}
+
+fn add_mirror(converted: &mut Converted, spec: &Value, mirror: &Value) -> Result<(), String> {
+    let source = text_at(mirror, "/source/alias").or_else(|| text_at(mirror, "/sourceCluster"));
+    let target = text_at(spec, "/target/alias").or_else(|| text_at(mirror, "/targetCluster"));
+    let (source, target) = source
+        .zip(target)
+        .ok_or("a mirror lacks its source or its target")?;
+    converted.enable(&source, &target)?;
+
+    // A later value of a key replaces an earlier one.
+    let flow = format!("{source}->{target}");
+    for (key, value) in entries_at(mirror, "/checkpointConnector/config") {
+        if key.contains("group") {
+            converted.set(&flow, key, value);
+        }
+    }
+    for (key, value) in entries_at(mirror, "/sourceConnector/config") {
+        converted.set(&flow, key, value);
+    }
+    for (key, pointer) in PATTERNS {
+        if let Some(pattern) = text_at(mirror, pointer) {
+            converted.set(&flow, key, pattern);
         }
     }
     Ok(())
@@ -98,26 +138,32 @@ fn login(cluster: &Value) -> Login {
         "oauth" => Some("OAUTHBEARER".to_owned()),
         _ => None,
     });
-    let skips_host = text_at(cluster, "/config/ssl.endpoint.identification.algorithm")
-        .filter(|name| name.is_empty() && cluster.get("tls").is_some());
-    // With `tls`, no password may go out in a plain first try.
-    let verifies = cluster.get("tls").map(|_| skips_host.is_none().to_string());
+
+    // The key verify_hostname implies TLS, so that no password goes out in a plain first try.
+    let algorithm = text_at(cluster, "/config/ssl.endpoint.identification.algorithm");
+    let verifies_host = algorithm.is_none_or(|name| !name.is_empty());
+    let verify_hostname = cluster.get("tls").map(|_| verifies_host.to_string());
+
     let keys = LOGIN
         .map(|(key, name)| (key, field(name)))
         .into_iter()
-        .chain([("sasl_mechanism", mechanism), ("verify_hostname", verifies)]);
-    let secrets = SECRETS.iter().filter_map(|(key, pointer, entry)| {
-        let secret = cluster.pointer(pointer)?;
-        let entry = text_at(secret, entry).or_else(|| text_at(secret, "/pattern"))?;
-        Some((
-            *key,
-            format!("{entry} of Secret {}", text_at(secret, "/secretName")?),
-        ))
-    });
-    Login {
-        keys: keys
-            .filter_map(|(key, value)| Some((key.to_owned(), value?)))
-            .collect(),
-        secrets: secrets.collect(),
-    }
+        .chain([
+            ("sasl_mechanism", mechanism),
+            ("verify_hostname", verify_hostname),
+        ])
+        .filter_map(|(key, value)| Some((key.to_owned(), value?)))
+        .collect();
+    let secrets = SECRETS
+        .iter()
+        .filter_map(|setting| Some((setting.key, secret_name(cluster, setting)?)))
+        .collect();
+    Login { keys, secrets }
+}
+
+/// The entry and its Secret in words; `None` if the cluster does not have the setting.
+fn secret_name(cluster: &Value, setting: &SecretSetting) -> Option<String> {
+    let reference = cluster.pointer(setting.reference)?;
+    let entry = text_at(reference, setting.entry).or_else(|| text_at(reference, "/pattern"))?;
+    let secret = text_at(reference, "/secretName")?;
+    Some(format!("{entry} of Secret {secret}"))
 }
