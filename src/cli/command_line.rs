@@ -198,9 +198,9 @@ pub enum Command {
     User(UserArgs),
     /// Copy the state topic to another name
     ///
-    /// Use it if the brokers reserve the name of the state topic. End all truemirror processes of the
-    /// destination first. Afterwards set state.topic to the new name, and start the processes. The old
-    /// topic stays as it is.
+    /// Use it if the brokers reserve the name of the state topic. End all truemirror processes of
+    /// the destination first. Afterwards set state.topic to the new name, and start the processes.
+    /// The old topic stays as it is.
     #[command(after_help = help::MOVE_STATES_HELP)]
     MoveStates(MoveStatesArgs),
     /// Show the active cluster, whether a switch would work, and all tasks

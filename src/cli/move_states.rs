@@ -92,7 +92,7 @@ fn destination_cluster(config: &Config) -> Result<Cluster> {
     Ok(Cluster::new(options)?)
 }
 
-/// Checks that the old topic exists and that the new name is free. Returns the number of partitions.
+/// The number of partitions of the old topic. Fails if it is missing, or the new name is not free.
 fn check_topics(metadata: &Metadata, from: &str, to: &str) -> Result<usize> {
     let old = metadata.topics.get(from);
     let Some(old) = old.filter(|topic| topic.error.is_none()) else {

@@ -59,6 +59,7 @@ impl Input {
         let terminal = self.file.as_fd().try_clone_to_owned();
         let terminal = terminal.map_err(StdinError::Echo)?;
         let before = tcgetattr(&terminal).map_err(echo)?;
+
         let mut hidden = before.clone();
         hidden.local_modes.remove(LocalModes::ECHO);
         // Echo the line break, so that the next prompt starts a new line.
@@ -80,6 +81,7 @@ fn read_line(mut input: impl Read) -> Result<Option<Zeroizing<String>>, StdinErr
     // The line break can have two bytes.
     let longest = MAX_LINE_BYTES.saturating_add(2);
     let mut line = Zeroizing::new(Vec::with_capacity(longest));
+
     // One byte at a time: the input after the line belongs to other readers.
     let mut byte = Zeroizing::new([0]);
     loop {
@@ -93,6 +95,7 @@ fn read_line(mut input: impl Read) -> Result<Option<Zeroizing<String>>, StdinErr
             Err(error) => return Err(StdinError::Read(error)),
         }
     }
+
     let text = std::str::from_utf8(&line).map_err(|_| StdinError::NotText)?;
     let text = text.strip_suffix('\r').unwrap_or(text);
     if text.len() > MAX_LINE_BYTES {

@@ -24,11 +24,14 @@ pub(crate) fn start_logging(log: &Log) -> Result<(), String> {
     };
     let filter = EnvFilter::try_new(directives_for_modules(directives))
         .map_err(|error| format!("RUST_LOG: found {variable:?}: {error}"))?;
-    let bursts = (filter.max_level_hint() == Some(tracing::level_filters::LevelFilter::INFO))
-        .then(bursts::Bursts::default);
+
+    // The level debug shows each line, so only the level info counts bursts.
+    let is_info = filter.max_level_hint() == Some(tracing::level_filters::LevelFilter::INFO);
+    let bursts = is_info.then(bursts::Bursts::default);
     if let Some(bursts) = bursts.clone() {
         std::thread::spawn(move || bursts.report());
     }
+
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(io::stderr);
@@ -48,6 +51,7 @@ pub(crate) fn start_logging(log: &Log) -> Result<(), String> {
             .with(bursts)
             .init(),
     }
+
     panic::set_hook(Box::new(log_panic));
     Ok(())
 }

@@ -242,8 +242,8 @@ fn merge_mirror(known: &mut DescribedMirror, other: DescribedMirror) {
     }
 }
 
-/// True if `candidate` is more complete than `known`: with offsets (from the owner), or with a later
-/// state.
+/// True if `candidate` is more complete than `known`: with offsets (from the owner), or with a
+/// later state.
 fn is_more_complete(
     candidate: &DescribedMirrorPartition,
     known: &DescribedMirrorPartition,

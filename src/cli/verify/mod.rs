@@ -113,23 +113,26 @@ struct Verified<'a> {
 pub async fn run(config: &Config, args: &VerifyArgs) -> Result<bool, VerifyCommandError> {
     let mirrors = selected(config, args.mirror.as_deref())?;
     let destination = Cluster::new(Endpoint::destination(config).options())?;
-    let mut all = Vec::new();
+
+    let mut results = Vec::new();
     for mirror in mirrors {
         let report = verify_mirror(config, mirror, &destination, args);
-        all.push(Verified {
+        results.push(Verified {
             mirror: &mirror.name,
             report: report.await?,
         });
     }
     destination.close().await;
-    let text = match args.json {
-        true => json::encode(&all),
-        false => all.iter().map(text::table).collect(),
+
+    let text = if args.json {
+        json::encode(&results)
+    } else {
+        results.iter().map(text::table).collect()
     };
     io::stdout()
         .write_all(text.as_bytes())
         .map_err(VerifyCommandError::Output)?;
-    Ok(all.iter().all(|verified| verified.report.is_equal()))
+    Ok(results.iter().all(|verified| verified.report.is_equal()))
 }
 
 async fn verify_mirror(
@@ -148,8 +151,9 @@ async fn verify_mirror(
         request_timeout: connection.request_timeout,
         ..VerifyOptions::default()
     };
+
     let (here, there) = tokio::try_join!(states(config, destination), states(config, &source))?;
-    let is_unread = here.is_none() || there.is_none();
+    let lacks_state_topic = here.is_none() || there.is_none();
     let here = here.unwrap_or_default();
     let cluster_id = destination.cluster_id();
     here.show_late_starts(&source, destination);
@@ -160,7 +164,7 @@ async fn verify_mirror(
     }
     let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter)
         .with_origins(&upstream, destination);
-    let wanted = |name: &str| selector.selects_name(name) && selection.means(name);
+    let is_selected = |name: &str| selector.selects_name(name) && selection.means(name);
 
     let earlier = Earlier {
         mirror: &mirror.name.as_str().into(),
@@ -175,10 +179,19 @@ async fn verify_mirror(
             compacted_below: notes.compacted_below(partition.partition, shared),
         }
     };
+
     let progress = Arc::new(Progress::default());
-    let work = verify_with_history(&source, destination, &wanted, &history, &options, &progress);
+    let work = verify_with_history(
+        &source,
+        destination,
+        &is_selected,
+        &history,
+        &options,
+        &progress,
+    );
     let mut report = with_progress(&mirror.name, &progress, work).await?;
-    if is_unread && !report.is_equal() {
+
+    if lacks_state_topic && !report.is_equal() {
         report.notes.push(format!(
             "truemirror cannot read the topic {} of a cluster, so aborted transactions and \
              retention of an old source count as differences, and so do the holes of a topic that \
@@ -187,6 +200,7 @@ async fn verify_mirror(
         ));
     }
     source.close().await;
+
     if report.partitions.is_empty()
         && report.missing_topics.is_empty()
         && report.only_at_destination.is_empty()
@@ -213,17 +227,18 @@ async fn check_clusters(
 ) -> Result<(), VerifyCommandError> {
     let nothing = || Topics::Named(Vec::new());
     tokio::try_join!(source.refresh(nothing()), destination.refresh(nothing()))?;
-    let found = source.cluster_id();
-    if let (Some(wanted), Some(found)) = (&mirror.source.cluster_id, &found)
-        && **found != **wanted
+
+    let source_id = source.cluster_id();
+    if let (Some(configured), Some(actual)) = (&mirror.source.cluster_id, &source_id)
+        && **actual != **configured
     {
         return Err(VerifyCommandError::AnotherSource {
             mirror: mirror.name.clone(),
-            found: found.to_string(),
-            wanted: wanted.clone(),
+            found: actual.to_string(),
+            wanted: configured.clone(),
         });
     }
-    if let Some(id) = found
+    if let Some(id) = source_id
         && destination.cluster_id().as_ref() == Some(&id)
     {
         return Err(VerifyCommandError::SameCluster {
@@ -236,8 +251,8 @@ async fn check_clusters(
 
 /// Runs `work` and prints its progress.
 async fn with_progress<T>(mirror: &str, progress: &Progress, work: impl Future<Output = T>) -> T {
-    let terminal = io::stderr().is_terminal();
-    let mut ticks = interval(if terminal {
+    let is_terminal = io::stderr().is_terminal();
+    let mut ticks = interval(if is_terminal {
         BAR_INTERVAL
     } else {
         LINE_INTERVAL
@@ -245,7 +260,8 @@ async fn with_progress<T>(mirror: &str, progress: &Progress, work: impl Future<O
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     // The first tick comes at once, before there is any progress.
     ticks.tick().await;
-    let bar = terminal.then(|| bar(mirror));
+
+    let bar = is_terminal.then(|| bar(mirror));
     let mut work = Box::pin(work);
     loop {
         tokio::select! {
@@ -261,10 +277,10 @@ async fn with_progress<T>(mirror: &str, progress: &Progress, work: impl Future<O
                 if let Some(bar) = &bar {
                     bar.set_length(view.offsets);
                     bar.set_position(view.offsets_done);
-                    bar.set_message(short(&view));
+                    bar.set_message(bar_message(&view));
                 } else {
                     // Go on if standard error is closed.
-                    writeln!(io::stderr(), "mirror {mirror}: {}", line(&view)).ok();
+                    writeln!(io::stderr(), "mirror {mirror}: {}", progress_line(&view)).ok();
                 }
             }
         }
@@ -278,7 +294,7 @@ fn bar(mirror: &str) -> ProgressBar {
     bar
 }
 
-fn short(view: &ProgressView) -> String {
+fn bar_message(view: &ProgressView) -> String {
     format!(
         "{} records, {} of {} partitions",
         HumanCount(view.records),
@@ -287,7 +303,7 @@ fn short(view: &ProgressView) -> String {
     )
 }
 
-fn line(view: &ProgressView) -> String {
+fn progress_line(view: &ProgressView) -> String {
     if view.partitions == 0 {
         return "reading the ends of the logs".to_owned();
     }

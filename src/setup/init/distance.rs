@@ -15,10 +15,12 @@ pub(super) async fn report(config: &Config, mirror: &Mirror) -> Result<(), InitE
     };
     let need = measure(config, mirror, &source).await;
     source.cluster.close().await;
-    need.map_or(Ok(()), |need| {
-        print(&format!(
-            "distant source of mirror {}:\n  {}\n  {}\n",
-            mirror.name, need.found, need.remedy
-        ))
-    })
+
+    let Some(need) = need else {
+        return Ok(());
+    };
+    print(&format!(
+        "distant source of mirror {}:\n  {}\n  {}\n",
+        mirror.name, need.found, need.remedy
+    ))
 }

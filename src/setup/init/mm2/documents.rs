@@ -8,32 +8,38 @@ use super::strimzi;
 
 /// `None` if the text is neither JSON nor a resource of Kubernetes.
 pub(in crate::init) fn convert(text: &str) -> Option<Result<Converted, String>> {
-    let documents: Result<Vec<Value>, _> = if text.trim_start().starts_with(['{', '[']) {
-        let all = serde_json::Deserializer::from_str(text)
-            .into_iter()
-            .collect::<Result<_, _>>();
-        all.map_err(|error| format!("it is no valid JSON: {error}"))
+    let documents = if text.trim_start().starts_with(['{', '[']) {
+        parse_json(text)
     } else if text.lines().any(|line| line.starts_with("apiVersion:")) {
-        // The parser's message quotes lines, which can have secrets.
-        let place = |error: serde_saphyr::Error| {
-            error
-                .location()
-                .map(|at| format!(" at line {}", at.line()))
-                .unwrap_or_default()
-        };
-        serde_saphyr::from_multiple(text)
-            .map_err(|error| format!("it is no valid YAML{}", place(error)))
+        parse_yaml(text)
     } else {
         return None;
     };
-    Some(documents.and_then(|documents| {
-        let mut converted = Converted::default();
-        converted.search(&Value::Array(documents))?;
-        match converted.is_empty() {
-            true => Err("it has no MirrorSourceConnector and no KafkaMirrorMaker2".to_owned()),
-            false => Ok(converted),
-        }
-    }))
+    Some(documents.and_then(convert_documents))
+}
+
+fn parse_json(text: &str) -> Result<Vec<Value>, String> {
+    let documents = serde_json::Deserializer::from_str(text).into_iter();
+    documents
+        .collect::<Result<_, _>>()
+        .map_err(|error| format!("it is no valid JSON: {error}"))
+}
+
+fn parse_yaml(text: &str) -> Result<Vec<Value>, String> {
+    // The parser's message quotes lines, which can have secrets.
+    serde_saphyr::from_multiple(text).map_err(|error| match error.location() {
+        Some(place) => format!("it is no valid YAML at line {}", place.line()),
+        None => "it is no valid YAML".to_owned(),
+    })
+}
+
+fn convert_documents(documents: Vec<Value>) -> Result<Converted, String> {
+    let mut converted = Converted::default();
+    converted.search(&Value::Array(documents))?;
+    if converted.is_empty() {
+        return Err("it has no MirrorSourceConnector and no KafkaMirrorMaker2".to_owned());
+    }
+    Ok(converted)
 }
 
 impl Converted {
@@ -43,15 +49,19 @@ impl Converted {
         if let Some(class) = text_at(value, "/connector.class") {
             return self.add_connector(&class, value);
         }
-        match (text_at(value, "/kind").as_deref(), value.get("spec"), value) {
-            (Some("KafkaMirrorMaker2"), Some(spec), _) => strimzi::add(self, spec),
-            (Some("KafkaConnector"), Some(spec), _) => self.add_connector(
-                &text_at(spec, "/class").unwrap_or_default(),
-                spec.get("config").unwrap_or(spec),
-            ),
-            (_, _, Value::Array(all)) => all.iter().try_for_each(|one| self.search(one)),
-            (_, _, Value::Object(all)) => all.values().try_for_each(|one| self.search(one)),
-            _ => Ok(()),
+
+        let kind = text_at(value, "/kind");
+        match (kind.as_deref(), value.get("spec")) {
+            (Some("KafkaMirrorMaker2"), Some(spec)) => strimzi::add(self, spec),
+            (Some("KafkaConnector"), Some(spec)) => {
+                let class = text_at(spec, "/class").unwrap_or_default();
+                self.add_connector(&class, spec.get("config").unwrap_or(spec))
+            }
+            _ => match value {
+                Value::Array(items) => items.iter().try_for_each(|item| self.search(item)),
+                Value::Object(fields) => fields.values().try_for_each(|field| self.search(field)),
+                _ => Ok(()),
+            },
         }
     }
 
@@ -60,6 +70,7 @@ impl Converted {
         if !copies_records && !class.ends_with("MirrorCheckpointConnector") {
             return Ok(());
         }
+
         let alias = |side: &str| {
             text_at(config, &format!("/{side}.cluster.alias"))
                 .filter(|alias| !alias.is_empty())
@@ -71,14 +82,18 @@ impl Converted {
         if copies_records {
             self.enable(&source, &target)?;
         }
-        for (key, value) in entries_at(config, "")
-            .into_iter()
-            .filter(|(key, _)| copies_records || key.contains("group"))
-        {
-            match key
+
+        for (key, value) in entries_at(config, "") {
+            // Of a checkpoint connector, only the keys about groups count.
+            if !copies_records && !key.contains("group") {
+                continue;
+            }
+
+            // source.cluster.KEY and source.KEY are both keys of the source.
+            let scoped_key = key
                 .split_once('.')
-                .map(|(side, rest)| (side, rest.strip_prefix("cluster.").unwrap_or(rest)))
-            {
+                .map(|(side, rest)| (side, rest.strip_prefix("cluster.").unwrap_or(rest)));
+            match scoped_key {
                 Some(("source", "alias")) if value.is_empty() => self.set(&flow, key, value),
                 Some(("source" | "target", "alias") | ("connector", "class")) => {}
                 None if key == "name" => {}
